@@ -8,8 +8,8 @@ use bson::{Bson, RawArray, RawBson, RawDocument, RawDocumentBuf};
 use document::{DocumentError, raw};
 use query_language::Context;
 use query_language::aggregation::{
-    BorrowedDocuments, Collections, CountShape, DocumentStream, EqualityIndex, JoinQuery,
-    LeadingFind, LendDocuments, Pipeline, per_document_stages,
+    BorrowedDocuments, Collections, CountShape, DocumentStream, EqualityIndex, Followers,
+    JoinQuery, LeadingFind, LendDocuments, Pipeline, per_document_stages,
 };
 use query_language::projection::TopLevelFields;
 use state_machine::{Namespace, ReadableState};
@@ -145,6 +145,7 @@ impl ParsedPipeline {
             count,
             needed,
             group_ends,
+            column_demand,
             sample,
         } = leading;
         // A count reads no field, which makes a scan of keys cheaper for the planner.
@@ -166,10 +167,14 @@ impl ParsedPipeline {
             is_of_write: false,
             collation,
             needed,
+            group_ends,
             resources: request.context.resources().clone(),
             interrupt: request.interrupt,
         };
-        let demand = Demand { group_ends, sample };
+        let demand = Demand {
+            column_demand,
+            sample,
+        };
         Ok(ParsedPipeline {
             find,
             count,
@@ -361,6 +366,13 @@ impl LendDocuments for RowLender {
                 None
             }
             Err(error) => Some(Err(self.failed(error))),
+        }
+    }
+
+    fn followers(&mut self) -> Option<Followers<'_>> {
+        match &mut self.rows {
+            PipelineInput::Columns(rows) => rows.followers(),
+            _ => None,
         }
     }
 

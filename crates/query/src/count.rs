@@ -3,6 +3,7 @@
 use state_machine::ReadableState;
 
 use crate::PlanSummary;
+use crate::column_rows::ColumnPlan;
 use crate::find::{PlannedFind, parse_find};
 use crate::find_entry::find;
 use crate::request::{CountRequest, FindRequest, QueryError};
@@ -63,6 +64,9 @@ pub(crate) fn count_matches(
     let (skip, limit) = (planned.find.skip, planned.find.limit);
     let wanted = limit.map_or(u64::MAX, |limit| skip.saturating_add(limit));
     let covered = planned.plan.covers_filter;
+    if let Some(plan) = ColumnPlan::of(&planned, Default::default(), state)? {
+        return plan.rows(planned, state).count();
+    }
     let resources = planned.find.resources.clone();
     let mut scan = planned.scan(state);
     let matches = if covered {

@@ -155,8 +155,11 @@ impl FindRows {
         }
     }
 
-    /// Lets workers filter, and also project or discard what the sort would.
-    pub fn with_workers(mut self, resources: QueryResources) -> FindRows {
+    /// Lets workers filter, and also project or discard what the sort would, within `resources`.
+    pub fn with_workers(mut self, resources: Option<QueryResources>) -> FindRows {
+        let Some(resources) = resources else {
+            return self;
+        };
         let preparation = || match (&self.order, self.shaping.only_projection()) {
             (Order::Unsorted(sort, _), _) => {
                 let keep = self.remaining.map(|limit| limit.saturating_add(self.skip));

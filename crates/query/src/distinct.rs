@@ -39,18 +39,13 @@ pub fn distinct(
         return distinct_of(find(state, request.into_find())?, &key, &context);
     }
     let planned = parse_find(state, request.into_find())?;
-    let planned = planned.needing(first_name(&path)).plan(state)?;
+    let planned = planned.for_distinct(&path).plan(state)?;
     let scan = DistinctScan::of(&planned, &path);
     let planned = match &scan {
         Some(scan) => planned.announced_for_distinct(&scan.0),
         None => planned.announced_for_values(),
     };
     Ok(distinct_values(state, planned, scan, &path)?.0.in_order())
-}
-
-/// The top-level field that holds the values.
-pub(crate) fn first_name(path: &Path) -> Option<String> {
-    path.components().next().map(str::to_owned)
 }
 
 /// [`distinct`] over rows that are already filtered.
@@ -116,7 +111,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
         // MongoDB reads the documents to test for null.
         let mut intervals = scan.bounds.iter().flatten();
         planned.plan.covers_filter
-            && !index.multikey
+            && !index.may_hold_arrays(path.as_str())
             && scan.bounds[0] != bounds::everything()
             && !intervals.any(|it| it.as_point() == Some(RawBsonRef::Null))
     };
@@ -140,15 +135,15 @@ impl DistinctScan {
         let begins_with_path = |index: &IndexEntry| position_in(index) == Some(0);
         match &planned.plan.access {
             Access::Index(scan) => {
-                // A match in a multikey index has values outside the bounds too.
+                // A match with an array has values outside the bounds too.
                 let is_possible = planned.plan.covers_filter
-                    && !scan.index.multikey
+                    && !scan.index.may_hold_arrays(path.as_str())
                     && position_in(&scan.index).is_some()
                     && scan.check.is_none()
                     && !scan.ranges.iter().any(KeyRange::has_long_end);
                 is_possible.then(|| DistinctScan(scan.clone()))
             }
-            Access::Collection(_)
+            Access::Collection(_) | Access::Series(_)
                 if planned.find.filter.is_always_true() && planned.find.hint.is_none() =>
             {
                 let collection = planned.collection.as_ref()?;
@@ -240,7 +235,7 @@ impl SkippingScan<'_> {
             }
             passed_over = 0;
             if let Some(value) =
-                field.and_then(|(field, _)| whole_value(&scan.index, field, direction))
+                field.and_then(|(field, _)| whole_value(&scan.index, path, field, direction))
             {
                 values.add(value.as_raw_bson_ref())?;
                 continue;
@@ -266,8 +261,13 @@ impl SkippingScan<'_> {
 }
 
 /// The value that an encoded field of an index stands for, if it tells.
-fn whole_value(index: &IndexEntry, field: &[u8], direction: Direction) -> Option<RawBson> {
-    if index.multikey || index.collation.is_some() {
+fn whole_value(
+    index: &IndexEntry,
+    path: &Path,
+    field: &[u8],
+    direction: Direction,
+) -> Option<RawBson> {
+    if index.may_hold_arrays(path.as_str()) || index.collation.is_some() {
         return None;
     }
     key_encoding::exact(field, direction)

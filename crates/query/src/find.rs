@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bson::RawDocumentBuf;
 use document::Collation;
+use document::path::Path;
 use query_language::Context;
+use query_language::aggregation::GroupEnds;
 use query_language::filter::Filter;
 use query_language::projection::{Projection, TopLevelFields};
 use query_language::resources::QueryResources;
@@ -26,6 +28,9 @@ use crate::request::{FindRequest, Hint, QueryError};
 use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
+
+/// An index scan with a lower limit is not worth preparing for workers.
+const SERIAL_ROWS_MAX: u64 = 1_000;
 
 /// A find whose parts are understood.
 pub(crate) struct ParsedFind {
@@ -49,6 +54,8 @@ pub(crate) struct ParsedFind {
     /// The top-level fields that are asked for, where no projection says it; `None` if that may be
     /// anything.
     pub needed: Option<BTreeSet<String>>,
+    /// Set if the reader needs only the ends of each group of rows.
+    pub group_ends: Option<GroupEnds>,
     /// Memory and disk that a sort may use.
     pub resources: QueryResources,
     pub interrupt: Interrupt,
@@ -96,6 +103,7 @@ impl ParsedFind {
             is_of_write: request.is_of_write,
             collation,
             needed: None,
+            group_ends: None,
             resources: context.resources().clone(),
             interrupt: request.interrupt,
         })
@@ -119,6 +127,16 @@ impl ParsedFind {
     pub fn needing(mut self, fields: impl IntoIterator<Item = String>) -> ParsedFind {
         self.needed = Some(fields.into_iter().collect());
         self
+    }
+
+    /// The same find, of whose rows only the different values at `path` matter.
+    pub fn for_distinct(self, path: &Path) -> ParsedFind {
+        let group_ends = Some(GroupEnds {
+            keys: vec![path.as_str().to_owned()],
+            separates_missing: true,
+            ends: Vec::new(),
+        });
+        ParsedFind { group_ends, ..self }.needing(path.components().next().map(str::to_owned))
     }
 
     /// What it is without its values.
@@ -159,6 +177,10 @@ impl ParsedFind {
             needed: self.needed_fields(),
             collation: self.collation.as_ref(),
             rows_max: self.limit.map(|limit| limit.saturating_add(self.skip)),
+            group_ends: self
+                .group_ends
+                .as_ref()
+                .filter(|_| (self.skip, self.limit) == (0, None)),
             resources: &self.resources,
             interrupt: &self.interrupt,
             hint: self.hint.as_ref(),
@@ -269,6 +291,14 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
+        // The search of a write stays open while its entries commit, and is never suspended.
+        let is_for_workers = !self.find.is_of_write
+            && match self.plan.access {
+                Access::Collection(_) => true,
+                Access::Index(_) => limit.is_none_or(|it| it > SERIAL_ROWS_MAX) || sort.is_some(),
+                _ => false,
+            };
+        let resources = is_for_workers.then(|| self.find.resources.clone());
         if selects_entries {
             let sorted = match (&self.plan.access, sort, limit) {
                 (Access::Index(scan), Some((sort, resources)), Some(limit)) => {
@@ -278,19 +308,13 @@ impl PlannedFind {
                 _ => None,
             };
             let scan = self.scan(state).sorted_by(sorted).skipping(skip);
-            return FindRows::new(scan, None, 0, limit, shaping);
+            return FindRows::new(scan, None, 0, limit, shaping).with_workers(resources);
         }
         let needed = self.find.needed.as_ref().filter(|_| sort.is_some());
         let needed = needed.and_then(TopLevelFields::new);
-        // The search of a write stays open while its entries commit, and is never suspended.
-        let is_for_workers =
-            matches!(self.plan.access, Access::Collection(_)) && !self.find.is_of_write;
-        let resources = is_for_workers.then(|| self.find.resources.clone());
-        let rows = FindRows::new(self.scan(state), sort, skip, limit, shaping).needing(needed);
-        match resources {
-            Some(resources) => rows.with_workers(resources),
-            None => rows,
-        }
+        FindRows::new(self.scan(state), sort, skip, limit, shaping)
+            .needing(needed)
+            .with_workers(resources)
     }
 }
 

@@ -49,7 +49,11 @@ impl GroupScan {
     /// reads the whole collection and some index begins with the group keys.
     pub fn of(planned: &PlannedFind, group: &GroupEnds) -> Option<GroupScan> {
         let find = &planned.find;
-        if planned.plan.must_sort || find.skip > 0 || find.limit.is_some() {
+        if planned.plan.must_sort
+            || find.skip > 0
+            || find.limit.is_some()
+            || group.ends.iter().any(|end| end.is_extreme)
+        {
             return None;
         }
         let collection = planned.collection.as_ref()?;

@@ -26,6 +26,7 @@
 
 mod aggregate;
 mod cached_plans;
+mod column_rows;
 mod count;
 mod cursor;
 mod distinct;

@@ -1,9 +1,10 @@
 //! Chooses how the input of a pipeline is read: as the rows of its leading find, or by an access
 //! that returns only the documents that the first remaining stage needs.
 
-use query_language::aggregation::{GroupEnds, LeadingSample};
+use query_language::aggregation::{ColumnDemand, LeadingSample};
 use state_machine::ReadableState;
 
+use crate::column_rows::{ColumnPlan, ColumnRows};
 use crate::cursor::SharedRows;
 use crate::find::PlannedFind;
 use crate::group_scan::{GroupRows, GroupScan};
@@ -14,13 +15,14 @@ use crate::sample_scan::SampleRows;
 
 /// What the first stage after the leading find needs, where that is less than all rows.
 pub(crate) struct Demand {
-    pub group_ends: Option<GroupEnds>,
+    pub column_demand: Option<ColumnDemand>,
     pub sample: Option<LeadingSample>,
 }
 
 /// An access that takes the place of the find.
 pub(crate) enum Shortcut {
     Groups(Box<GroupScan>),
+    Columns(Box<ColumnPlan>),
     Sample(Box<SampleRows>),
 }
 
@@ -28,6 +30,7 @@ pub(crate) enum Shortcut {
 pub(crate) enum PipelineInput {
     Find(SharedRows),
     Groups(Box<GroupRows>),
+    Columns(Box<ColumnRows>),
     Sample(Box<SampleRows>),
 }
 
@@ -38,10 +41,14 @@ impl Demand {
         planned: &PlannedFind,
         state: &dyn ReadableState,
     ) -> Result<Option<Shortcut>, QueryError> {
-        Ok(match (self.group_ends, self.sample) {
-            (Some(group), _) => GroupScan::of(planned, &group)
+        let group = planned.find.group_ends.as_ref();
+        if let Some(groups) = group.and_then(|it| GroupScan::of(planned, it)) {
+            return Ok(Some(Shortcut::Groups(Box::new(groups))));
+        }
+        Ok(match (self.column_demand, self.sample) {
+            (Some(demand), _) => ColumnPlan::of(planned, demand, state)?
                 .map(Box::new)
-                .map(Shortcut::Groups),
+                .map(Shortcut::Columns),
             (None, Some(sample)) => SampleRows::of(planned, sample, state)?
                 .map(Box::new)
                 .map(Shortcut::Sample),
@@ -62,6 +69,9 @@ impl PipelineInput {
                 let planned = planned.announced_for_distinct(&groups.scan);
                 PipelineInput::Groups(Box::new(groups.rows(planned, state)))
             }
+            Shortcut::Columns(plan) => {
+                PipelineInput::Columns(Box::new(plan.rows(planned.announced(), state)))
+            }
             Shortcut::Sample(rows) => {
                 planned.find.interrupt.planned(&|| PlanSummary::Sample);
                 PipelineInput::Sample(rows)
@@ -74,6 +84,7 @@ impl PipelineInput {
         match self {
             PipelineInput::Find(rows) => rows.next_input(),
             PipelineInput::Groups(rows) => rows.next_row(),
+            PipelineInput::Columns(rows) => rows.next_row(),
             PipelineInput::Sample(rows) => rows.next_row(),
         }
     }

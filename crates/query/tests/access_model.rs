@@ -45,12 +45,12 @@ fn object<const N: usize>(fields: [(&str, Option<Bson>); N]) -> Document {
     given.collect()
 }
 
-/// A document in which only the field `arrays` can hold an array.
+/// A document in which only `arrays` can hold an array; "m" stands for both "m[]" and "m.x".
 fn document(arrays: &'static str) -> impl Strategy<Value = Document> {
-    let member = (field(arrays == "m"), field(false));
+    let member = (field(arrays == "m" || arrays == "m.x"), field(false));
     let member = member.prop_map(|(x, y)| Bson::from(object([("x", x), ("y", y)])));
     let m = match arrays {
-        "m" => prop::collection::vec(prop_oneof![9 => member, 1 => scalar()], 0..4)
+        "m" | "m[]" => prop::collection::vec(prop_oneof![9 => member, 1 => scalar()], 0..4)
             .prop_map(Bson::Array)
             .boxed(),
         _ => member.boxed(),
@@ -67,8 +67,12 @@ fn operators() -> BoxedStrategy<Bson> {
         2 => (scalar(), scalar()).prop_map(|(low, high)| bson!({ "$gte": low, "$lte": high })),
         2 => list().prop_map(|list| bson!({ "$in": list })),
         1 => list().prop_map(|list| bson!({ "$nin": list })),
+        2 => list().prop_map(|list| bson!({ "$all": list })),
+        1 => Just(bson!({ "$ne": null })),
+        1 => select(vec!["number", "double", "string", "null", "array"]).prop_map(|it| bson!({ "$type": it })),
+        1 => Just(bson!({ "$mod": [2, 0] })),
         1 => any::<bool>().prop_map(|exists| bson!({ "$exists": exists })),
-        1 => select(vec!["b$", "^a.*b", "^a"]).prop_map(|pattern| bson!({ "$regex": pattern })),
+        1 => select(vec!["b$", "^a.*b", "^a", "^(ab|B)"]).prop_map(|pattern| bson!({ "$regex": pattern })),
     ]
     .boxed()
 }
@@ -110,6 +114,11 @@ fn filter() -> impl Strategy<Value = Document> {
             .prop_map(|(path, test)| doc! { path: { "$elemMatch": test } }),
         2 => (operators(), operators())
             .prop_map(|(x, y)| doc! { "m": { "$elemMatch": { "x": x, "y": y } } }),
+        1 => (operators(), operators())
+            .prop_map(|(left, right)| doc! { "m": { "$elemMatch": { "$and": [{ "x": left }, { "x": right }] } } }),
+        1 => (operators(), operators())
+            .prop_map(|(x, y)| doc! { "m": { "$elemMatch": { "x": { "$elemMatch": x }, "y": y } } }),
+        1 => Just(doc! { "m": { "$exists": true } }),
         3 => expression().prop_map(|expression| doc! { "$expr": expression }),
     ];
     let all = prop::collection::vec(leaf.boxed(), 1..3).prop_map(|all| doc! { "$and": all });
@@ -214,6 +223,13 @@ fn check(
     let window = window.take(request.limit.map_or(usize::MAX, |limit| limit as usize));
     prop_assert!(found.iter().map(key).eq(window.map(key)), "{:?}", hint);
 
+    let projected = find(FindRequest {
+        hint: hint.clone(),
+        projection: Some(raw(&doc! { "_id": 0, "c": 1 })),
+        ..request.clone()
+    });
+    prop_assert_eq!(projected.len(), found.len(), "covered rows, {:?}", hint);
+
     let count = CountRequest {
         namespace: namespace(),
         filter: request.filter.clone(),
@@ -255,20 +271,26 @@ proptest! {
 
     #[test]
     fn every_access_gives_the_rows_of_a_collection_scan(
-        documents in select(vec!["", "", "a", "b", "m"])
+        documents in select(vec!["", "a", "b", "m", "m[]", "m.x"])
             .prop_flat_map(|arrays| prop::collection::vec(document(arrays), 0..200)),
-        indexes in prop::collection::vec((pattern(4), prop_oneof![
-            8 => Just(doc! {}),
-            1 => Just(doc! { "sparse": true }),
-            1 => Just(doc! { "collation": collation() }),
-        ]), 2..7),
+        indexes in prop::collection::vec(prop_oneof![
+            7 => (pattern(4), Just(doc! {})),
+            2 => (pattern(4), Just(doc! { "sparse": true })),
+            1 => (pattern(4), Just(doc! { "collation": collation() })),
+            1 => select(vec![
+                (doc! { "$**": 1 }, doc! {}),
+                (doc! { "m.x.$**": 1 }, doc! {}),
+                (doc! { "c": 1, "m.$**": -1 }, doc! {}),
+                (doc! { "$**": 1 }, doc! { "wildcardProjection": { "m.y": 0 } }),
+            ]),
+        ], 1..7),
         requests in prop::collection::vec(request(), 1..25),
         is_clustered: bool,
     ) {
         let snapshot = database(&documents, &indexes, is_clustered).reader().snapshot();
         let collection = snapshot.collection(&namespace());
         let usable = collection.iter().flat_map(|it| it.ready_indexes());
-        let usable = usable.filter(|index| !index.sparse && !index.is_primary_key());
+        let usable = usable.filter(|index| !index.sparse && index.kind.is_ordered() && !index.is_primary_key());
         let hints: Vec<_> = usable.map(|index| Some(Hint::Name(index.name.clone()))).collect();
         for request in &requests {
             for hint in hints.iter().chain([&None]) {

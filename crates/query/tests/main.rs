@@ -1,6 +1,7 @@
 //! The crate's integration tests, in one executable: they are linked once and run in parallel.
 
 mod access_model;
+mod array_plans;
 mod bulk_model;
 mod claims;
 mod covered_model;
@@ -23,6 +24,7 @@ mod plan_cache;
 mod plan_golden;
 mod planning_anew;
 mod point_read;
+mod series_model;
 mod support;
 mod suspension;
 mod text_model;

@@ -76,6 +76,7 @@ impl Workers for TestWorkers {
 struct Client {
     workers: Arc<TestWorkers>,
     pool: Arc<MemoryPool>,
+    keys: AtomicU64,
     examined: AtomicU64,
     killed: AtomicBool,
     scans: Mutex<Vec<Weak<dyn Suspend>>>,
@@ -86,7 +87,8 @@ impl Owner for Client {
         self.killed.load(Relaxed).then_some(InterruptReason::Killed)
     }
 
-    fn examined(&self, _: u64, documents: u64) {
+    fn examined(&self, keys: u64, documents: u64) {
+        self.keys.fetch_add(keys, Relaxed);
         self.examined.fetch_add(documents, Relaxed);
     }
 
@@ -137,6 +139,7 @@ impl Client {
                 threads: Mutex::default(),
             }),
             pool: MemoryPool::new(bytes),
+            keys: AtomicU64::new(0),
             examined: AtomicU64::new(0),
             killed: AtomicBool::new(false),
             scans: Mutex::default(),
@@ -148,10 +151,10 @@ impl Client {
         self: &Arc<Self>,
         state: &dyn ReadableState,
         query: &Query,
-        direction: ScanDirection,
+        hint: &Hint,
         after_row: impl Fn(usize),
     ) -> Vec<Result<Vec<u8>, String>> {
-        let (namespace, hint) = (namespace(), Some(Hint::Natural(direction)));
+        let (namespace, hint) = (namespace(), Some(hint.clone()));
         let context = Context::at(0, 1).with_memory(self.pool.clone());
         let interrupt = Interrupt::of(self.clone());
         let only = |result: Result<Vec<u8>, QueryError>| vec![result.map_err(|it| it.to_string())];
@@ -232,7 +235,7 @@ impl Client {
         state: &dyn ReadableState,
         query: &Query,
     ) -> Vec<Result<Vec<u8>, String>> {
-        self.run(state, query, ScanDirection::Forward, |_| {})
+        self.run(state, query, &Hint::Natural(ScanDirection::Forward), |_| {})
     }
 
     /// Suspends the cursor, and checks that no thread and no memory remain.
@@ -392,6 +395,12 @@ fn query() -> impl Strategy<Value = Query> {
     ]
 }
 
+fn hint() -> impl Strategy<Value = Hint> {
+    let natural = [ScanDirection::Forward, ScanDirection::Backward].map(Hint::Natural);
+    let indexes = ["_id_", "a", "n"].map(|name| Hint::Name(name.to_owned()));
+    prop::sample::select([&natural[..], &natural, &indexes].concat())
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
@@ -400,19 +409,20 @@ proptest! {
         keys in prop::sample::select(vec![Keys::RecordIds, Keys::Integers, Keys::ObjectIds, Keys::MixedTypes]),
         documents in prop::collection::vec(document(), 100..300),
         gap in (0..300i32, 0..80i32),
-        queries in prop::collection::vec((query(), any::<bool>(), 1..12u64, 1..120usize), 8),
+        queries in prop::collection::vec((query(), hint(), 1..12u64, 1..120usize), 10),
     ) {
         let mut database = database(keys, &documents);
         let gone = delete(&doc! { "n": { "$gte": gap.0, "$lt": gap.0 + gap.1 } }, true);
         database.write(WritePlanner::delete(WriteOptions::new(namespace()), vec![gone])).unwrap();
+        database.create_index(raw(&doc! { "key": { "a": 1, "n": -1 }, "name": "a" })).unwrap();
+        database.create_index(raw(&doc! { "key": { "n": 1 }, "name": "n", "unique": true })).unwrap();
         let snapshot = database.reader().snapshot();
-        for (query, is_backward, range_documents, batch_size) in queries {
-            let direction = if is_backward { ScanDirection::Backward } else { ScanDirection::Forward };
+        for (query, hint, range_documents, batch_size) in queries {
             let serial = Client::new(Mode::Busy, u64::MAX);
-            let expected = serial.run(&snapshot, &query, direction, |_| {});
+            let expected = serial.run(&snapshot, &query, &hint, |_| {});
             for mode in [Mode::Inline, Mode::Threads] {
                 let client = Client::new(mode, range_documents);
-                let found = client.run(&snapshot, &query, direction, |rows| {
+                let found = client.run(&snapshot, &query, &hint, |rows| {
                     if rows % batch_size == 0 {
                         client.suspend();
                     }
@@ -422,6 +432,7 @@ proptest! {
                 prop_assert_eq!(client.pool.held_bytes(), 0);
                 if expected.iter().all(Result::is_ok) {
                     prop_assert_eq!(client.examined.load(Relaxed), serial.examined.load(Relaxed));
+                    prop_assert_eq!(client.keys.load(Relaxed), serial.keys.load(Relaxed));
                 }
             }
         }
@@ -524,6 +535,21 @@ fn workers_take_most_of_the_work_and_read_each_document_once() {
 }
 
 #[test]
+fn workers_fetch_for_each_range_of_an_index_scan() {
+    let documents: Vec<_> = (0..3_000).map(|n| doc! { "a": n % 3 }).collect();
+    let mut database = database(Keys::RecordIds, &documents);
+    database
+        .create_index(raw(&doc! { "key": { "a": 1 }, "name": "a" }))
+        .unwrap();
+    let (snapshot, hint) = (database.reader().snapshot(), Hint::Name("a".to_owned()));
+    let query = find(doc! { "a": { "$in": [0, 2] } }, None);
+    let expected = Client::new(Mode::Busy, u64::MAX).run(&snapshot, &query, &hint, |_| {});
+    let client = Client::new(Mode::Inline, 20);
+    assert!(client.run(&snapshot, &query, &hint, |_| {}) == expected && expected.len() == 2_000);
+    assert!(client.workers.spawned.load(Relaxed) >= 10);
+}
+
+#[test]
 fn a_limit_bounds_the_read_ahead() {
     let state = Observed::of_documents(2_000);
     for limit in [1, 10, 16, 20, 50, 200] {
@@ -566,7 +592,7 @@ fn a_stalled_worker_does_not_delay_the_query() {
     let rows = client.run(
         &state,
         &find(doc! { "a": 4 }, None),
-        ScanDirection::Forward,
+        &Hint::Natural(ScanDirection::Forward),
         |rows| {
             while rows == 10 && state.stalled.load(Relaxed) == 0 {
                 thread::yield_now();
@@ -585,7 +611,7 @@ fn a_kill_stops_the_query_and_its_workers() {
     let rows = client.run(
         &state,
         &find(doc! { "a": 4 }, None),
-        ScanDirection::Forward,
+        &Hint::Natural(ScanDirection::Forward),
         |rows| {
             client.killed.store(rows >= 20, Relaxed);
         },

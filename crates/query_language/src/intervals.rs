@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bson::oid::ObjectId;
 use bson::raw::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
-use bson::spec::BinarySubtype;
+use bson::spec::{BinarySubtype, ElementType};
 use bson::{Binary, DateTime, Timestamp};
 use document::order::{self, Number, TypeClass, type_class};
 
@@ -269,6 +269,42 @@ fn end_at(value: RawBsonRef<'_>, inclusive: bool) -> Bound<RawBson> {
     } else {
         Bound::Excluded(value.into())
     }
+}
+
+/// A superset of the values of these types; `None` if an index does not keep them together.
+pub(crate) fn of_types(types: &[ElementType]) -> Option<IndexBounds> {
+    use ElementType as T;
+    let of_type = |kind: &ElementType| {
+        let example: RawBson = match kind {
+            T::Null => return Some(Interval::point(RawBson::Null)),
+            T::Double | T::Int32 | T::Int64 | T::Decimal128 => {
+                return Some(Interval {
+                    lower: Bound::Included(f64::NAN.into()),
+                    upper: Bound::Included(f64::INFINITY.into()),
+                });
+            }
+            T::String | T::Symbol => String::new().into(),
+            T::EmbeddedDocument => RawDocumentBuf::new().into(),
+            T::Binary => RawBson::Binary(Binary {
+                subtype: BinarySubtype::Generic,
+                bytes: Vec::new(),
+            }),
+            T::ObjectId => ObjectId::from_bytes([0; 12]).into(),
+            T::Boolean => false.into(),
+            T::DateTime => DateTime::MIN.into(),
+            T::Timestamp => RawBson::Timestamp(Timestamp {
+                time: 0,
+                increment: 0,
+            }),
+            _ => return None,
+        };
+        let (lower, upper) = class_range(example.as_raw_bson_ref())?;
+        Some(Interval { lower, upper })
+    };
+    Some(union(
+        types.iter().map(of_type).collect::<Option<_>>()?,
+        false,
+    ))
 }
 
 /// Strings that start with `prefix`.

@@ -79,7 +79,7 @@ pub use snapshot_transfer::{
     CHUNK_HEADER_BYTES, CHUNK_VERSION, ChunkError, CollectionSummary, Export, ImportError,
     Progress, SnapshotImport, Survey, chunk_bytes,
 };
-pub use storage_engine::{Lookup, Slice, StorageFault};
+pub use storage_engine::{ColumnBlock, ColumnScan, Lookup, Piece, Slice, StorageFault};
 pub use transaction::{
     Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };

@@ -39,6 +39,8 @@ pub enum Reply {
     },
     /// Of [`crate::Command::SetClock`].
     ClockSet,
+    /// Of [`crate::Command::ScanForArrays`].
+    ArraysScanned,
     /// The command as a whole was refused; nothing changed.
     Failed(CommandError),
 }

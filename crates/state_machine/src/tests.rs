@@ -1,5 +1,6 @@
 //! Tests of the state machine as a whole.
 
+mod array_paths;
 mod capped;
 mod checksum;
 mod claims;

@@ -17,6 +17,24 @@ pub type RangeIterator =
 /// Returns the values of keys as of one version; see [`Engine::lookup`].
 pub type Lookup = Box<dyn FnMut(&[u8]) -> Result<Option<Slice>, StorageFault> + Send>;
 
+/// Consecutive measurements of one time series, as SSTables store them.
+pub type ColumnBlock = columns::Block<Slice>;
+
+/// How the next keys of a range can be read.
+pub enum Piece {
+    /// They are those of the block, whose first rows may lie before the range.
+    Columns(ColumnBlock),
+    /// With [`Engine::range`], up to this key.
+    RowsUntil(Vec<u8>),
+}
+
+/// Divides ranges into pieces; see [`Engine::column_scan`].
+pub trait ColumnScan: Send {
+    /// The first piece from `from` to `to` (exclusive), which is not empty. The next call must start
+    /// no earlier than this one, and after the block if one was returned.
+    fn piece_at(&mut self, from: &[u8], to: &[u8]) -> Result<Piece, StorageFault>;
+}
+
 /// The format in which an engine writes its files. It reads both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TableFormat {
@@ -36,6 +54,12 @@ pub trait Engine: Send + Sync + 'static {
     /// in each table, so that nearby keys share block loads, and it uses the cache as a scan does.
     /// Like a range, it holds memtables and files until it is dropped.
     fn lookup(&self, _as_of: Version) -> Option<Lookup> {
+        None
+    }
+
+    /// Access to column blocks, if the engine has any. Like a range, it holds memtables and files
+    /// until it is dropped.
+    fn column_scan(&self, _as_of: Version) -> Option<Box<dyn ColumnScan>> {
         None
     }
 

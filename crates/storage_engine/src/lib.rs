@@ -27,7 +27,10 @@ mod versioned_map;
 
 pub use bulk_loader::BulkLoader;
 pub use checkpoint::{Checkpoint, CheckpointChunks, CheckpointReceiver, ReceiveError};
-pub use engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
+pub use engine::{
+    Batch, ColumnBlock, ColumnScan, Engine, EngineStats, Lookup, Piece, RangeIterator, TableFormat,
+    Version,
+};
 pub use engines::{
     BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,
 };

@@ -20,7 +20,9 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 use platform::{DescriptorBudget, Disk, OsDisk};
 
-use crate::engine::{Batch, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version};
+use crate::engine::{
+    Batch, ColumnScan, Engine, EngineStats, Lookup, RangeIterator, TableFormat, Version,
+};
 use crate::fault::FaultContext;
 use crate::files::{Files, corrupt, is_disk_full};
 use crate::lsm::compaction::Compactor;
@@ -39,6 +41,7 @@ use crate::lsm::view::{Memtables, RetiredViews, SealedMemtable, View, Views};
 use crate::{Checkpoint, OnFull, Readers, Slice, StorageFault};
 
 pub(crate) mod arena;
+mod column_scan;
 pub(crate) mod compaction;
 pub(crate) mod dead_ranges;
 pub(crate) mod deleted_prefixes;
@@ -423,6 +426,13 @@ impl Engine for LsmEngine {
             };
             Ok(found.and_then(|entry| entry.value))
         }))
+    }
+
+    fn column_scan(&self, as_of: Version) -> Option<Box<dyn ColumnScan>> {
+        Some(Box::new(column_scan::RunHeads::new(
+            Arc::clone(&self.shared),
+            as_of,
+        )))
     }
 
     fn look_ahead(&self, key: &[u8]) -> Result<(), StorageFault> {

@@ -2,15 +2,16 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
-from generators import large
+from generators import large, large_series
 from servers import Server
 from values import Document
 
 NAME = "plans"
+_SERIES = "series"
 _QUERIES_PER_INDEX_SET = 150
 # Relative to one key. A document costs less in a collection scan than when it is fetched.
 _FETCH_COST = 10
@@ -18,6 +19,7 @@ _SCAN_COST = 3
 # Work is excessive above this multiple of MongoDB's, plus an allowance for choices between short scans.
 _FACTOR_MAX = 2
 _ALLOWANCE = 1_500
+_BLOCK_ALLOWANCE = 1_024
 # The multiple for a blocking sort that MongoDB avoids, which also delays the first row.
 _BLOCKING_FACTOR_MAX = 1.5
 
@@ -28,7 +30,6 @@ class Work:
     documents: int
     stages: tuple[str, ...]
     indexes: tuple[str, ...]
-    has_multikey_index: bool
 
     @property
     def cost(self) -> int:
@@ -49,23 +50,7 @@ class KnownExcess:
     applies: Callable[[Document, Work], bool]
 
 
-def _mentions(value: Any, field: str) -> bool:
-    if isinstance(value, dict):
-        return field in value or any(_mentions(it, field) for it in value.values())
-    return value == f"${field}" or isinstance(value, list) and any(_mentions(it, field) for it in value)
-
-
-def _bounds_scalar_of_multikey_index(command: Document, theirs: Work) -> bool:
-    wanted = command.get("filter", command.get("query"))
-    fields = [it for it in ("time", "kind") if any(it in name for name in theirs.indexes)]
-    return theirs.has_multikey_index and any(_mentions(wanted, it) for it in fields)
-
-
 KNOWN_EXCESSES = [
-    KnownExcess(
-        "an index does not record which of its fields have held arrays, so bounds on its other fields are looser",
-        _bounds_scalar_of_multikey_index,
-    ),
     KnownExcess(
         "a key does not tell the type of a number, so `distinct` reads a document for each",
         lambda command, theirs: "DISTINCT_SCAN" in theirs.stages and command["key"] not in ("name", "state"),
@@ -81,6 +66,7 @@ def _stages(stage: Document) -> Iterator[Document]:
 
 def _work(server: Server, command: Document) -> Work:
     explained = server.require({"explain": command, "verbosity": "executionStats"})
+    explained = explained["stages"][0]["$cursor"] if "stages" in explained else explained
     plan, statistics = explained["queryPlanner"]["winningPlan"], explained["executionStats"]
     stages = list(_stages(plan.get("queryPlan", plan)))
     return Work(
@@ -88,7 +74,6 @@ def _work(server: Server, command: Document) -> Work:
         statistics["totalDocsExamined"],
         tuple(dict.fromkeys(it["stage"] for it in stages)),
         tuple(dict.fromkeys(it["indexName"] for it in stages if "indexName" in it)),
-        any(it.get("isMultiKey") for it in stages),
     )
 
 
@@ -99,6 +84,8 @@ def _answer(server: Server, command: Document) -> Any:
     if "distinct" in command:
         # Whether a missing field counts as null depends on MongoDB's plan.
         return sorted(it for it in server.require(command)["values"] if it is not None)
+    if "aggregate" in command:
+        return server.rows(command)
     if "find" not in command:
         return None
     field = next(iter(command["sort"])) if "limit" in command else "_id"
@@ -108,24 +95,40 @@ def _answer(server: Server, command: Document) -> Any:
     return values if "limit" in command else sorted(values)
 
 
-def _load(server: Server, collection: str, index_set: str, documents: list[Document]) -> None:
-    server.require({"insert": collection, "documents": documents})
-    indexes = [{"key": key, "name": "_".join(key)} for key in large.INDEX_SETS[index_set]]
+def _load(server: Server, collection: str, index_set: str) -> float:
+    """Returns how many documents one examined document stands for."""
+    if index_set == _SERIES:
+        documents = large_series.documents()
+        server.require({"create": collection, "timeseries": large_series.OPTIONS})
+        server.require({"insert": collection, "documents": documents})
+        # Only cstore's SSTables have column blocks.
+        server.run({"compact": collection})
+        buckets = server.require({"collStats": collection}).get("timeseries", {}).get("bucketCount")
+        return len(documents) / buckets if buckets else 1
+    server.require({"insert": collection, "documents": large.documents()})
+    options = {"collation": large.COLLATION} if index_set == "collated" else {}
+    indexes = [{"key": key, "name": "_".join(key), **options} for key in large.INDEX_SETS[index_set]]
     server.require({"createIndexes": collection, "indexes": indexes})
+    return 1
 
 
 def compare(mongod: Server, cstore: Server, seed: int) -> bool:
     """Prints every different answer and every excess that is not known. Returns whether there was none."""
-    documents = large.documents()
     known: Counter[str] = Counter()
     failures = cheaper = 0
-    for index_set in large.INDEX_SETS:
+    index_sets = [*large.INDEX_SETS, _SERIES]
+    for index_set in index_sets:
         collection, random = f"large_{index_set}", Random(f"{index_set} {seed}")
-        for server in (mongod, cstore):
-            _load(server, collection, index_set, documents)
+        bucket_size = _load(mongod, collection, index_set)
+        _load(cstore, collection, index_set)
         for _ in range(_QUERIES_PER_INDEX_SET):
-            command = large.query(random, collection, index_set)
+            is_series = index_set == _SERIES
+            command = large_series.query(random, collection) if is_series else large.query(random, collection, index_set)
             theirs, ours = _work(mongod, command), _work(cstore, command)
+            if is_series:
+                # Neither system fetches single measurements, and a block of ours can be larger than a bucket.
+                theirs = replace(theirs, keys=0, documents=round(theirs.documents * bucket_size), stages=("COLLSCAN", "SORT"))
+                ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=("COLLSCAN",))
             cheaper += theirs.exceeds(ours)
             reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs)), None)
             is_wrong = _answer(mongod, command) != _answer(cstore, command)
@@ -136,7 +139,7 @@ def compare(mongod: Server, cstore: Server, seed: int) -> bool:
                 known[reason] += 1
         for server in (mongod, cstore):
             server.require({"drop": collection})
-    queries = _QUERIES_PER_INDEX_SET * len(large.INDEX_SETS)
+    queries = _QUERIES_PER_INDEX_SET * len(index_sets)
     print(f"{NAME}: {queries} queries, {failures} failed, {cheaper} with much less work than in MongoDB")
     for reason, count in known.items():
         print(f"  {count} with a known excess: {reason}")

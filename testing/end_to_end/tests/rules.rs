@@ -13,7 +13,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("document", &[]),
     ("geometry", &["document"]),
     ("query_language", &["document", "geometry", "splitmix"]),
-    ("storage_engine", &["platform"]),
+    ("columns", &[]),
+    ("storage_engine", &["columns", "platform"]),
     (
         "state_machine",
         &["document", "geometry", "query_language", "storage_engine"],
@@ -188,6 +189,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
 const THIRD_PARTY: &[(&str, &[&str])] = &[
     ("splitmix", &[]),
     ("consensus", &[]),
+    ("columns", &["bson"]),
     (
         "document",
         &[

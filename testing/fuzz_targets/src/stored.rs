@@ -304,6 +304,7 @@ pub(crate) fn commands() -> Vec<Command> {
             ],
         },
         Command::AbortIndexBuild { index_id: 3 },
+        Command::ScanForArrays { collection_id: 1 },
         Command::PublishCollection {
             from: things(),
             from_id: 1,

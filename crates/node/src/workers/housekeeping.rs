@@ -1,7 +1,7 @@
 //! What a leader proposes on its own: the next step of an index build, reclaiming dropped data,
-//! forgetting sessions nobody used for half an hour, and a mark of time when nobody writes, by
-//! which it shows how far behind a member is. Commands like any other, so that every member does
-//! the same.
+//! forgetting sessions nobody used for half an hour, the scan for the array paths of older indexes,
+//! and a mark of time when nobody writes, by which it shows how far behind a member is. Commands like
+//! any other, so that every member does the same.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -109,7 +109,8 @@ impl<C: Clock> Housekeeping<C> {
             return None;
         }
         let mark = written_ms.and_then(|written_ms| self.mark(written_ms));
-        let command = mark.or_else(|| self.next_command())?;
+        let command = mark.or_else(|| self.next_command());
+        let command = command.or_else(|| self.reader.read().array_scan_command())?;
         let payload = command.encode_for(feature_level).ok()?;
         self.under_way.store(true, Ordering::Release);
         self.has_built.store(false, Ordering::Release);

@@ -15,7 +15,7 @@ use state_machine::ReadableState;
 
 use crate::aggregate::{ParsedPipeline, behind_view, with_collections};
 use crate::count::count_matches;
-use crate::distinct::{DistinctScan, distinct_values, first_name};
+use crate::distinct::{DistinctScan, distinct_values};
 use crate::find::{ParsedFind, PlannedFind, parse_find};
 use crate::pipeline_rows::InputFailure;
 use crate::planner::index_filters::IndexFilters;
@@ -173,7 +173,7 @@ fn explain_distinct(
     path: &Path,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
-    let planned = find.needing(first_name(path)).plan_afresh(state)?;
+    let planned = find.for_distinct(path).plan_afresh(state)?;
     let scan = DistinctScan::of(&planned, path);
     let winning_plan = match &scan {
         Some(scan) => doc! {

@@ -4,7 +4,7 @@ use bson::{Document, doc};
 use state_machine::ReadableState;
 
 use super::stages::{ParentStage, index_stage, to_document};
-use super::{ExecutionStats, query_planner};
+use super::{ExecutionStats, explain_planned, query_planner};
 use crate::find::PlannedFind;
 use crate::pipeline_input::Shortcut;
 use crate::request::{QueryError, Verbosity};
@@ -18,6 +18,10 @@ pub(super) fn explain(
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
     let winning_plan = match &shortcut {
+        // It examines the same measurements as its find.
+        Shortcut::Columns(_) => {
+            return explain_planned(state, planned, ParentStage::Nothing, verbosity);
+        }
         Shortcut::Sample(_) => doc! { "stage": "MULTI_ITERATOR" },
         Shortcut::Groups(groups) => {
             let mut stage = match planned.plan.covering {
@@ -58,6 +62,7 @@ fn execute(
             while rows.next_row()?.is_some() {}
             rows.counts()
         }
+        Shortcut::Columns(plan) => plan.rows(planned, state).count()?.1,
         Shortcut::Sample(mut rows) => {
             while rows.next_row()?.is_some() {}
             rows.counts()

@@ -14,6 +14,7 @@ use crate::find::{ParsedFind, PlannedFind};
 use crate::planner::near_search;
 use crate::planner::plan::{Access, IndexScan, UnionScan};
 use crate::request::{QueryError, ScanDirection};
+use state_machine::catalog::path_prefixes;
 
 /// What stands above the find in the tree of stages.
 #[derive(Clone, Copy, PartialEq)]
@@ -264,6 +265,7 @@ fn id_stage(id: &RawBson) -> Document {
         "keyPattern": { "_id": 1 },
         "indexName": "_id_",
         "isMultiKey": false,
+        "multiKeyPaths": { "_id": [] },
         "isUnique": true,
         "isSparse": false,
         "isPartial": false,
@@ -289,7 +291,7 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
             describe_bounds(intervals.map(Vec::as_slice), backward),
         );
     }
-    Ok(doc! {
+    let mut stage = doc! {
         "stage": name,
         "keyPattern": to_document(&index.key)?,
         "indexName": index.name.as_str(),
@@ -300,7 +302,16 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
         "indexVersion": 2,
         "direction": direction_name(scan.direction),
         "indexBounds": bounds,
-    })
+    };
+    if index.knows_array_paths() {
+        let fields = index.fields.iter().map(|(path, _)| path.as_str());
+        let paths = fields.map(|field| {
+            let arrays = path_prefixes(field).filter(|it| index.may_be_array(it));
+            (field.to_owned(), arrays.collect::<Vec<_>>().into())
+        });
+        stage.insert("multiKeyPaths", paths.collect::<Document>());
+    }
+    Ok(stage)
 }
 
 /// Intervals as text, in the order in which the scan meets them.

@@ -38,11 +38,14 @@ pub(crate) fn prefer_best(
     if let Some((index_id, keys)) = cache.best(&key) {
         let most = keys.max(1).saturating_mul(GROWTH_MAX);
         let is_it = |one: &Candidate| one.scan.index.id == index_id && one.is_bounded();
-        if let Some(position) = candidates.iter().position(is_it)
-            && probe::ends_within(state, &candidates[position], most)?
-        {
-            candidates[..=position].rotate_right(1);
-            return Ok(true);
+        // An index on an array has a candidate for each of several conjuncts.
+        for position in 0..candidates.len() {
+            if is_it(&candidates[position])
+                && probe::ends_within(state, &candidates[position], most)?
+            {
+                candidates[..=position].rotate_right(1);
+                return Ok(true);
+            }
         }
         cache.forget(&key);
     }

@@ -61,7 +61,17 @@ impl Candidate {
         conjunction: &Conjunction<'_>,
         sort: Option<&SortSpec>,
     ) -> Candidate {
-        let mut bounds = FieldBounds::new(index, conjunction);
+        let bounds = FieldBounds::new(index, conjunction);
+        Candidate::of_bounds(collection, index, conjunction, bounds, sort)
+    }
+
+    pub(super) fn of_bounds(
+        collection: &CollectionEntry,
+        index: &Arc<IndexEntry>,
+        conjunction: &Conjunction<'_>,
+        mut bounds: FieldBounds,
+        sort: Option<&SortSpec>,
+    ) -> Candidate {
         index_kind::adapt(index, &mut bounds.intervals);
         let has_region = geo_bounds::narrow(index, conjunction, &mut bounds.intervals);
         let keeps_order = |sort: &&SortSpec| {
@@ -322,7 +332,8 @@ fn checked_scan(
 
 /// In which direction a scan gives `sort`, whatever its bounds; `None` if it does not.
 pub(crate) fn order_of(scan: &IndexScan, sort: &SortSpec) -> Option<ScanDirection> {
-    let order = index_order(scan, 0, 0, sort).filter(|_| !scan.index.multikey);
+    let order =
+        index_order(scan, 0, 0, sort).filter(|_| !index_order::sorts_by_arrays(&scan.index, sort));
     order.map(|order| order.direction)
 }
 

@@ -5,7 +5,9 @@ use std::ops::Bound;
 use bson::RawBson;
 use document::Collation;
 use document::collation::holds_strings;
-use query_language::filter::{Disjunct, Filter, GeoCondition, Interval, OnArrays, PathBounds};
+use query_language::filter::{
+    Disjunct, Filter, GeoCondition, Interval, OnArrays, PathBounds, Presence,
+};
 use state_machine::catalog::{IndexEntry, IndexKind, PartialFilter};
 
 /// Conditions that all have to hold.
@@ -13,6 +15,8 @@ pub(crate) struct Conjunction<'a> {
     pub bounds: Vec<PathBounds<'a>>,
     /// How many of the first `bounds` come from the branch of a disjunction, and not from beside it.
     pub own_count: usize,
+    /// Paths at which a match has some value.
+    pub present: Vec<Presence<'a>>,
     /// Whether every condition has bounds.
     pub is_complete: bool,
     /// Whether a condition is a disjunction over several paths.
@@ -33,6 +37,7 @@ impl<'a> Conjunction<'a> {
         Conjunction {
             own_count: all.paths.len(),
             bounds: all.paths,
+            present: all.present,
             is_complete: all.is_complete,
             has_disjunction: all.has_disjunction,
             source: Source::Filter(filter),
@@ -48,6 +53,7 @@ impl<'a> Conjunction<'a> {
         Conjunction {
             own_count,
             bounds: all.paths,
+            present: all.present,
             is_complete: all.is_complete,
             has_disjunction: all.has_disjunction,
             source: Source::Disjunct(disjunct),
@@ -64,7 +70,9 @@ impl<'a> Conjunction<'a> {
     /// and some bounds hold only without arrays.
     pub fn suits(&self, bounds: &PathBounds<'_>, index: &IndexEntry) -> bool {
         let is_scalar = matches!(index.kind, IndexKind::Ordered | IndexKind::Hashed { .. });
-        if matches!(bounds.on_arrays, OnArrays::Invalid) && (index.multikey || !is_scalar) {
+        if matches!(bounds.on_arrays, OnArrays::Invalid)
+            && (!is_scalar || index.may_hold_arrays(&bounds.path))
+        {
             return false;
         }
         let end_has_strings = |end: &Bound<RawBson>| match end {

@@ -35,8 +35,7 @@ impl Covering {
         needed: &BTreeSet<String>,
         sort: Option<&SortSpec>,
     ) -> Option<Covering> {
-        if index.multikey || index.is_id() || index.collation.is_some() || !index.kind.is_ordered()
-        {
+        if index.is_id() || index.collation.is_some() || !index.kind.is_ordered() {
             return None;
         }
         let sorted = sort.iter().flat_map(|sort| sort.fields());
@@ -45,7 +44,10 @@ impl Covering {
         let is_suffix = |name: &str| name == "_id" && layout == Layout::Clustered;
         let is_there = |name: &str| {
             let mut fields = index.fields.iter();
-            is_suffix(name) || !name.contains('.') && fields.any(|(path, _)| path.as_str() == name)
+            is_suffix(name)
+                || !name.contains('.')
+                    && !index.may_hold_arrays(name)
+                    && fields.any(|(path, _)| path.as_str() == name)
         };
         let mut all = needed
             .iter()

@@ -1,21 +1,26 @@
 //! Assigns the bounds of a conjunction to the fields of one index.
 //!
-//! Bounds of several conjuncts on one field are intersected only where no document ever had an
-//! array along a field of the index; with arrays each conjunct may be satisfied by another element.
-//! For the same reason two fields of such an index that share the beginning of their paths are
-//! bounded together only by one `$elemMatch`.
+//! Where a path has an array, each conjunct may be satisfied by another member. Bounds whose paths
+//! have an array in common are therefore used together only if they come from one `$elemMatch` on
+//! it. Otherwise the index offers one scan for each choice among them.
 
 use std::cmp::Reverse;
+use std::ptr;
 
-use document::path::{Path, split_first};
+use bson::RawBsonRef;
+use document::path::Path;
 use query_language::filter::{Interval, KeyPattern, OnArrays, PathBounds};
-use state_machine::catalog::IndexEntry;
+use state_machine::catalog::{IndexEntry, path_prefixes};
 
 use super::conjunction::Conjunction;
 use super::{bounds, index_kind};
 
 /// Bounds that are searched for the narrowest of several `$elemMatch`.
 const SIBLINGS_MAX: usize = 32;
+/// Bounds on paths with arrays that one scan uses. Each is compared with all others.
+const COMBINED_MAX: usize = 64;
+/// Scans of one index for different conjuncts.
+const CHOICES_MAX: usize = 8;
 
 /// What a scan requires of each entry.
 #[derive(Clone)]
@@ -29,22 +34,50 @@ pub(super) struct FieldBounds {
 }
 
 impl FieldBounds {
+    /// The bounds that look narrowest.
     pub fn new(index: &IndexEntry, conjunction: &Conjunction<'_>) -> FieldBounds {
-        let is_suitable = |bounds: &&PathBounds<'_>| {
-            conjunction.suits(bounds, index) && index_kind::holds(index, bounds)
-        };
+        FieldBounds::including(index, conjunction, &mut Vec::new())
+    }
+
+    /// Bounds that use conjuncts which [`FieldBounds::new`] has to leave out. Only counting keys can
+    /// tell which are narrower.
+    pub fn alternatives(index: &IndexEntry, conjunction: &Conjunction<'_>) -> Vec<FieldBounds> {
+        if !index.multikey || conjunction.bounds.len() < 2 {
+            return Vec::new();
+        }
+        let mut tried = Vec::new();
+        let mut all = vec![FieldBounds::including(index, conjunction, &mut tried)];
+        let positions = (0..index.fields.len()).filter(|it| index_kind::is_multikey(index, *it));
+        let untried = positions.flat_map(|position| usable(index, conjunction, position));
+        let untried = untried.filter(|it| bounds::is_selective(&it.intervals));
+        for next in untried.take(COMBINED_MAX) {
+            if all.len() == CHOICES_MAX || tried.iter().any(|it| ptr::eq(*it, next)) {
+                continue;
+            }
+            let mut on_arrays = vec![next];
+            let choice = FieldBounds::including(index, conjunction, &mut on_arrays);
+            tried.extend(on_arrays);
+            if all.iter().all(|it| it.intervals != choice.intervals) {
+                all.push(choice);
+            }
+        }
+        all.split_off(1)
+    }
+
+    /// Uses the conjuncts in `on_arrays`, and adds the others on paths with arrays that it uses.
+    fn including<'c, 'a>(
+        index: &IndexEntry,
+        conjunction: &'c Conjunction<'a>,
+        on_arrays: &mut Vec<&'c PathBounds<'a>>,
+    ) -> FieldBounds {
         let mut all = Vec::with_capacity(index.fields.len());
         let mut patterns = Vec::new();
-        let mut on_arrays: Vec<&PathBounds<'_>> = Vec::new();
         let mut enforced = 0;
-        for (position, (field, _)) in index.fields.iter().enumerate() {
-            let on_field = conjunction.bounds.iter();
-            let on_field = on_field.filter(|bounds| bounds.path == field.as_str());
-            let mut used: Vec<&PathBounds<'_>> = on_field.filter(is_suitable).collect();
-            if index_kind::is_multikey(index, position) {
-                used.retain(|next| on_arrays.iter().all(|known| share_an_entry(known, next)));
-                used = narrowest(&used, &conjunction.bounds).into_iter().collect();
-                on_arrays.extend(&used);
+        for position in 0..index.fields.len() {
+            let mut used = usable(index, conjunction, position);
+            let is_multikey = index_kind::is_multikey(index, position);
+            if is_multikey {
+                used.retain(|next| combine(index, on_arrays, next));
             }
             let intervals = intersection(&used);
             if !index_kind::is_derived(index, position) {
@@ -53,7 +86,7 @@ impl FieldBounds {
                     let pattern = bounds.pattern.as_ref();
                     let pattern = pattern.filter(|_| !bounds::are_points(&intervals));
                     patterns.extend(pattern.map(|pattern| (position, pattern.clone())));
-                    enforced += usize::from(match index.multikey {
+                    enforced += usize::from(match is_multikey {
                         true => matches!(bounds.on_arrays, OnArrays::Exact),
                         false => bounds.exact || pattern.is_some(),
                     });
@@ -70,50 +103,81 @@ impl FieldBounds {
     }
 }
 
-fn intersection(conjuncts: &[&PathBounds<'_>]) -> Vec<Interval> {
-    let Some((first, others)) = conjuncts.split_first() else {
-        return bounds::everything();
-    };
-    others.iter().fold(first.intervals.clone(), |common, next| {
-        bounds::intersect(&common, &next.intervals)
-    })
+/// The conjuncts that can bound one field; the narrowest first if it has arrays.
+fn usable<'c, 'a>(
+    index: &IndexEntry,
+    conjunction: &'c Conjunction<'a>,
+    position: usize,
+) -> Vec<&'c PathBounds<'a>> {
+    let path = index.fields[position].0.as_str();
+    let on_field = conjunction.bounds.iter().filter(|it| it.path == path);
+    let mut usable: Vec<_> = on_field
+        .filter(|it| conjunction.suits(it, index) && index_kind::holds(index, it))
+        .collect();
+    if index_kind::is_multikey(index, position) {
+        if index.sparse && path.contains('.') {
+            // It has no entry for a member that lacks all fields, though another member has one.
+            usable.retain(|it| !it.intervals.iter().any(|it| it.contains(RawBsonRef::Null)));
+        }
+        usable.sort_by_cached_key(|it| apparent_width(it, &conjunction.bounds));
+    }
+    usable
 }
 
-fn narrowest<'c, 'a>(
-    conjuncts: &[&'c PathBounds<'a>],
-    all: &[PathBounds<'a>],
-) -> Option<&'c PathBounds<'a>> {
-    conjuncts.iter().copied().min_by_key(|conjunct| {
-        let siblings = all.iter().take(SIBLINGS_MAX);
-        let siblings = siblings.filter(|other| common_array(conjunct, other).is_some());
-        let sibling_points = siblings.filter(|it| bounds::is_single_point(&it.intervals));
-        let intervals = &conjunct.intervals;
-        (
-            !bounds::is_single_point(intervals),
-            !bounds::are_points(intervals),
-            !bounds::is_selective(intervals),
-            Reverse(sibling_points.count()),
-            !matches!(conjunct.on_arrays, OnArrays::Member(_)),
-        )
-    })
+/// Adds `next` to `chosen` if all of them hold in one entry, and returns whether it is among them.
+fn combine<'c, 'a>(
+    index: &IndexEntry,
+    chosen: &mut Vec<&'c PathBounds<'a>>,
+    next: &'c PathBounds<'a>,
+) -> bool {
+    if chosen.iter().any(|it| ptr::eq(*it, next)) {
+        return true;
+    }
+    let fits =
+        chosen.len() < COMBINED_MAX && chosen.iter().all(|it| share_an_entry(index, it, next));
+    chosen.extend(fits.then_some(next));
+    fits
+}
+
+/// By halves, because each `$ne` adds an interval that all later steps would copy.
+fn intersection(conjuncts: &[&PathBounds<'_>]) -> Vec<Interval> {
+    match conjuncts {
+        [] => bounds::everything(),
+        [only] => only.intervals.clone(),
+        _ => {
+            let (left, right) = conjuncts.split_at(conjuncts.len() / 2);
+            bounds::intersect(&intersection(left), &intersection(right))
+        }
+    }
+}
+
+fn apparent_width(conjunct: &PathBounds<'_>, all: &[PathBounds<'_>]) -> impl Ord + use<> {
+    let siblings = all.iter().take(SIBLINGS_MAX);
+    let siblings = siblings.filter(|other| common_array(conjunct, other).is_some());
+    let sibling_points = siblings.filter(|it| bounds::is_single_point(&it.intervals));
+    let intervals = &conjunct.intervals;
+    (
+        !bounds::is_single_point(intervals),
+        !bounds::are_points(intervals),
+        !bounds::is_selective(intervals),
+        Reverse(sibling_points.count()),
+        !matches!(conjunct.on_arrays, OnArrays::Member(_)),
+    )
 }
 
 /// The path of the array, if both come from one `$elemMatch`.
 fn common_array<'a>(left: &PathBounds<'a>, right: &PathBounds<'_>) -> Option<&'a Path> {
     match (left.on_arrays, right.on_arrays) {
-        (OnArrays::Member(one), OnArrays::Member(other)) if std::ptr::eq(one, other) => Some(one),
+        (OnArrays::Member(one), OnArrays::Member(other)) if ptr::eq(one, other) => Some(one),
         _ => None,
     }
 }
 
 /// Whether a document that satisfies both is sure to have one entry that lies in both.
-fn share_an_entry(left: &PathBounds<'_>, right: &PathBounds<'_>) -> bool {
-    let common_bytes = common_array(left, right).map_or(0, |path| path.as_str().len() + ".".len());
-    match (
-        left.path.get(common_bytes..),
-        right.path.get(common_bytes..),
-    ) {
-        (Some(left), Some(right)) => split_first(left).0 != split_first(right).0,
-        _ => false,
-    }
+fn share_an_entry(index: &IndexEntry, left: &PathBounds<'_>, right: &PathBounds<'_>) -> bool {
+    let member_bytes = common_array(left, right).map(|path| path.as_str().len());
+    let pairs = path_prefixes(&left.path).zip(path_prefixes(&right.path));
+    pairs
+        .take_while(|(left, right)| left == right)
+        .all(|(path, _)| Some(path.len()) <= member_bytes || !index.may_be_array(path))
 }

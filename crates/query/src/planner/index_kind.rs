@@ -63,6 +63,14 @@ pub(crate) fn forms(
             forms.extend(index.over_path(&bounds.path));
         }
     }
+    for wanted in conjunction.present.iter().take(WILDCARD_PATHS_MAX) {
+        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(wanted.path);
+        if !forms.iter().any(is_there)
+            && (wanted.holds_below_arrays || index.has_no_arrays_above(wanted.path))
+        {
+            forms.extend(index.over_subtree(wanted.path));
+        }
+    }
     forms.extend(prefix);
     forms
 }
@@ -87,9 +95,11 @@ pub(crate) fn no_plan() -> QueryError {
 /// Whether these bounds can be looked for in `index`, or in the one that it is a view of.
 pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
-        IndexKind::WildcardPath { path, .. } if *path == bounds.path => {
-            bounds.intervals.iter().all(is_of_one_class)
-        }
+        IndexKind::WildcardPath {
+            path,
+            with_subpaths,
+            ..
+        } if *path == bounds.path => !with_subpaths && bounds.intervals.iter().all(is_of_one_class),
         IndexKind::WildcardPrefix { position } => {
             let mut prefix = index.fields[..*position].iter();
             prefix.any(|(path, _)| path.as_str() == bounds.path)
@@ -105,7 +115,7 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
 /// The path that stands in this field of every entry.
 pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
     match &index.kind {
-        IndexKind::WildcardPath { path, position } if *position == field => Some(path),
+        IndexKind::WildcardPath { path, position, .. } if *position == field => Some(path),
         _ => None,
     }
 }
@@ -122,15 +132,21 @@ pub(crate) fn narrows_prefix(index: &IndexEntry) -> bool {
 
 /// Whether a document may have several values in this field.
 pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
-    match index.kind {
-        IndexKind::WildcardPath { position, .. } => index.multikey && field == position + 1,
-        _ => index.multikey,
-    }
+    let is_regular =
+        matches!(index.kind, IndexKind::WildcardPath { position, .. } if field != position + 1);
+    !is_regular && index.may_hold_arrays(index.fields[field].0.as_str())
 }
 
 /// Whether a scan meets a document once for each of its wildcard values.
 pub(crate) fn repeats_documents(index: &IndexEntry) -> bool {
-    matches!(index.kind, IndexKind::WildcardPrefix { .. })
+    matches!(
+        index.kind,
+        IndexKind::WildcardPrefix { .. }
+            | IndexKind::WildcardPath {
+                with_subpaths: true,
+                ..
+            }
+    )
 }
 
 /// Turns intervals of values into intervals of what the index holds.
@@ -139,8 +155,16 @@ pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
         IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) | IndexKind::Geo(_) => {}
         IndexKind::Hashed { field } => bounds[*field] = hashes(&bounds[*field]),
         IndexKind::WildcardPrefix { .. } => {}
-        IndexKind::WildcardPath { path, position } => {
+        IndexKind::WildcardPath {
+            path,
+            position,
+            with_subpaths,
+        } => {
             bounds[*position] = vec![Interval::point(RawBson::String(path.clone()))];
+            bounds[*position].extend(with_subpaths.then(|| Interval {
+                lower: Bound::Included(RawBson::String(format!("{path}."))),
+                upper: Bound::Excluded(RawBson::String(format!("{path}/"))),
+            }));
         }
     }
 }

@@ -3,10 +3,9 @@
 use std::ops::Bound;
 
 use document::key_encoding::Direction;
-use document::path::split_first;
 use query_language::filter::Interval;
 use query_language::sort::SortSpec;
-use state_machine::catalog::IndexEntry;
+use state_machine::catalog::{IndexEntry, path_prefixes};
 
 use super::plan::IndexScan;
 use super::{bounds, index_kind};
@@ -35,8 +34,10 @@ pub(super) fn index_order(
     let mut exploded_fields = 0;
     let mut next = 0;
     for wanted in sort.fields() {
-        let fixed_field = (0..fixed)
-            .find(|&position| index.fields[position].0.as_str() == wanted.path && !index.multikey);
+        let fixed_field = (0..fixed).find(|&position| {
+            index.fields[position].0.as_str() == wanted.path
+                && !index_kind::is_multikey(index, position)
+        });
         if fixed_field.is_some() {
             continue;
         }
@@ -70,15 +71,25 @@ pub(super) fn index_order(
     })
 }
 
+/// Whether the entries of one document may differ in a field of `sort`.
+pub(crate) fn sorts_by_arrays(index: &IndexEntry, sort: &SortSpec) -> bool {
+    sort.fields()
+        .iter()
+        .any(|it| index.may_hold_arrays(&it.path))
+}
+
 /// Bounds, no narrower than `narrow`, within which a multikey index can give `sort`.
 ///
 /// A document sorts by the first of all its keys, even if a later one is the reason it matches. So
-/// the scan has to begin at the very first value of the sort fields, any of which may hold arrays.
+/// the scan has to begin at the very first value of the sort fields that hold arrays.
 pub(super) fn multikey_bounds(
     index: &IndexEntry,
     narrow: &[Vec<Interval>],
     sort: &SortSpec,
 ) -> Option<Vec<Vec<Interval>>> {
+    if !sorts_by_arrays(index, sort) {
+        return Some(narrow.to_vec());
+    }
     // A sparse index lacks the null key of an array member without the field.
     let has_positions = index.fields.iter().any(|(path, _)| path.has_positions());
     if !index.kind.is_ordered() || index.sparse || has_positions {
@@ -92,6 +103,8 @@ pub(super) fn multikey_bounds(
         .map(|((path, _), intervals)| {
             let path = path.as_str();
             match sorted.iter().position(|field| field.path == path) {
+                // Such bounds select whole documents.
+                _ if !index.may_hold_arrays(path) => Some(intervals.clone()),
                 Some(0) => {
                     let (lower, upper) = match sorted[0].direction {
                         Direction::Ascending => (Bound::Unbounded, intervals.last()?.upper.clone()),
@@ -104,9 +117,13 @@ pub(super) fn multikey_bounds(
                 Some(_) => Some(bounds::everything()),
                 None => {
                     // Bounds on another field of the same array would select among its members.
-                    let mut roots = sorted.iter().map(|field| split_first(&field.path).0);
+                    let is_sorted = |array: &str| {
+                        sorted
+                            .iter()
+                            .any(|field| path_prefixes(&field.path).any(|it| it == array))
+                    };
                     let selects = !bounds::is_everything(intervals)
-                        && roots.any(|root| root == split_first(path).0);
+                        && path_prefixes(path).any(|it| index.may_be_array(it) && is_sorted(it));
                     (!selects).then(|| intervals.clone())
                 }
             }

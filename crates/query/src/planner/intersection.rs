@@ -35,8 +35,10 @@ pub(crate) fn worthwhile(
     let differs = |other: &&Candidate| {
         let fields = &best.scan.index.fields;
         let mut theirs = other.scan.index.fields.iter();
+        // Two scans of one index are for different members of an array.
         is_in_id_order(&other.scan)
-            && theirs.all(|(path, _)| fields.iter().all(|(known, _)| known != path))
+            && (other.scan.index.id == best.scan.index.id
+                || theirs.all(|(path, _)| fields.iter().all(|(known, _)| known != path)))
     };
     let Some(other) = others.iter().find(differs) else {
         return Ok(None);

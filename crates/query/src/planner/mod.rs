@@ -9,14 +9,14 @@ pub(crate) mod bounds;
 mod cached_choice;
 pub(crate) mod candidate;
 mod choice;
-mod conjunction;
+pub(crate) mod conjunction;
 mod contest;
 pub(crate) mod covering;
 mod field_bounds;
 pub(crate) mod geo_bounds;
 pub(crate) mod index_filters;
 pub(crate) mod index_kind;
-mod index_order;
+pub(crate) mod index_order;
 mod intersection;
 pub(crate) mod key_limits;
 pub(crate) mod near_search;
@@ -27,6 +27,7 @@ mod point_read;
 mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
+pub(crate) mod series_ends;
 pub(crate) mod series_scan;
 pub(crate) mod text_search;
 pub(crate) mod time_series;
@@ -48,6 +49,7 @@ use state_machine::{CommandError, ReadableState};
 use crate::request::{Hint, QueryError, ScanDirection};
 use candidate::{self as one_index, Candidate};
 use conjunction::Conjunction;
+use field_bounds::FieldBounds;
 use key_limits::KeyLimits;
 use plan::{Access, Plan};
 use requirements::Requirements;
@@ -81,8 +83,11 @@ pub(crate) fn choose(
         Some(hint) if wanted.allowed_indexes.is_none() => {
             let forms = index_kind::forms(hinted_index(collection, hint)?, &conjunction);
             let index = forms.first().ok_or_else(index_kind::no_plan)?;
-            let candidate = candidate(collection, index, &conjunction, wanted);
-            return Ok(candidate.into_plan(wanted));
+            let mut scans: Vec<_> = scans_of(collection, index, &conjunction, wanted).collect();
+            if probe::is_a_choice(&scans) {
+                probe::prefer_shortest(state, &mut scans)?;
+            }
+            return Ok(scans.swap_remove(0).into_plan(wanted));
         }
         _ if conjunction.is_void() => return Ok(Plan::nothing()),
         _ => {}
@@ -139,16 +144,17 @@ fn candidates(
         if !wanted.allows(&index) {
             continue;
         }
-        let made = || candidate(collection, &index, conjunction, wanted);
+        let made = || scans_of(collection, &index, conjunction, wanted);
         if !one_index::may_be_eligible(&index, conjunction, wanted.sort) {
-            debug_assert!(!made().is_eligible(), "an index was left out");
+            debug_assert!(!made().any(|it| it.is_eligible()), "an index was left out");
             continue;
         }
-        let candidate = made();
         let sort = wanted.sort.filter(|_| wanted.rows_max.is_some());
-        let widened = sort.and_then(|sort| candidate.widened(collection, conjunction, sort));
-        candidates.push(candidate);
-        candidates.extend(widened);
+        for candidate in made() {
+            let widened = sort.and_then(|sort| candidate.widened(collection, conjunction, sort));
+            candidates.push(candidate);
+            candidates.extend(widened);
+        }
     }
     candidates.retain(|candidate| candidate.is_eligible() || candidate.is_exclusion());
     // A stable sort: equal ones keep the order of creation.
@@ -156,17 +162,23 @@ fn candidates(
     candidates
 }
 
-fn candidate(
-    collection: &CollectionEntry,
-    index: &Arc<IndexEntry>,
-    conjunction: &Conjunction<'_>,
-    wanted: &Requirements<'_>,
-) -> Candidate {
-    let candidate = Candidate::new(collection, index, conjunction, wanted.sort);
-    match &wanted.needed {
-        Some(needed) => candidate.covering(collection.layout, needed, wanted.sort),
-        None => candidate,
-    }
+/// One scan of `index`, and more if conjuncts on its arrays exclude each other.
+fn scans_of<'a>(
+    collection: &'a CollectionEntry,
+    index: &'a Arc<IndexEntry>,
+    conjunction: &'a Conjunction<'_>,
+    wanted: &'a Requirements<'_>,
+) -> impl Iterator<Item = Candidate> + 'a {
+    let first = Candidate::new(collection, index, conjunction, wanted.sort);
+    let others = FieldBounds::alternatives(index, conjunction).into_iter();
+    let others =
+        others.map(|it| Candidate::of_bounds(collection, index, conjunction, it, wanted.sort));
+    std::iter::once(first)
+        .chain(others)
+        .map(|it| match &wanted.needed {
+            Some(needed) => it.covering(collection.layout, needed, wanted.sort),
+            None => it,
+        })
 }
 
 /// The most frequent find of all, so nothing else is worked out before it.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use document::Collation;
+use query_language::aggregation::GroupEnds;
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
@@ -23,6 +24,8 @@ pub(crate) struct Requirements<'a> {
     pub collation: Option<&'a Collation>,
     /// The skip and the limit together; `None` without a limit.
     pub rows_max: Option<u64>,
+    /// Set if the reader groups all rows, and needs only the ends of each group.
+    pub group_ends: Option<&'a GroupEnds>,
     /// What trial runs may use, and what ends them.
     pub resources: &'a QueryResources,
     pub interrupt: &'a Interrupt,

@@ -2,18 +2,23 @@
 
 use std::ops::{Bound, RangeInclusive};
 
-use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument};
+use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::Collation;
 use document::key_encoding::{self, Direction};
+use document::order::{TypeClass, type_class};
 use document::path::{Path, index_keys_in};
 use query_language::filter::{Interval, OnArrays, PathBounds};
 use state_machine::catalog::time_series::{SERIES_BYTES_MAX, TimeSeries};
-use state_machine::keyspace;
+use state_machine::{ColumnBlock, Piece, ReadableState, keyspace};
 
 use super::bounds::{self, KeyRange};
 use super::conjunction::Conjunction;
-use crate::request::ScanDirection;
+use super::series_ends::SeriesEnds;
+use crate::request::{QueryError, ScanDirection};
 use crate::scan::key_check::KeyCheck;
+
+/// Pieces among which planning looks for a column block.
+const PROBED_PIECES_MAX: usize = 8;
 
 /// A scan of one time range in each of some series.
 #[derive(Debug, Clone)]
@@ -25,7 +30,16 @@ pub(crate) struct SeriesScan {
     /// Milliseconds since the epoch.
     pub times: RangeInclusive<i64>,
     pub direction: ScanDirection,
+    /// Set if it may leave out the middle of each series.
+    pub ends: Option<SeriesEnds>,
+    /// Whether the measurements of one meta value within `times` either all match or all do not.
+    pub decides_by_series: bool,
+    /// Whether its reader can take column blocks.
+    pub offers_columns: bool,
+    meta_field: Option<String>,
     conditions: Vec<MetaCondition>,
+    /// Other top-level fields that a match has, with a value in these intervals.
+    value_bounds: Vec<(String, Vec<Interval>)>,
 }
 
 /// Bounds on a path inside the meta value.
@@ -44,15 +58,27 @@ impl SeriesScan {
             names_series: false,
             times: i64::MIN..=i64::MAX,
             direction: ScanDirection::Forward,
+            ends: None,
+            decides_by_series: conjunction.is_complete,
+            offers_columns: false,
+            meta_field: series.meta_field.clone(),
             conditions: Vec::new(),
+            value_bounds: Vec::new(),
         };
         let mut times = bounds::everything();
         for conjunct in &conjunction.bounds {
             if conjunct.path == series.time_field {
                 times = bounds::intersect(&times, &conjunct.intervals);
-            } else if series.is_meta_path(&conjunct.path)
-                && !matches!(conjunct.on_arrays, OnArrays::Invalid)
-            {
+                scan.decides_by_series &= conjunct.exact;
+            } else if !series.is_meta_path(&conjunct.path) {
+                scan.decides_by_series = false;
+                if conjunct.intervals.iter().all(is_of_numbers_or_dates)
+                    && !conjunct.path.contains('.')
+                {
+                    scan.value_bounds
+                        .push((conjunct.path.to_string(), conjunct.intervals.clone()));
+                }
+            } else if !matches!(conjunct.on_arrays, OnArrays::Invalid) {
                 let collation = conjunction.collation.filter(|_| conjunct.collated);
                 scan.add_condition(conjunct, collation);
                 if !scan.names_series
@@ -65,6 +91,7 @@ impl SeriesScan {
                 }
             }
         }
+        scan.decides_by_series &= times.len() <= 1;
         match hull(&times) {
             Some(times) => scan.times = times,
             None => scan.spans.clear(),
@@ -75,6 +102,71 @@ impl SeriesScan {
     /// Whether it can skip anything.
     pub fn is_bounded(&self) -> bool {
         !self.conditions.is_empty() || self.times != (i64::MIN..=i64::MAX) || self.spans.is_empty()
+    }
+
+    /// Whether the header of a column block can show that it has no match.
+    pub fn skips_blocks(&self) -> bool {
+        self.is_bounded() || !self.value_bounds.is_empty()
+    }
+
+    /// Whether its first column block has minima and maxima that the bounds on values can exclude.
+    pub fn skips_by_values(&self, state: &dyn ReadableState) -> Result<bool, QueryError> {
+        if self.value_bounds.is_empty() {
+            return Ok(false);
+        }
+        let mut names = self.value_bounds.iter().map(|(name, _)| name);
+        let block = self.first_block(state)?;
+        Ok(block.is_some_and(|block| names.any(|it| block.extremes(it).is_some())))
+    }
+
+    /// The same scan for every measurement of its series and times.
+    pub fn without_value_bounds(&self) -> SeriesScan {
+        SeriesScan {
+            value_bounds: Vec::new(),
+            ..self.clone()
+        }
+    }
+
+    /// A column block near its start. Without one, a collection scan may be better: it can use workers.
+    pub fn first_block(
+        &self,
+        state: &dyn ReadableState,
+    ) -> Result<Option<ColumnBlock>, QueryError> {
+        let (Some(mut pieces), Some((from, to))) = (state.column_scan(), self.spans.first()) else {
+            return Ok(None);
+        };
+        let mut from = from.clone();
+        for _ in 0..PROBED_PIECES_MAX {
+            match pieces.piece_at(&from, to)? {
+                Piece::Columns(block) => return Ok(Some(block)),
+                Piece::RowsUntil(until) if until < *to => from = until,
+                Piece::RowsUntil(_) => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// False if the meta value of a block shows that its series has no match.
+    pub fn includes_series_of_block(&self, block: &ColumnBlock) -> bool {
+        self.conditions.is_empty()
+            || constants_of(block, &self.meta_field)
+                .is_none_or(|meta| self.includes_series_of(&meta))
+    }
+
+    /// False if the minima and maxima of a block show that it has no match.
+    pub fn includes_values_of(&self, block: &ColumnBlock) -> bool {
+        self.value_bounds.iter().all(|(name, intervals)| {
+            let overlaps = |[least, greatest]: &[RawBsonRef<'_>; 2]| {
+                let values = Interval {
+                    lower: Bound::Included((*least).into()),
+                    upper: Bound::Included((*greatest).into()),
+                };
+                !bounds::intersect(intervals, &[values]).is_empty()
+            };
+            block
+                .extremes(name)
+                .is_none_or(|all| all.iter().any(overlaps))
+        })
     }
 
     /// False if no measurement of this one's series can match. Equal meta values have equal index
@@ -97,6 +189,33 @@ impl SeriesScan {
             });
         }
     }
+}
+
+fn is_of_numbers_or_dates(interval: &Interval) -> bool {
+    let class = |end: &Bound<RawBson>| match end {
+        Bound::Included(value) | Bound::Excluded(value) => {
+            Some(type_class(value.as_raw_bson_ref()))
+        }
+        Bound::Unbounded => None,
+    };
+    [&interval.lower, &interval.upper]
+        .iter()
+        .all(|end| matches!(class(end), Some(TypeClass::Number | TypeClass::DateTime)))
+}
+
+/// A document of these fields, if each is the same in all rows of `block`.
+pub(crate) fn constants_of<'n>(
+    block: &ColumnBlock,
+    names: impl IntoIterator<Item = &'n String>,
+) -> Option<RawDocumentBuf> {
+    let mut bytes = vec![0; 4];
+    for name in names {
+        block.append_constant(name, &mut bytes)?;
+    }
+    bytes.push(0);
+    let length = u32::try_from(bytes.len()).ok()?;
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    RawDocumentBuf::from_bytes(bytes).ok()
 }
 
 /// The keys that start with `prefix`, itself a prefix of documents' keys.

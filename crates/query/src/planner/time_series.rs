@@ -10,6 +10,7 @@ use super::bounds;
 use super::conjunction::Conjunction;
 use super::plan::{Access, IndexScan, Plan};
 use super::requirements::Requirements;
+use super::series_ends::SeriesEnds;
 use super::series_scan::{SeriesScan, span_of};
 use crate::request::{Hint, QueryError, ScanDirection};
 use crate::scan::measurements::Measurements;
@@ -31,6 +32,9 @@ pub(crate) fn choose(
     if wanted.filter.near().is_some() {
         return plan_near(state, collection, scan, wanted, needs_keys);
     }
+    // The end of a series is searched before it is read, so the filter must not be random.
+    let ends = SeriesEnds::of(series, wanted).filter(|_| conjunction.is_complete && !needs_keys);
+    let is_grouped = ends.is_some() && wanted.rows_max.is_none();
     let mut indexes = collection.indexes.iter();
     if !indexes.any(|index| index.is_series_order() && is_hinted(index, wanted.hint)) {
         let plan = super::choose(state, collection, wanted)?;
@@ -38,10 +42,16 @@ pub(crate) fn choose(
             Access::Nothing => true,
             Access::Collection(direction) => {
                 scan.direction = *direction;
-                !scan.is_bounded() && !needs_keys && time_order(series, wanted).is_none()
+                !scan.is_bounded()
+                    && ends.is_none()
+                    && !needs_keys
+                    && time_order(series, wanted).is_none()
+                    && !scan.skips_by_values(state)?
             }
             Access::Index(index) => {
-                wanted.hint.is_some() || !scan.names_series || adds_bounds(series, index)
+                let is_whole = bounds::is_everything(&index.bounds[0]);
+                let has_rival = scan.names_series || is_grouped && is_whole;
+                wanted.hint.is_some() || !has_rival || adds_bounds(series, index)
             }
             _ => !needs_keys,
         };
@@ -51,10 +61,13 @@ pub(crate) fn choose(
     }
     let mut must_sort = wanted.sort.is_some_and(|sort| !sort.is_empty());
     if let Some(direction) = time_order(series, wanted)
+        && !is_grouped
         && let Some(only) = only_series(state, &scan)?
     {
         (scan.spans, scan.direction, must_sort) = (vec![span_of(&only)], direction, false);
     }
+    scan.ends =
+        ends.filter(|_| (must_sort || is_grouped) && scan.direction == ScanDirection::Forward);
     Ok(plan_of(scan, must_sort))
 }
 
@@ -145,10 +158,10 @@ fn only_series(
     state: &dyn ReadableState,
     scan: &SeriesScan,
 ) -> Result<Option<Vec<u8>>, QueryError> {
-    let mut measurements = Measurements::new(scan.clone());
+    let mut measurements = Measurements::new(scan.without_value_bounds());
     let mut found = None;
     for _ in 0..PROBED_KEYS_MAX {
-        match measurements.next(state)? {
+        match measurements.next(state, None)? {
             ScanStep::Item(_) if found.is_some() => break,
             ScanStep::Item(_) => found = Some(measurements.leave_series().to_vec()),
             ScanStep::Skipped => {}

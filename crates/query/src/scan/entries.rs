@@ -52,6 +52,13 @@ pub(crate) struct Entries {
     fetcher: Fetcher,
 }
 
+/// How the entries of an index lead to documents.
+#[derive(Clone, Copy)]
+pub(super) struct EntryLayout {
+    pub is_id: bool,
+    pub unique: bool,
+}
+
 /// A document and the id part of its key.
 pub(crate) struct FetchedDocument {
     pub id: Vec<u8>,
@@ -138,6 +145,24 @@ impl Entries {
             };
             self.current = Some(RangeScan::new(state, from, to, self.direction));
         }
+    }
+
+    /// Set if it reads key ranges in which each entry gives another document, unless it is long.
+    pub(super) fn plain_layout(&self) -> Option<EntryLayout> {
+        let has_spans = matches!(self.ranges.front(), Some(KeyRange::Span(..)));
+        (has_spans && self.check.is_none() && self.seen.is_none()).then_some(EntryLayout {
+            is_id: self.is_id,
+            unique: self.unique,
+        })
+    }
+
+    pub(super) fn direction(&self) -> ScanDirection {
+        self.direction
+    }
+
+    /// The scan of the range that it is in.
+    pub(super) fn current(&mut self) -> &mut Option<RangeScan> {
+        &mut self.current
     }
 
     /// See [`crate::Suspend`].

@@ -13,6 +13,7 @@ use state_machine::{ReadableState, Slice};
 use super::entries::{Entries, Entry};
 use super::entry_order::{self, EntryOrder};
 use super::step::{ScanCounts, ScanStep};
+use crate::planner::index_order::sorts_by_arrays;
 use crate::planner::plan::IndexScan;
 use crate::request::QueryError;
 
@@ -36,7 +37,7 @@ pub(crate) fn is_possible(
     let index = &scan.index;
     index.kind.is_ordered()
         && !index.is_id()
-        && !index.multikey
+        && !sorts_by_arrays(index, sort)
         && index.collation.as_ref() == collation
         && entry_order::positions(index, sort).is_some()
 }
@@ -70,7 +71,9 @@ impl KeySort {
         match self.entries.next(state)? {
             ScanStep::Item(entry) => {
                 counts.keys += 1;
-                if let Some(key) = self.order.key(&entry, &self.sort, state, counts)? {
+                if self.entries.is_first_of_document(&entry)
+                    && let Some(key) = self.order.key(&entry, &self.sort, state, counts)?
+                {
                     sorter.push(key, record_of(&entry))?;
                 }
             }

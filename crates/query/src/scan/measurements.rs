@@ -1,12 +1,14 @@
 //! Runs a [`SeriesScan`]: reads the time range of one series after the other, and seeks over the
-//! rest. It costs the measurements in range plus two seeks per series.
+//! rest. It costs the measurements in range plus two seeks per series. Going forward, it also passes
+//! column blocks by their headers, and the middle of a series if only its ends are wanted.
 
 use std::collections::VecDeque;
 
-use bson::{RawDocument, RawDocumentBuf, rawdoc};
-use document::DocumentError;
+use bson::{RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
+use document::{DocumentError, key_encoding};
+use query_language::filter::Filter;
 use state_machine::catalog::time_series::{Candidate, MeasurementKey};
-use state_machine::{ReadableState, keyspace};
+use state_machine::{ColumnBlock, ColumnScan, Piece, ReadableState, keyspace};
 
 use super::entries::Entry;
 use super::range::RangeScan;
@@ -16,6 +18,8 @@ use crate::request::{QueryError, ScanDirection};
 
 /// Keys that are stepped over before seeking, which costs more than leaving a short series.
 const STEPS_BEFORE_SEEK: u32 = 4;
+/// Measurements without a match after which the search for the latest ones is given up.
+const PROBED_MISMATCHES_MAX: u64 = 1_000;
 
 /// A running [`SeriesScan`].
 pub(crate) struct Measurements {
@@ -27,10 +31,34 @@ pub(crate) struct Measurements {
     series: Vec<u8>,
     is_included: bool,
     steps: u32,
+    /// The time of the last item.
+    time_ms: i64,
+    /// Set until the scan has jumped to the latest measurements of the series.
+    beginning: Option<Beginning>,
+    /// Documents that searches for those have read.
+    probed: u64,
+    /// `None` until it is needed, and while suspended.
+    pieces: Option<Box<dyn ColumnScan>>,
+    /// Set if `pieces` is worth asking: the key up to which `rows` reads.
+    piece_end: Option<Vec<u8>>,
+    offered: Option<(ColumnBlock, Vec<u8>)>,
+    /// Of all rows so far, so that its pieces share one allowance of the cache.
+    bytes: u64,
+}
+
+/// How far the scan has come among the earliest matches of a series.
+struct Beginning {
+    missing: u64,
+    /// The time of the last match that was missing.
+    last_ms: Option<i64>,
+    /// Measurements that were returned although they are later.
+    surplus: u32,
 }
 
 impl Measurements {
     pub fn new(mut plan: SeriesScan) -> Measurements {
+        let uses_columns = plan.direction == ScanDirection::Forward
+            && (plan.offers_columns || plan.skips_blocks());
         Measurements {
             spans: std::mem::take(&mut plan.spans).into(),
             plan,
@@ -38,13 +66,26 @@ impl Measurements {
             series: Vec::new(),
             is_included: false,
             steps: 0,
+            time_ms: 0,
+            beginning: None,
+            probed: 0,
+            pieces: None,
+            piece_end: uses_columns.then(Vec::new),
+            offered: None,
+            bytes: 0,
         }
     }
 
-    /// Looks at the next key.
-    pub fn next(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
-        let Some((key, value)) = self.next_entry(state)? else {
-            return Ok(ScanStep::End);
+    /// Looks at the next key or column block. The caller tests items with `filter`, and reports each
+    /// match to [`Measurements::note_match`].
+    pub fn next(
+        &mut self,
+        state: &dyn ReadableState,
+        filter: Option<&Filter>,
+    ) -> Result<ScanStep<Entry>, QueryError> {
+        let (key, value) = match self.next_entry(state)? {
+            ScanStep::Item(entry) => entry,
+            other => return Ok(other),
         };
         let parts = parse(keyspace::id_part(&key))?;
         let series = &key[..keyspace::PREFIX_BYTES + parts.series.len()];
@@ -53,8 +94,28 @@ impl Measurements {
             self.is_included = self.plan.includes_series_of(measurement);
             self.series = series.to_vec();
             self.steps = 0;
+            // The series of null also holds the measurements without a meta value.
+            let is_uniform = || parts.series != key_encoding::id_key(RawBsonRef::Null);
+            self.beginning = self
+                .plan
+                .ends
+                .filter(|_| is_uniform())
+                .map(|ends| Beginning {
+                    missing: ends.earliest,
+                    last_ms: None,
+                    surplus: 0,
+                });
         }
         if self.is_included && self.plan.times.contains(&parts.time_ms) {
+            self.time_ms = parts.time_ms;
+            if let Some(beginning) = &mut self.beginning {
+                beginning.surplus +=
+                    u32::from(beginning.missing == 0 && beginning.last_ms < Some(parts.time_ms));
+                if beginning.surplus == STEPS_BEFORE_SEEK {
+                    self.beginning = None;
+                    self.jump_to_latest(state, &key, filter)?;
+                }
+            }
             return Ok(ScanStep::Item((key, value)));
         }
         self.steps += 1;
@@ -62,6 +123,35 @@ impl Measurements {
             self.seek(parts.time_ms);
         }
         Ok(ScanStep::Skipped)
+    }
+
+    /// Reports that the last item matches.
+    pub fn note_match(&mut self) {
+        if let Some(beginning) = self.beginning.as_mut().filter(|it| it.missing > 0) {
+            beginning.missing -= 1;
+            beginning.last_ms = Some(self.time_ms);
+        }
+    }
+
+    /// The documents that it has read without returning them, since the last call.
+    pub fn take_probed(&mut self) -> u64 {
+        std::mem::take(&mut self.probed)
+    }
+
+    /// The column block that the scan has just reached, and the key from which its rows are next.
+    /// They follow as items unless the caller goes on with [`Measurements::finish_piece`].
+    pub fn take_offered(&mut self) -> Option<(ColumnBlock, Vec<u8>)> {
+        self.offered.take()
+    }
+
+    /// Continues after the current piece, or else after the current span.
+    pub fn finish_piece(&mut self) {
+        self.rows = None;
+        match (self.plan.direction, &self.piece_end, self.spans.front_mut()) {
+            (_, Some(end), Some((from, to))) if *end < *to && *from < *to => from.clone_from(end),
+            (ScanDirection::Forward, ..) => drop(self.spans.pop_front()),
+            (ScanDirection::Backward, ..) => drop(self.spans.pop_back()),
+        }
     }
 
     /// Skips the rest of the current series, and returns the prefix of its keys.
@@ -75,30 +165,136 @@ impl Measurements {
         if let Some(rows) = &mut self.rows {
             rows.suspend();
         }
+        self.pieces = None;
         self.spans.capacity() * size_of::<(Vec<u8>, Vec<u8>)>()
     }
 
-    fn next_entry(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
-        let direction = self.plan.direction;
+    fn next_entry(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
         loop {
+            let mut is_new_piece = false;
             if self.rows.is_none() {
-                let Some((from, to)) = self.current_span() else {
-                    return Ok(None);
+                let Some((from, to)) = self.current_span().cloned() else {
+                    return Ok(ScanStep::End);
                 };
+                is_new_piece = from < to && self.piece_end.as_ref().is_some_and(|end| *end <= from);
+                if is_new_piece && !self.find_piece(state, &from, &to)? {
+                    return Ok(ScanStep::Skipped);
+                }
+                let to = self.piece_end.iter().cloned().fold(to, Ord::min);
+                let direction = self.plan.direction;
                 self.rows = (from < to)
-                    .then(|| RangeScan::new(state, from.clone(), Some(to.clone()), direction));
+                    .then(|| RangeScan::part_of(self.bytes, state, from, Some(to), direction));
             }
             if let Some(rows) = &mut self.rows
                 && let Some(entry) = rows.next(state)?
             {
-                return Ok(Some(entry));
+                self.bytes += entry.1.len() as u64;
+                return Ok(ScanStep::Item(entry));
             }
-            self.rows = None;
-            match direction {
-                ScanDirection::Forward => self.spans.pop_front(),
-                ScanDirection::Backward => self.spans.pop_back(),
-            };
+            if is_new_piece {
+                self.cross_gap(state)?;
+                return Ok(ScanStep::Skipped);
+            }
+            self.finish_piece();
         }
+    }
+
+    /// Moves from an empty piece to the next measurement with one scan. The engine then remembers
+    /// deleted measurements as one range, which later scans cross with a seek.
+    fn cross_gap(&mut self, state: &dyn ReadableState) -> Result<(), QueryError> {
+        if let (Some((from, to)), Some(end)) = (self.spans.front(), &mut self.piece_end)
+            && *end < *to
+        {
+            let mut rest = RangeScan::new(
+                state,
+                from.clone(),
+                Some(to.clone()),
+                ScanDirection::Forward,
+            );
+            *end = rest
+                .next(state)?
+                .map_or_else(|| to.clone(), |(key, _)| key.to_vec());
+        }
+        self.finish_piece();
+        Ok(())
+    }
+
+    /// Sets `piece_end`. False if the piece is a column block that it has passed or offers.
+    fn find_piece(
+        &mut self,
+        state: &dyn ReadableState,
+        from: &[u8],
+        to: &[u8],
+    ) -> Result<bool, QueryError> {
+        if self.pieces.is_none() {
+            self.pieces = state.column_scan();
+        }
+        let piece = self
+            .pieces
+            .as_mut()
+            .map(|it| it.piece_at(from, to))
+            .transpose()?;
+        let block = match piece {
+            Some(Piece::Columns(block)) => block,
+            Some(Piece::RowsUntil(end)) => {
+                self.piece_end = Some(end);
+                return Ok(true);
+            }
+            None => {
+                self.piece_end = None;
+                return Ok(true);
+            }
+        };
+        let after = [&block.last_key()[..], &[0]].concat();
+        let (times, wanted) = (block.time_range(), &self.plan.times);
+        let next = if times.start() > wanted.end() || !self.plan.includes_series_of_block(&block) {
+            span_of(block.series()).1
+        } else if times.end() < wanted.start() {
+            key_at(block.series(), *wanted.start(), 0)
+        } else if !self.plan.includes_values_of(&block) {
+            after
+        } else {
+            self.piece_end = Some(after);
+            self.offered = self.plan.offers_columns.then(|| (block, from.to_vec()));
+            return Ok(self.offered.is_none());
+        };
+        self.move_to(next);
+        Ok(false)
+    }
+
+    /// Moves from `current` to the latest matches of its series that are wanted, if it finds them.
+    fn jump_to_latest(
+        &mut self,
+        state: &dyn ReadableState,
+        current: &[u8],
+        filter: Option<&Filter>,
+    ) -> Result<(), QueryError> {
+        let after = [current, &[0]].concat();
+        let end = key_at(&self.series, *self.plan.times.end(), u64::MAX);
+        let mut position = span_of(&self.series).1;
+        let wanted = self.plan.ends.map_or(0, |ends| ends.latest);
+        // A larger search could not be interrupted.
+        if wanted > PROBED_MISMATCHES_MAX {
+            return Ok(());
+        }
+        let mut latest = RangeScan::new(state, after.clone(), Some(end), ScanDirection::Backward);
+        let (mut matches, mut mismatches) = (0, 0);
+        while matches < wanted
+            && let Some((key, value)) = latest.next(state)?
+        {
+            self.probed += 1;
+            let measurement = RawDocument::from_bytes(&value).map_err(DocumentError::from)?;
+            if filter.map_or(Ok(true), |it| it.try_matches(measurement))? {
+                matches += 1;
+                position = key_at(&self.series, parse(keyspace::id_part(&key))?.time_ms, 0);
+            } else if mismatches == PROBED_MISMATCHES_MAX {
+                return Ok(());
+            } else {
+                mismatches += 1;
+            }
+        }
+        self.move_to(position.max(after));
+        Ok(())
     }
 
     fn current_span(&mut self) -> Option<&mut (Vec<u8>, Vec<u8>)> {
@@ -111,14 +307,7 @@ impl Measurements {
     /// Moves from an unwanted measurement of the current series to the start of the time range, or
     /// to the next series.
     fn seek(&mut self, time_ms: i64) {
-        let at = |time_ms, record_id| {
-            let key = MeasurementKey {
-                series: &self.series,
-                time_ms,
-                record_id,
-            };
-            key.encode()
-        };
+        let at = |time_ms, record_id| key_at(&self.series, time_ms, record_id);
         let (first, last) = (*self.plan.times.start(), *self.plan.times.end());
         let direction = self.plan.direction;
         let position = match direction {
@@ -127,13 +316,27 @@ impl Measurements {
             ScanDirection::Backward if self.is_included && time_ms > last => at(last, u64::MAX),
             ScanDirection::Backward => self.series.clone(),
         };
-        match (direction, self.current_span()) {
+        self.move_to(position);
+    }
+
+    fn move_to(&mut self, position: Vec<u8>) {
+        match (self.plan.direction, self.current_span()) {
             (ScanDirection::Forward, Some((from, _))) => *from = position,
             (ScanDirection::Backward, Some((_, to))) => *to = position,
             (_, None) => {}
         }
         (self.rows, self.steps) = (None, 0);
     }
+}
+
+/// The key of a measurement in the series with this key prefix.
+fn key_at(series: &[u8], time_ms: i64, record_id: u64) -> Vec<u8> {
+    MeasurementKey {
+        series,
+        time_ms,
+        record_id,
+    }
+    .encode()
 }
 
 /// The row that the search of a write returns for a measurement: its [`Candidate`] as `_id`.

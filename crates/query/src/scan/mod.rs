@@ -25,7 +25,7 @@ use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::Slice;
-use state_machine::{CollectionEntry, IdKey, ReadableState, keyspace};
+use state_machine::{CollectionEntry, ColumnBlock, IdKey, ReadableState, keyspace};
 
 use crate::interrupt::Interrupt;
 use crate::planner::covering::Covering;
@@ -245,11 +245,26 @@ impl Scan {
     }
 
     /// Says to the owner what was looked at since the last time.
-    fn report(&mut self) {
+    pub fn report(&mut self) {
         let keys = self.counts.keys - self.reported.keys;
         let documents = self.counts.documents - self.reported.documents;
         self.reported = self.counts;
         self.interrupt.examined(keys, documents);
+    }
+
+    /// See [`Measurements::take_offered`].
+    pub fn offered_columns(&mut self) -> Option<(ColumnBlock, Vec<u8>)> {
+        match &mut self.source {
+            Source::Measurements(measurements) => measurements.take_offered(),
+            _ => None,
+        }
+    }
+
+    /// Continues after the block that was offered last.
+    pub fn pass_offered_columns(&mut self) {
+        if let Source::Measurements(measurements) = &mut self.source {
+            measurements.finish_piece();
+        }
     }
 
     /// The next document that matches.
@@ -314,6 +329,9 @@ impl Scan {
             return Ok(ScanStep::Skipped);
         }
         self.counts.matched += 1;
+        if let Source::Measurements(measurements) = &mut self.source {
+            measurements.note_match();
+        }
         if let Some(key) = &self.measurement_key {
             return Ok(ScanStep::Item(measurements::candidate_row(key)?.into()));
         }
@@ -356,7 +374,10 @@ impl Scan {
                     if let Some(row) =
                         covering.and_then(|covering| covering.of_entry(&entry.0, &entry.1))
                     {
-                        return Ok(ScanStep::Item(RowContent::OfEntry(row)));
+                        return Ok(match entries.is_first_of_document(&entry) {
+                            true => ScanStep::Item(RowContent::OfEntry(row)),
+                            false => ScanStep::Skipped,
+                        });
                     }
                     let fetched = entries.document(entry, state, self.collection_id)?;
                     fetched.map_or(ScanStep::Skipped, |fetched| {
@@ -386,7 +407,9 @@ impl Scan {
             },
             Source::Measurements(measurements) => {
                 self.counts.keys += 1;
-                measurements.next(state)?.map(|(key, document)| {
+                let step = measurements.next(state, self.filter.as_ref())?;
+                self.counts.documents += measurements.take_probed();
+                step.map(|(key, document)| {
                     if let Some(last) = &mut self.measurement_key {
                         keyspace::id_part(&key).clone_into(last);
                     }

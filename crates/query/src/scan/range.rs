@@ -84,6 +84,16 @@ impl RangeScan {
         self.last_key.as_deref()
     }
 
+    /// Its bounds; the one that it moves away from may be outdated.
+    pub fn bounds(&self) -> Option<(&[u8], &[u8])> {
+        match (&self.from, &self.to) {
+            (Bound::Included(from) | Bound::Excluded(from), Bound::Excluded(to)) => {
+                Some((from, to))
+            }
+            _ => None,
+        }
+    }
+
     pub fn direction(&self) -> ScanDirection {
         self.direction
     }

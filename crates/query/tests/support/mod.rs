@@ -15,7 +15,7 @@ use state_machine::{
     Command, CommandError, Evaluation, FEATURE_LEVEL_RESULTS, Namespace, PendingWrites, Reader,
     Reply, StateMachine, Watch, WriteCommand,
 };
-use storage_engine::MemoryEngine;
+use storage_engine::{Engine, MemoryEngine};
 
 pub struct Database {
     machine: StateMachine,
@@ -38,8 +38,12 @@ pub fn namespace() -> Namespace {
 
 impl Database {
     pub fn new() -> Database {
+        Database::on(Arc::new(MemoryEngine::new()))
+    }
+
+    pub fn on(engine: Arc<dyn Engine>) -> Database {
         Database {
-            machine: StateMachine::open(Arc::new(MemoryEngine::new())).unwrap(),
+            machine: StateMachine::open(engine).unwrap(),
             pending: PendingWrites::default(),
             watch: None,
             next_object_id: 1,

@@ -8,7 +8,12 @@ pub(crate) trait Accumulator: Send {
     /// Takes the value of the next document; `None` is "missing".
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError>;
 
-    /// The same, with the document's place in the order the accumulator asked for.
+    /// [`Accumulator::add`] for each, with one virtual call.
+    fn add_all(&mut self, values: &[Option<RawBsonRef<'_>>]) -> Result<(), DocumentError> {
+        values.iter().try_for_each(|value| self.add(*value))
+    }
+
+    /// [`Accumulator::add`] with the document's place in the order the accumulator asked for.
     fn add_at(&mut self, key: Vec<u8>, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         drop(key);
         self.add(value)

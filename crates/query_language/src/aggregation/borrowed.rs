@@ -5,6 +5,7 @@ use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::DocumentError;
 
+use super::Followers;
 use crate::context::DocumentStream;
 use crate::projection::TopLevelFields;
 
@@ -12,6 +13,12 @@ use crate::projection::TopLevelFields;
 pub trait LendDocuments: Send {
     /// The next document, lent until the next call. After an error there is nothing more.
     fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>>;
+
+    /// Takes the next documents as columns, for the stage whose [`super::ColumnDemand`] the lender
+    /// was given. Those that are not taken are lent one by one.
+    fn followers(&mut self) -> Option<Followers<'_>> {
+        None
+    }
 
     /// The next document to keep; it may be one with just the fields `needed`.
     fn give(
@@ -38,6 +45,10 @@ impl BorrowedDocuments {
     /// The next one.
     pub(super) fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
         self.documents.lend()
+    }
+
+    pub(super) fn followers(&mut self) -> Option<Followers<'_>> {
+        self.documents.followers()
     }
 
     /// What to keep of them.

@@ -26,6 +26,8 @@ pub struct GroupEnd {
     pub is_last: bool,
     /// The option `sortBy`; `None` for the order of the input.
     pub sort_by: Option<Vec<(String, Direction)>>,
+    /// `$min` or `$max` of the path in `sort_by`. Unlike a sort, they ignore null and compare arrays whole.
+    pub is_extreme: bool,
 }
 
 impl GroupEnds {
@@ -50,6 +52,16 @@ impl GroupEnds {
 
 impl GroupEnd {
     fn of(field: &AccumulatedField) -> Option<GroupEnd> {
+        if let name @ ("$min" | "$max") = field.name() {
+            return Some(GroupEnd {
+                is_last: name == "$max",
+                sort_by: Some(vec![(
+                    field.argument().as_path()?.join("."),
+                    Direction::Ascending,
+                )]),
+                is_extreme: true,
+            });
+        }
         let is_last = match (field.name(), field.kind()) {
             ("$first", _) | (_, Kind::Top(Which::Least)) => false,
             ("$last", _) | (_, Kind::Top(Which::Greatest)) => true,
@@ -62,6 +74,10 @@ impl GroupEnd {
             let fields = sort.fields().iter();
             fields.map(|it| (it.path.clone(), it.direction)).collect()
         });
-        Some(GroupEnd { is_last, sort_by })
+        Some(GroupEnd {
+            is_last,
+            sort_by,
+            is_extreme: false,
+        })
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 use document::DocumentError;
 
+use super::ColumnDemand;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
 use super::pipeline::Pipeline;
@@ -36,6 +37,8 @@ pub struct LeadingFind {
     pub needed: Option<BTreeSet<String>>,
     /// Set if the rest begins with a `$group` that needs only the ends of each group.
     pub group_ends: Option<GroupEnds>,
+    /// Set if the rest begins with a `$group` that can take columns.
+    pub column_demand: Option<ColumnDemand>,
     /// Set if the rest begins with `$sample`.
     pub sample: Option<LeadingSample>,
 }
@@ -106,10 +109,13 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         sort = Some(order);
         *stage = Arc::new(Stage::Other(rest));
     }
-    let (group_ends, sample) = match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
-        Some(Stage::Other(next)) if count.is_none() => (next.group_ends(), next.sample()),
-        _ => (None, None),
-    };
+    let (group_ends, column_demand, sample) =
+        match placed.get(taken).map(|(stage, _)| stage.as_ref()) {
+            Some(Stage::Other(next)) if count.is_none() => {
+                (next.group_ends(), next.column_demand(), next.sample())
+            }
+            _ => (None, None, None),
+        };
     let (stages, written) = placed.into_iter().skip(taken).unzip();
     let rest = Pipeline {
         stages,
@@ -126,6 +132,7 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         needed: rest.needs().filter(|_| count.is_none()),
         count,
         group_ends,
+        column_demand,
         sample,
     };
     Ok((leading, rest))

@@ -39,5 +39,6 @@ pub use per_document::{PerDocumentSplit, per_document_stages};
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
+pub use stages::group::column_demand::{ColumnDemand, Followers};
 pub use stages::placement::needs_database;
 pub(crate) use stages::stage_names;

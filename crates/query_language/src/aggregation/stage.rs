@@ -7,6 +7,7 @@ use bson::raw::RawDocument;
 use bson::{Bson, RawDocumentBuf};
 use document::DocumentError;
 
+use super::ColumnDemand;
 use super::borrowed::BorrowedDocuments;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
@@ -116,6 +117,11 @@ pub(super) trait RunStage: Debug + Send + Sync {
 
     /// Set for a `$group` that needs only the first or last document of each group.
     fn group_ends(&self) -> Option<GroupEnds> {
+        None
+    }
+
+    /// Set for a `$group` that takes [`super::Followers`].
+    fn column_demand(&self) -> Option<ColumnDemand> {
         None
     }
 

@@ -17,12 +17,23 @@ use crate::intervals::{self, Interval};
 /// The bounds of conditions that must all hold.
 #[derive(Debug, Clone)]
 pub struct FilterBounds<'a> {
-    /// Entries for the same path may be intersected only on an index that is not multikey.
+    /// Entries for the same path may be intersected only if it holds no arrays.
     pub paths: Vec<PathBounds<'a>>,
+    /// From `$exists` and `$ne: null`.
+    pub present: Vec<Presence<'a>>,
     /// Whether every condition has bounds. If these are exact too, keys decide what matches.
     pub is_complete: bool,
     /// Whether there is a disjunction that `paths` does not express.
     pub has_disjunction: bool,
+}
+
+/// A path at which every match has some value.
+#[derive(Debug, Clone, Copy)]
+pub struct Presence<'a> {
+    /// The dotted path.
+    pub path: &'a str,
+    /// False if a document with an array above the path can match without a value.
+    pub holds_below_arrays: bool,
 }
 
 impl<'a> FilterBounds<'a> {
@@ -32,6 +43,7 @@ impl<'a> FilterBounds<'a> {
     ) -> FilterBounds<'a> {
         let mut all = FilterBounds {
             paths: Vec::new(),
+            present: Vec::new(),
             is_complete: true,
             has_disjunction: false,
         };
@@ -61,8 +73,13 @@ impl<'a> FilterBounds<'a> {
     fn add_test(&mut self, node: &'a Node, path: &'a Path, predicate: &'a dyn Predicate) {
         if let Some(condition) = predicate.member_condition() {
             self.is_complete = false;
-            return self.paths.extend(of_member(path, &condition));
+            return add_member(path, path, &condition, &mut self.paths);
         }
+        self.present
+            .extend(predicate.is_existence().then(|| Presence {
+                path: path.as_str(),
+                holds_below_arrays: true,
+            }));
         let mut bounds = node.bounds();
         if let Some(bounds) = bounds.as_mut().filter(|bounds| !bounds.exact) {
             bounds.pattern = predicate.key_pattern();
@@ -79,6 +96,10 @@ impl<'a> FilterBounds<'a> {
                 let null = vec![Interval::point(RawBson::Null)];
                 bounds = Some(PathBounds::new(path.as_str(), null, OnArrays::Superset));
             } else if let Some(exact) = not_null(path, predicate.as_ref()) {
+                self.present.push(Presence {
+                    path: path.as_str(),
+                    holds_below_arrays: false,
+                });
                 self.paths.extend(bounds.map(|bounds| PathBounds {
                     is_redundant: true,
                     ..bounds
@@ -139,8 +160,14 @@ fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
     Some(merged)
 }
 
-/// The bounds that one member of the array at `path` lies in.
-fn of_member<'a>(path: &'a Path, condition: &MemberCondition<'a>) -> Vec<PathBounds<'a>> {
+/// Adds the bounds that one member of the array at `path` lies in. `outermost` is the path of the
+/// `$elemMatch` that this one is or is nested in; parsing has bounded that nesting.
+fn add_member<'a>(
+    outermost: &'a Path,
+    path: &Path,
+    condition: &MemberCondition<'a>,
+    paths: &mut Vec<PathBounds<'a>>,
+) {
     let MemberCondition(on_members, form) = *condition;
     let mut conjuncts = Vec::new();
     on_members.collect_conjuncts(&mut conjuncts);
@@ -155,6 +182,13 @@ fn of_member<'a>(path: &'a Path, condition: &MemberCondition<'a>) -> Vec<PathBou
             ValueForm::Fields if predicate.matches(None) => continue,
             ValueForm::Fields => Path::parse(format!("{}.{}", path.as_str(), below.as_str())),
         };
+        // An index does not enter an array that is directly in another.
+        if let Some(nested) = predicate
+            .member_condition()
+            .filter(|_| form == ValueForm::Fields)
+        {
+            add_member(outermost, &whole, &nested, paths);
+        }
         let Some(bounds) = predicate.index_bounds().filter(|_| !whole.has_positions()) else {
             continue;
         };
@@ -170,10 +204,10 @@ fn of_member<'a>(path: &'a Path, condition: &MemberCondition<'a>) -> Vec<PathBou
                 ..PathBounds::new(
                     whole.as_str().to_owned(),
                     bounds.intervals,
-                    OnArrays::Member(path),
+                    OnArrays::Member(outermost),
                 )
             }),
         }
     }
-    all
+    paths.append(&mut all);
 }

@@ -37,7 +37,7 @@ use crate::context::Context;
 pub use crate::intervals::{IndexBounds, Interval};
 use crate::near::Near;
 use crate::{failure, resources};
-pub use bounds::FilterBounds;
+pub use bounds::{FilterBounds, Presence};
 pub use disjunction::Disjunct;
 pub use node::{GeoCondition, Predicate};
 use node::{Node, ValueForm, as_document};

@@ -55,7 +55,6 @@ pub(crate) struct Pattern {
     source: Regex,
     engine: Engine,
     edition: Edition,
-    prefix: Option<Prefix>,
 }
 
 /// The bytes that each group of a match covers, the whole match first.
@@ -200,16 +199,10 @@ impl Pattern {
             Err(_) if may_backtrack => Engine::backtracking(pattern, options, modes)?,
             Err(why) => return Err(invalid(why)),
         };
-        let prefix = if options.contains(['i', 'm', 'x']) {
-            None
-        } else {
-            Prefix::of(pattern)
-        };
         Ok(Pattern {
             source,
             engine,
             edition,
-            prefix,
         })
     }
 
@@ -320,14 +313,18 @@ impl Pattern {
         }
     }
 
-    /// The strings with the pattern's literal prefix, or all; and the pattern as a value.
+    /// The strings with the pattern's literal prefixes, or all; and the pattern as a value.
     pub fn index_bounds(&self) -> IndexBounds {
-        let (prefix, exact) = match &self.prefix {
-            Some(prefix) => (prefix.text.as_str(), prefix.is_whole_pattern),
-            None => ("", false),
-        };
+        let prefixes = Prefix::all_of(self.source.pattern.as_str(), self.source.options.as_str());
+        let exact = prefixes
+            .as_ref()
+            .is_some_and(|all| all.iter().all(|it| !it.is_partial));
+        let prefixes = prefixes.unwrap_or_else(|| vec![Prefix::default()]);
+        let strings = prefixes
+            .iter()
+            .map(|it| intervals::strings_with_prefix(&it.text));
         let itself = Interval::point(RawBson::RegularExpression(self.source.clone()));
-        intervals::union(vec![intervals::strings_with_prefix(prefix), itself], exact)
+        intervals::union(strings.chain([itself]).collect(), exact)
     }
 }
 

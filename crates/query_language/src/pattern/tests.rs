@@ -144,8 +144,24 @@ fn a_pattern_is_itself_as_a_value_and_nothing_else() {
 
 #[test]
 fn the_literal_prefix_is_never_too_long() {
-    let of = |pattern| Prefix::of(pattern).map(|prefix| (prefix.text, prefix.is_whole_pattern));
+    let with = |pattern, options| {
+        let all = Prefix::all_of(pattern, options)?;
+        let texts: Vec<_> = all.iter().map(|it| it.text.as_str()).collect();
+        Some((texts.join("|"), all.iter().all(|it| !it.is_partial)))
+    };
+    let of = |pattern| with(pattern, "");
     let some = |text: &str, whole| Some((text.to_owned(), whole));
+    assert_eq!(of(r"^\Qa.b|\E"), some("a.b|", true));
+    assert_eq!(of(r"^\Qab\E?"), some("a", false));
+    assert_eq!(of("^a(b|c)d"), some("abd|acd", true));
+    assert_eq!(of("^(?:ab)+c"), some("ab", false));
+    assert_eq!(of("^ab|^c[|]"), some("ab|c", false));
+    assert_eq!(of("(?s)^ab"), some("ab", true));
+    assert_eq!(of("^a(b(?i)c)?"), some("a", false));
+    assert_eq!(with(r"\Aab", "m"), some("ab", true));
+    assert_eq!(with("^ab", "m"), None);
+    assert_eq!(with(r"^ a\ b c *", "x"), some("a b", false));
+    assert_eq!(with("^12-a", "i"), some("12-", false));
     assert_eq!(of("^abc"), some("abc", true));
     assert_eq!(of("^abc.*"), some("abc", true));
     assert_eq!(of("^abc.*d"), some("abc", false));
@@ -166,6 +182,48 @@ fn the_literal_prefix_is_never_too_long() {
     assert_eq!(of("^(?i)a"), None);
     assert_eq!(of("a"), None);
     assert_eq!(of("^"), None);
+}
+
+#[test]
+fn index_bounds_hold_every_match_and_exact_ones_nothing_else() {
+    #[rustfmt::skip]
+    const PIECES: &[&str] = &[
+        "a", "a", "a", "b", "b", "1", "1", " ", "^", r"\A", "$", "(", "(", "(?:", ")", ")", ")", "|", "|^", "?", "*", "+", "{0}",
+        "{1,2}", ".*", "[a|]", "[]a]", r"\Q", r"\E", r"\|", r"\d", "(?i)", "(?#)", "(?=", "(?!", "(?>", "#", "\n", r"\K", r"\x61",
+    ];
+    let mut texts = vec![String::new()];
+    for at in 0..1 + 7 + 49 {
+        texts.extend(
+            "ab1A |\n"
+                .chars()
+                .map(|it| format!("{}{it}", texts[at]))
+                .collect::<Vec<_>>(),
+        );
+    }
+    let (mut random, mut bounded) = (splitmix::Random::new(1), 0);
+    for _ in 0..6_000 {
+        let start = ["^", "^", r"\A", "(^", "(?m)^"][random.index(5)];
+        let pieces = (0..random.between(1, 6)).map(|_| PIECES[random.index(PIECES.len())]);
+        let source: String = std::iter::once(start).chain(pieces).collect();
+        let options = ["", "", "i", "m", "x"][random.index(5)];
+        if Prefix::all_of(&source, options).is_none() {
+            continue;
+        }
+        let Ok(pattern) = Pattern::compile(&source, options, Edition::CURRENT) else {
+            continue;
+        };
+        bounded += 1;
+        let bounds = pattern.index_bounds();
+        for text in texts.iter().map(|it| RawBsonRef::String(it)) {
+            let is_inside = bounds.intervals.iter().any(|it| it.contains(text));
+            let is_match = pattern.matches(text);
+            assert!(
+                is_inside == is_match || is_inside && !bounds.exact,
+                "/{source}/{options} on {text:?}"
+            );
+        }
+    }
+    assert!(bounded > 300, "{bounded}");
 }
 
 #[test]

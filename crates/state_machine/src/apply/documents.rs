@@ -12,9 +12,9 @@ use super::capped;
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::write_buffer::Edit;
-use super::{OrFault, Stop, record_ids, shadow_entries};
+use super::{OrFault, Stop, array_paths, record_ids, shadow_entries};
 use crate::catalog::{
-    ChangedFields, CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, duplicate_key,
+    ChangedFields, CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, NewArrays, duplicate_key,
 };
 use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
@@ -93,7 +93,7 @@ pub(super) fn insert_at(
     change_entries(overlay, collection, &key, None, Some(raw))?;
     if let Some(id_map_key) = id_map_key {
         let entry = (id_map_key, Some(keyspace::id_part(&key).to_vec()));
-        write_edits(overlay, collection.id, [entry], &[]);
+        write_edits(overlay, [entry]);
     }
     overlay.budget.charge_documents(document.len());
     overlay.count(collection.id, 1, document.len() as i64);
@@ -163,7 +163,7 @@ pub(super) fn remove(
     change_entries(overlay, collection, key, Some(old), None)?;
     if collection.id_map().is_some() {
         let entry = (collection.lookup_key(&IdKey::of(id_of(old)?)), None);
-        write_edits(overlay, collection.id, [entry], &[]);
+        write_edits(overlay, [entry]);
     }
     overlay.budget.charge_documents(old.as_bytes().len());
     overlay.count(collection.id, -1, -(old.as_bytes().len() as i64));
@@ -211,7 +211,7 @@ fn change_entries(
     let id = keyspace::id_part(key);
     let mut new_keys = new.map(|new| NewKeys::of(collection, new, key));
     let mut edits: Vec<Edit> = Vec::new();
-    let mut newly_multikey = Vec::new();
+    let mut new_arrays = Vec::new();
     let takes_long_keys = collection.takes_long_keys(overlay.edition);
     // Earlier editions count the prefix of a document's key towards the limit.
     let mut has_long_keys = key.len() > KEY_BYTES_MAX;
@@ -231,8 +231,10 @@ fn change_entries(
             Some(old) => index_keys::stored(overlay, collection, index, old, id)?,
             None => Vec::new(),
         };
-        if multikey && !index.multikey {
-            newly_multikey.push(index.id);
+        if let Some(new) = new.filter(|_| multikey) {
+            let mut arrays = NewArrays::default();
+            arrays.add(index, new);
+            new_arrays.extend((!arrays.is_empty()).then_some((index.id, arrays)));
         }
         has_long_keys |= added.iter().any(|key| keyspace::is_long(key));
         // One that is too long was never written.
@@ -253,7 +255,10 @@ fn change_entries(
         keys.check_total(overlay, unaffected)?;
     }
     shadow_entries::follow(overlay, collection, id, &edits)?;
-    write_edits(overlay, collection.id, edits, &newly_multikey);
+    write_edits(overlay, edits);
+    for (index_id, arrays) in new_arrays {
+        array_paths::record(overlay, collection.id, index_id, arrays);
+    }
     if takes_long_keys && has_long_keys {
         set_long_keys(overlay, collection.id);
     }
@@ -289,12 +294,7 @@ pub(super) fn may_change_unique_keys(
     unique.any(|index| is_affected(index, changed.as_ref()))
 }
 
-fn write_edits(
-    overlay: &mut Overlay<'_>,
-    collection_id: u32,
-    edits: impl IntoIterator<Item = Edit>,
-    newly_multikey: &[u32],
-) {
+fn write_edits(overlay: &mut Overlay<'_>, edits: impl IntoIterator<Item = Edit>) {
     for (entry, value) in edits {
         overlay
             .budget
@@ -303,9 +303,6 @@ fn write_edits(
             Some(value) => overlay.put(entry, value),
             None => overlay.delete(entry),
         }
-    }
-    for index_id in newly_multikey {
-        set_multikey(overlay, collection_id, *index_id);
     }
 }
 
@@ -349,22 +346,6 @@ fn owns_entry(
     }
     let holder = overlay.get(entry).or_fault()?;
     Ok(holder.is_some_and(|holder| *holder == *id))
-}
-
-pub(super) fn set_multikey(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u32) {
-    // Looked up anew: the caller's entry may be older than an earlier change of this command.
-    let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
-        return;
-    };
-    if let Some(index) = collection.index_by_id(index_id)
-        && !index.multikey
-    {
-        let changed = IndexEntry {
-            multikey: true,
-            ..IndexEntry::clone(index)
-        };
-        overlay.put_collection(collection.with_index(changed));
-    }
 }
 
 pub(super) fn set_long_keys(overlay: &mut Overlay<'_>, collection_id: u32) {

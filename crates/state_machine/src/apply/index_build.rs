@@ -17,8 +17,8 @@ use document::{DocumentError, Edition};
 use super::budget::Budget;
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
-use super::{OrFault, Stop, ddl, documents, sorted_build, uniqueness};
-use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace};
+use super::{OrFault, Stop, array_paths, ddl, documents, sorted_build, uniqueness};
+use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace, NewArrays};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
@@ -240,7 +240,9 @@ fn scan(
             documents::set_long_keys(overlay, collection.id);
         }
         if multikey {
-            documents::set_multikey(overlay, collection.id, index.id);
+            let mut arrays = NewArrays::default();
+            arrays.add(index, document);
+            array_paths::record(overlay, collection.id, index.id, arrays);
         }
         last = Some(key.to_vec());
         count += 1;

@@ -4,6 +4,7 @@
 //!
 //! Total: whatever a command holds, the outcome is a reply; only this machine's storage can fail.
 
+mod array_paths;
 mod budget;
 mod capped;
 mod ceilings;
@@ -200,6 +201,9 @@ fn evaluate(
         } => return sessions::expire(overlay, sessions, last_used_before_ms, &after, limit),
         // The state machine advances the clock for every entry.
         Command::SetClock { .. } => return Ok(Reply::ClockSet),
+        Command::ScanForArrays { collection_id } => {
+            return array_paths::scan(overlay, collection_id).map(|()| Reply::ArraysScanned);
+        }
         Command::Reclaim { limit } => return reclaim::run(overlay, limit),
         Command::ExpireDocuments {
             index_id,

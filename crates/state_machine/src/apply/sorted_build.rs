@@ -13,8 +13,8 @@ use bson::RawDocument;
 use super::index_build::{BuiltChunk, CHUNK_BYTES_MAX, documents_after};
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
-use super::{OrFault, Stop, documents};
-use crate::catalog::{CollectionEntry, IndexEntry};
+use super::{OrFault, Stop, array_paths, documents};
+use crate::catalog::{CollectionEntry, IndexEntry, NewArrays};
 use crate::keyspace;
 use crate::limits::INDEX_BUILD_CHUNK_MAX;
 
@@ -87,7 +87,10 @@ fn collect(
             }
             match NewKeys::of(collection, document, &key).for_build(overlay, run.index) {
                 Ok((keys, multikey)) => {
-                    let added_bytes = run.add(&keys, multikey, keyspace::id_part(&key));
+                    if multikey {
+                        run.arrays.add(run.index, document);
+                    }
+                    let added_bytes = run.add(&keys, keyspace::id_part(&key));
                     overlay.budget.charge_index_entry(added_bytes);
                     entries += keys.len().max(1);
                     place += 1;
@@ -114,7 +117,7 @@ struct Run<'i> {
     /// The stored fields and the id part of each entry, one after the other.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
-    multikey: bool,
+    arrays: NewArrays,
     has_long_keys: bool,
 }
 
@@ -144,15 +147,14 @@ impl<'i> Run<'i> {
             index,
             bytes: Vec::new(),
             entries: Vec::new(),
-            multikey: false,
+            arrays: NewArrays::default(),
             has_long_keys: false,
         }
     }
 
     /// Adds the keys of one document, and returns the size of their entries.
-    fn add(&mut self, keys: &[Vec<u8>], multikey: bool, id: &[u8]) -> usize {
+    fn add(&mut self, keys: &[Vec<u8>], id: &[u8]) -> usize {
         let before = self.bytes.len();
-        self.multikey |= multikey;
         for key in keys {
             self.has_long_keys |= keyspace::is_long(key);
             let (start, fields) = (self.bytes.len(), keyspace::shortened(key));
@@ -215,8 +217,6 @@ impl<'i> Run<'i> {
         if self.has_long_keys {
             documents::set_long_keys(overlay, collection_id);
         }
-        if self.multikey {
-            documents::set_multikey(overlay, collection_id, self.index.id);
-        }
+        array_paths::record(overlay, collection_id, self.index.id, self.arrays);
     }
 }

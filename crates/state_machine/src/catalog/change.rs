@@ -27,6 +27,9 @@ impl Catalog {
         for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
             self.building.insert(id, collection.id);
         }
+        if collection.array_scan_position().is_some() {
+            self.unscanned.insert(collection.id);
+        }
         self.names
             .insert(collection.id, collection.namespace.clone());
         self.collections
@@ -35,6 +38,7 @@ impl Catalog {
 
     /// Takes a collection out.
     pub(crate) fn remove(&mut self, collection_id: u32) {
+        self.unscanned.remove(&collection_id);
         if let Some(namespace) = self.names.remove(&collection_id) {
             let removed = self.collections.remove(&namespace);
             for index in removed.iter().flat_map(|collection| &collection.indexes) {

@@ -27,6 +27,8 @@ pub enum IndexKind {
         path: String,
         /// The field that holds the path's name; the next one holds its values.
         position: usize,
+        /// Whether it includes the paths below, to find the documents that have anything there.
+        with_subpaths: bool,
     },
     /// A compound wildcard index as plans see it for its leading regular fields, which all entries
     /// of a document share. Not in the catalog.

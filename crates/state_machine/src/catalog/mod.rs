@@ -7,6 +7,7 @@
 //! It is a unique index with entries like any other in a collection with record ids, and in one
 //! that was created with a default collation in the third edition.
 
+mod array_paths;
 mod attachment;
 mod builds;
 mod capped;
@@ -46,6 +47,7 @@ use document::path::Path;
 use document::{Collation, Edition};
 use parking_lot::Mutex;
 
+pub use array_paths::path_prefixes;
 pub use attachment::Attachment;
 pub use capped::{Cap, CappedWindow};
 pub use default_layout::DefaultLayout;
@@ -60,6 +62,7 @@ pub use spec_check::check_index_specs;
 pub use text::TextIndex;
 pub use wildcard::Wildcard;
 
+pub(crate) use array_paths::{ArrayPaths, NewArrays};
 pub(crate) use change::new_collection;
 pub(crate) use changed_fields::ChangedFields;
 pub(crate) use counters::{CountersCell, CountsChange};
@@ -143,6 +146,8 @@ pub struct IndexEntry {
     /// Whether any document ever had an array along a field: one document may then have several
     /// entries, and bounds need care. Never goes back to false.
     pub multikey: bool,
+    /// Where those arrays were; see [`IndexEntry::may_be_array`].
+    pub(crate) array_paths: ArrayPaths,
     /// Its entries in the other layout, while its uniqueness is being changed.
     pub(crate) shadow: Option<Shadow>,
     /// What `listIndexes` shows: `{v: 2, key, name, …}`.
@@ -191,7 +196,7 @@ pub struct CollectionEntry {
     /// Whether a claim has ever started its write journal.
     pub(crate) has_write_journal: bool,
     /// Whether an `_id` or index key was ever longer than earlier editions allow.
-    pub(crate) has_long_keys: bool,
+    pub has_long_keys: bool,
     pub(crate) counters: Arc<CountersCell>,
     /// What readers on this member keep about its indexes as they are: empty again when one of them
     /// changes.
@@ -236,6 +241,8 @@ pub struct Catalog {
     names: BTreeMap<u32, Namespace>,
     /// Building indexes and shadows, and their collections.
     building: BTreeMap<u32, u32>,
+    /// Collections with an index that has yet to learn its array paths.
+    unscanned: BTreeSet<u32>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
     /// Records the names that a strict transaction looks up, whether they exist or not.
@@ -287,6 +294,11 @@ impl Catalog {
             .collect();
         names.dedup();
         names
+    }
+
+    /// The id of a collection that needs a `ScanForArrays`.
+    pub(crate) fn unscanned_collection(&self) -> Option<u32> {
+        self.unscanned.first().copied()
     }
 
     /// Indexes and shadows that are being built: index id and collection.

@@ -10,8 +10,9 @@ use storage_engine::{Engine, StorageFault};
 
 use super::spec::{parse_fields, reference_path};
 use super::{
-    Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind, IndexState, Layout,
-    Namespace, PartialFilter, Rules, Shadow, ShadowState, collation, expiry, kind, option_versions,
+    ArrayPaths, Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind,
+    IndexState, Layout, Namespace, PartialFilter, Rules, Shadow, ShadowState, collation, expiry,
+    kind, option_versions,
 };
 use crate::command::{DecodeError, Input, Output};
 use crate::keyspace;
@@ -33,13 +34,16 @@ const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
 /// for a time series.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
-/// A collection with an index that has a build id, or MongoDB's stop words for all languages.
+/// A collection with an index that has a build id, array paths, or MongoDB's stop words for all
+/// languages.
 const VERSION_OF_BUILDS: u8 = 8;
 
 /// In the place of an index's state: its shadow comes first.
 const SHADOW_TAG: u8 = 2;
 /// The same for its build id, which precedes the shadow.
 const BUILD_TAG: u8 = 3;
+/// The same for its array paths, which precede the build id.
+const ARRAY_PATHS_TAG: u8 = 4;
 
 /// What this machine stored cannot be what was written.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
@@ -130,7 +134,10 @@ fn version_of(collection: &CollectionEntry) -> u8 {
 
 /// The oldest version whose programs keep `index` rightly.
 fn version_for(index: &IndexEntry) -> u8 {
-    if index.build.is_some() || stop_words(index) == StopWords::Mongo {
+    if index.build.is_some()
+        || index.array_paths != ArrayPaths::Unrecorded
+        || stop_words(index) == StopWords::Mongo
+    {
         return VERSION_OF_BUILDS;
     }
     if index
@@ -196,6 +203,7 @@ fn encode_index(output: &mut Output, index: &IndexEntry) {
     output.bool(index.sparse);
     output.bool(index.hidden);
     output.bool(index.multikey);
+    encode_array_paths(output, &index.array_paths);
     if let Some(build) = index.build {
         output.u8(BUILD_TAG);
         output.u32(build);
@@ -292,6 +300,7 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
         sparse: input.bool("sparse")?,
         hidden: input.bool("hidden")?,
         multikey: input.bool("multikey")?,
+        array_paths: decode_array_paths(input)?,
         build: decode_build(input)?,
         documents_indexed: 0,
         shadow: decode_shadow(input)?,
@@ -309,6 +318,41 @@ fn decode_index(input: &mut Input<'_>) -> Result<IndexEntry, DecodeError> {
             }
         },
     })
+}
+
+fn encode_array_paths(output: &mut Output, recorded: &ArrayPaths) {
+    let (paths, last) = match recorded {
+        ArrayPaths::Unrecorded => return,
+        ArrayPaths::Scanning { paths, last } => (Some(paths), Some(last.as_slice())),
+        ArrayPaths::Complete(paths) => (Some(paths), None),
+        ArrayPaths::TooMany => (None, None),
+    };
+    output.u8(ARRAY_PATHS_TAG);
+    output.bool(paths.is_some());
+    if let Some(paths) = paths {
+        output.count(paths.len());
+        paths.iter().for_each(|path| output.str(path));
+        output.optional(last, Output::bytes);
+    }
+}
+
+fn decode_array_paths(input: &mut Input<'_>) -> Result<ArrayPaths, DecodeError> {
+    const FIELD: &str = "array paths";
+    if input.remaining().first() != Some(&ARRAY_PATHS_TAG) {
+        return Ok(ArrayPaths::Unrecorded);
+    }
+    input.u8(FIELD)?;
+    if !input.bool(FIELD)? {
+        return Ok(ArrayPaths::TooMany);
+    }
+    let paths = (0..input.count(1, FIELD)?).map(|_| input.str(FIELD).map(str::to_owned));
+    let paths = Arc::new(paths.collect::<Result<_, _>>()?);
+    Ok(
+        match input.optional(FIELD, |it| Ok(it.bytes(FIELD)?.to_vec()))? {
+            Some(last) => ArrayPaths::Scanning { paths, last },
+            None => ArrayPaths::Complete(paths),
+        },
+    )
 }
 
 fn decode_build(input: &mut Input<'_>) -> Result<Option<u32>, DecodeError> {

@@ -430,6 +430,7 @@ impl IndexRequest {
             build: None,
             documents_indexed: 0,
             multikey: false,
+            array_paths: Default::default(),
             shadow: None,
             attached: Attachment::default(),
         }

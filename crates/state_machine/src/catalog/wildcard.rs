@@ -17,11 +17,11 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path};
-use document::{Collation, DocumentError};
+use document::{Collation, DocumentError, raw};
 
 use super::changed_fields::overlap;
 use super::spec::{cannot_create, describe};
-use super::{IndexEntry, IndexKind};
+use super::{IndexEntry, IndexKind, path_prefixes};
 use crate::CommandError;
 use crate::limits::KEY_BYTES_MAX;
 
@@ -195,12 +195,56 @@ impl Wildcard {
                 let named = if paths.len() <= path.len() {
                     paths.iter().any(|named| lies_at(path, named))
                 } else {
-                    let parents = path.match_indices('.').map(|(end, _)| &path[..end]);
-                    parents.chain([path]).any(|prefix| paths.contains(prefix))
+                    path_prefixes(path).any(|prefix| paths.contains(prefix))
                 };
                 named == *includes
             }
         }
+    }
+
+    /// Whether all values at and below `path` are in the index.
+    fn has_subtree(&self, path: &str) -> bool {
+        let is_excluded = |paths: &BTreeSet<String>| paths.iter().any(|it| lies_at(it, path));
+        self.has(path) && !matches!(&self.projection, Some((paths, false)) if is_excluded(paths))
+    }
+
+    /// Visits the paths of the arrays in `document` that hold a value of the index.
+    pub(super) fn visit_arrays(&self, document: &RawDocument, visit: &mut dyn FnMut(&str)) {
+        self.visit_arrays_below(document, &mut String::new(), visit);
+    }
+
+    /// Follows [`KeyCollector`], and returns whether `document` has a value of the index.
+    fn visit_arrays_below(
+        &self,
+        document: &RawDocument,
+        path: &mut String,
+        visit: &mut dyn FnMut(&str),
+    ) -> bool {
+        let (above, mut has_any) = (path.len(), false);
+        for field in raw::elements(document) {
+            if above > 0 {
+                path.push('.');
+            }
+            path.push_str(field.name);
+            let mut has = |value| match value {
+                RawBsonRef::Document(it) if !it.is_empty() => {
+                    self.visit_arrays_below(it, path, visit)
+                }
+                _ => self.has(path),
+            };
+            if let RawBsonRef::Array(array) = field.value() {
+                let members =
+                    raw::members(array).chain(array.is_empty().then_some(RawBsonRef::Null));
+                if members.fold(false, |any, member| has(member) | any) {
+                    visit(path);
+                    has_any = true;
+                }
+            } else {
+                has_any |= has(field.value());
+            }
+            path.truncate(above);
+        }
+        has_any
     }
 
     /// False only if no value at or below `path` is in the index.
@@ -416,6 +460,26 @@ impl IndexEntry {
     /// A wildcard index as one over `path`: the path's name, which is fixed, and the path take the
     /// place of the wildcard term. `None` for another kind of index, or if the path is not in it.
     pub fn over_path(&self, path: &str) -> Option<Arc<IndexEntry>> {
+        self.over(path, false)
+    }
+
+    /// The same with the paths below, so that it has every document with anything at `path`.
+    pub fn over_subtree(&self, path: &str) -> Option<Arc<IndexEntry>> {
+        self.over(path, true)
+    }
+
+    /// Whether this wildcard index shows that no document has an array above `path`.
+    pub fn has_no_arrays_above(&self, path: &str) -> bool {
+        let Some((parent, _)) = path.rsplit_once('.') else {
+            return true;
+        };
+        // An array without a value of the index is not recorded.
+        let root = document::path::split_first(path).0;
+        matches!(&self.kind, IndexKind::Wildcard(wildcard) if wildcard.has_subtree(root))
+            && !self.may_hold_arrays(parent)
+    }
+
+    fn over(&self, path: &str, with_subpaths: bool) -> Option<Arc<IndexEntry>> {
         let IndexKind::Wildcard(wildcard) = &self.kind else {
             return None;
         };
@@ -423,10 +487,17 @@ impl IndexEntry {
         if !wildcard.has(path) || Path::parse(path).has_positions() {
             return None;
         }
+        // Entries leave a leading empty name out of their paths.
+        if document::path::split_first(path).0.is_empty()
+            || with_subpaths && !wildcard.has_subtree(path)
+        {
+            return None;
+        }
         let position = wildcard.position;
         let kind = IndexKind::WildcardPath {
             path: path.to_owned(),
             position,
+            with_subpaths,
         };
         self.view(position, Some(path), kind)
     }
@@ -459,6 +530,7 @@ impl IndexEntry {
             fields,
             // Regular fields hold no arrays.
             multikey: self.multikey && path.is_some(),
+            array_paths: path.map_or_else(Default::default, |_| self.array_paths.clone()),
             kind,
             ..self.clone()
         }))

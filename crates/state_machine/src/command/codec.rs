@@ -55,6 +55,7 @@ mod kind {
     pub(super) const START_INDEX_BUILD: u8 = 33;
     pub(super) const ABORT_INDEX_BUILD: u8 = 34;
     pub(super) const RESULTS: u8 = 35;
+    pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
 }
 
 mod operation {
@@ -155,6 +156,10 @@ impl Command {
                 output.u8(kind::START_INDEX_BUILD);
                 output.namespace(namespace);
                 output.documents(specs);
+            }
+            Command::ScanForArrays { collection_id } => {
+                output.u8(kind::SCAN_FOR_ARRAYS);
+                output.u32(*collection_id);
             }
             Command::AbortIndexBuild { index_id } => {
                 output.u8(kind::ABORT_INDEX_BUILD);
@@ -366,6 +371,9 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         },
         kind::ABORT_INDEX_BUILD if version >= VERSION_OF_IDENTITIES => Command::AbortIndexBuild {
             index_id: input.u32("index id")?,
+        },
+        kind::SCAN_FOR_ARRAYS if version >= VERSION_OF_IDENTITIES => Command::ScanForArrays {
+            collection_id: input.u32("collection id")?,
         },
         kind::INDEX_BUILD_CHUNK => Command::IndexBuildChunk {
             index_id: input.u32("index id")?,

@@ -324,6 +324,12 @@ pub enum Command {
         /// Which index.
         index_id: u32,
     },
+    /// Examine the next documents for the multikey indexes that do not know their array paths.
+    /// (Version 7.)
+    ScanForArrays {
+        /// Which collection.
+        collection_id: u32,
+    },
     /// Drop indexes.
     DropIndexes {
         /// The collection.
@@ -433,6 +439,9 @@ impl Command {
                 format!("build completion of index {index_id}")
             }
             Command::ExpireDocuments { index_id, .. } => format!("expiry by index {index_id}"),
+            Command::ScanForArrays { collection_id } => {
+                format!("a scan of collection {collection_id} for arrays")
+            }
             Command::ExpireSessions { .. } => "expiry of sessions".to_owned(),
             Command::SetClock { .. } => "a step of the cluster time".to_owned(),
             Command::Reclaim { .. } => "removal of dropped data".to_owned(),
@@ -488,7 +497,9 @@ impl Command {
     /// The oldest version that can hold this.
     fn oldest_version(&self) -> u8 {
         match self {
-            Command::Results(_) | Command::AbortIndexBuild { .. } => format::VERSION_OF_IDENTITIES,
+            Command::Results(_)
+            | Command::AbortIndexBuild { .. }
+            | Command::ScanForArrays { .. } => format::VERSION_OF_IDENTITIES,
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {
                 order: EventOrder::Statements(_),

@@ -151,7 +151,7 @@ impl Snapshot {
         })
     }
 
-    /// `None` if a document cannot be indexed, or needs a multikey flag that the index lacks.
+    /// `None` if a document cannot be indexed, or has an array that the index has not recorded.
     fn required_entries(
         &self,
         index: &IndexEntry,
@@ -165,7 +165,9 @@ impl Snapshot {
             let id = keyspace::id_part(key);
             let stemming = index.stored_stemming(document, id, |entry| self.get_key(entry))?;
             let keys = index.keys_with(document, stemming).ok();
-            let Some((keys, _)) = keys.filter(|(_, multikey)| index.multikey || !multikey) else {
+            let Some((keys, _)) =
+                keys.filter(|(_, multikey)| !(*multikey && index.misses_arrays_of(document)))
+            else {
                 return Ok(None);
             };
             let value = keyspace::index_entry_value(index.unique, id);

@@ -198,4 +198,11 @@ impl Reader {
     pub fn background_command(&self) -> Option<Command> {
         self.shared.background_command()
     }
+
+    /// The next step of the scan by which older multikey indexes learn their array paths. It needs
+    /// feature level 9, and nothing waits for it.
+    pub fn array_scan_command(&self) -> Option<Command> {
+        let collection_id = self.catalog().unscanned_collection()?;
+        Some(Command::ScanForArrays { collection_id })
+    }
 }

@@ -344,6 +344,10 @@ impl ReadableState for Snapshot {
         self.get_key(key)
     }
 
+    fn column_scan(&self) -> Option<Box<dyn storage_engine::ColumnScan>> {
+        self.engine().column_scan(self.as_of())
+    }
+
     fn lookup(&self) -> Option<Lookup> {
         self.engine().lookup(self.as_of())
     }

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use storage_engine::{Lookup, Slice, StorageFault};
+use storage_engine::{ColumnScan, Lookup, Slice, StorageFault};
 
 use super::CollectionCounts;
 use crate::catalog::{Catalog, Namespace};
@@ -34,6 +34,12 @@ pub trait ReadableState: Send + Sync {
     /// A faster [`ReadableState::get_key`] for a series of keys, if this state has one. It holds
     /// engine resources as a range does, and is valid while this state lives.
     fn lookup(&self) -> Option<Lookup> {
+        None
+    }
+
+    /// Access to the column blocks of time series, if this state has any. It is like a lookup in
+    /// what it holds.
+    fn column_scan(&self) -> Option<Box<dyn ColumnScan>> {
         None
     }
 

@@ -26,7 +26,7 @@ pub struct IndexVerification {
     pub missing: BTreeMap<String, u64>,
     /// Entries no document calls for, by index name.
     pub superfluous: BTreeMap<String, u64>,
-    /// Indexes that lack the multikey flag they need.
+    /// Indexes that lack the multikey flag or an array path that they need.
     pub not_multikey: Vec<String>,
     /// Whether the stored count, size or head of a capped collection contradicts its documents.
     pub is_cap_miscounted: bool,
@@ -100,7 +100,10 @@ impl Snapshot {
             let (fields, multikey) = index
                 .keys_with(document, stemming)
                 .map_err(|error| damaged("verifying an index", error))?;
-            if multikey && !index.multikey && !found.not_multikey.contains(&index.name) {
+            if multikey
+                && index.misses_arrays_of(document)
+                && !found.not_multikey.contains(&index.name)
+            {
                 found.not_multikey.push(index.name.clone());
             }
             for fields in fields {

@@ -4,8 +4,8 @@
 //! read through, so that nothing is forgotten: not what was absent, nor what other collections were
 //! asked for. A stretch is as long as it was read, not as it was asked for.
 //!
-//! A plan also depends on the multikey flags, which are in the catalog. The write that sets one
-//! conflicts with every search of its collection; that happens once in the life of an index.
+//! A plan also depends on the array paths of the indexes, which are in the catalog. The write that
+//! adds one conflicts with every search of its collection; that happens once for each path.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -93,8 +93,8 @@ impl ReadSet {
         }
         let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
         indexes.any(|index| match index.keys(document) {
-            // Bounds on an index that is not multikey leave out keys that this document could match by.
-            Ok((_, true)) if !index.multikey => self.has_scanned(collection),
+            // Bounds on a path without arrays leave out keys that this document could match by.
+            Ok((_, true)) if index.misses_arrays_of(document) => self.has_scanned(collection),
             Ok((fields, _)) => fields.iter().any(|fields| {
                 let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);
                 self.ranges.hold(&entry) || self.entries.contains(&entry)

@@ -93,7 +93,7 @@ pub(crate) fn flush_oldest(shared: &Shared, retired: &mut RetiredViews) -> io::R
 fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -> io::Result<()> {
     let _changing = shared.maintenance.change_files();
     let (table, extent, superseded) = write_table(shared, sealed)?;
-    let bytes = table.summary.bytes;
+    let bytes = table.summary.file_bytes;
     (shared.options.on_flushing)(sealed.version);
     let replaced = shared.change_list(Some(sealed), |list| {
         list.push_flushed(table, Some(Arc::new(extent)));

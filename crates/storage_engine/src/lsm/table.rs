@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use crate::Slice;
 use crate::engine::{TableFormat, Version};
 use crate::files::{corrupt, in_file};
+use crate::lsm::memtable;
 use crate::lsm::order::{Target, compare};
 
 mod block;
@@ -47,7 +48,8 @@ pub(crate) struct Summary {
     pub last: Slice,
     /// Whether the file has keys before `first`, which a compaction has already merged.
     pub is_truncated: bool,
-    /// From `first` on. In a truncated table, `bytes` and `tombstones` are estimates.
+    /// From `first` on. In a truncated table, `bytes` and `tombstones` are estimates. `bytes` is the
+    /// size for compaction, in which rows of column blocks count for more than they take.
     pub bytes: u64,
     pub entries: u64,
     pub tombstones: u64,
@@ -96,6 +98,8 @@ enum BlockKind {
     Filter = 2,
     /// Format 3's properties, or format 4's dictionary.
     Other = 3,
+    /// Format 4: a data block in the encoding of [`columns`].
+    Columns = 4,
 }
 
 /// A block index or a filter: one block, or an index of partitions.
@@ -114,6 +118,8 @@ struct Layout {
     index: Root,
     filter: Option<Root>,
     dictionary: Option<Handle>,
+    /// Whether it has a column block. The filter has the series of its rows instead of their keys.
+    has_columns: bool,
     /// Format 3 has one codec for all data blocks and one for all index blocks.
     data_codec: Codec,
     index_codec: Codec,
@@ -222,15 +228,21 @@ impl Table {
                 &unpinned
             }
         };
+        let has_columns = self.layout()?.has_columns;
+        let is_in = |filter: &[u8]| {
+            let series = columns::series_of(key).filter(|_| has_columns);
+            bloom::may_contain(filter, hash)
+                || series.is_some_and(|it| bloom::may_contain(filter, memtable::hash(it)))
+        };
         let partitions = match filter {
-            Filter::Whole(filter) => return Ok(bloom::may_contain(filter, hash)),
+            Filter::Whole(filter) => return Ok(is_in(filter)),
             Filter::Partitioned(partitions) => partitions,
         };
         let Some(number) = partitions.find(Target::start_of(key)) else {
             return Ok(false);
         };
         let filter = self.cached_block(partitions.handle(number), BlockKind::Filter)?;
-        Ok(bloom::may_contain(&filter, hash))
+        Ok(is_in(&filter))
     }
 
     /// Whether any key starts with `prefix`.

@@ -62,7 +62,7 @@ impl Tables {
         let allowance = &mut Allowance::unlimited();
         for (_, table) in self.candidates(key) {
             if table.may_contain(key, hash)?
-                && let Some(found) = table.cursor()?.get(table, key, as_of, allowance)?
+                && let Some(found) = table.cursor()?.look_up(table, key, as_of, allowance)?
             {
                 return Ok(Some(found));
             }
@@ -154,7 +154,7 @@ impl TableLookups {
                 Some((id, cursor)) if *id == table.id() => cursor,
                 other => &mut other.insert((table.id(), table.cursor()?)).1,
             };
-            if let Some(found) = cursor.get(table, key, as_of, &mut self.allowance)? {
+            if let Some(found) = cursor.look_up(table, key, as_of, &mut self.allowance)? {
                 self.expects_hit = true;
                 return Ok(Some(found));
             }

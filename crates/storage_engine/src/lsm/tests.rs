@@ -9,6 +9,7 @@ use proptest::test_runner::Config as ProptestConfig;
 use super::*;
 use crate::MemoryEngine;
 
+mod column_blocks;
 mod crashes;
 mod files;
 mod merging;

@@ -14,6 +14,7 @@ mod queries;
 mod queue;
 mod results;
 mod runner;
+mod schemas;
 mod shop;
 mod table;
 mod target;

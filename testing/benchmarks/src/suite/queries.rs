@@ -17,8 +17,8 @@ pub(super) struct Query {
 
 /// The source of a query's parameters.
 pub(super) struct Parameters {
-    shop: Shop,
-    random: Random,
+    pub shop: Shop,
+    pub random: Random,
 }
 
 impl Parameters {
@@ -62,7 +62,7 @@ impl Parameters {
     }
 }
 
-const fn query(
+pub(super) const fn query(
     name: &'static str,
     order: Order,
     command: fn(&mut Parameters) -> RawDocumentBuf,

@@ -13,9 +13,9 @@ use super::queries::Parameters;
 use super::results::{Figures, Footprint, Outcome, System};
 use super::shop::{self, Shop};
 use super::target::Target;
-use super::workloads::{Kind, Workload};
+use super::workloads::{Group, Kind, Workload};
 use super::ycsb::{self, Table, Ycsb};
-use super::{SuiteArgs, bank, queue};
+use super::{SuiteArgs, bank, queue, schemas};
 use crate::cluster::{Cluster, ClusterError};
 use crate::load::{Ids, LoadError};
 use crate::mongo::{Connections, Control, DATABASE, Exchange, Script, Session, number};
@@ -42,6 +42,7 @@ enum Data {
     Orders,
     OrderIndexes,
     OtherCollections,
+    Schemas,
     Ycsb,
 }
 
@@ -78,7 +79,7 @@ impl Runner {
         self.target.seed = Random::new(linearizable.into())
             .split(&workload.name)
             .next();
-        let prepared = self.prepare(workload.kind);
+        let prepared = self.prepare(workload);
         let result = prepared.and_then(|loading| {
             let result = self.run(workload, linearizable, loading);
             result.map_err(|error| error.to_string())
@@ -122,8 +123,9 @@ impl Runner {
     }
 
     /// Loads the data that a workload needs. Returns the figures of the last step.
-    fn prepare(&mut self, kind: Kind) -> Result<Figures, String> {
-        let needed: &[Data] = match kind {
+    fn prepare(&mut self, workload: &Workload) -> Result<Figures, String> {
+        let needed: &[Data] = match workload.kind {
+            _ if workload.group == Group::Schemas => &[Data::Schemas],
             Kind::LoadOrders => &[Data::Orders],
             Kind::BuildIndexes | Kind::PointRead | Kind::Update => {
                 &[Data::Orders, Data::OrderIndexes]
@@ -166,6 +168,7 @@ impl Runner {
                 let agenda = rawdoc! { "name": 1, "nextRunAt": 1, "priority": -1, "lockedAt": 1, "disabled": 1 };
                 target.create_indexes("jobs", [agenda])
             }
+            Data::Schemas => schemas::load(target, shop),
             Data::Ycsb => target.load(ycsb::COLLECTION, self.records, ycsb::record),
         }
     }

@@ -157,6 +157,6 @@ fn sentence(random: &mut Random, words: usize) -> String {
     (0..words).map(skewed).collect::<Vec<_>>().join(" ")
 }
 
-fn generator(collection: u64, number: u64) -> Random {
+pub(super) fn generator(collection: u64, number: u64) -> Random {
     Random::new(splitmix::number_at(collection, number))
 }

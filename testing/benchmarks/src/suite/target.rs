@@ -114,6 +114,24 @@ impl Target {
         })
     }
 
+    /// [`Target::load`] over one connection.
+    pub fn load_in_order(
+        &self,
+        collection: &str,
+        count: u64,
+        document: impl Fn(u64) -> RawDocumentBuf,
+    ) -> Result<(), LoadError> {
+        let mut connection = Exchange::connect(self.leader)?;
+        (0..count)
+            .step_by(LOAD_BATCH as usize)
+            .try_for_each(|first| {
+                let batch: Vec<_> = (first..count.min(first + LOAD_BATCH))
+                    .map(&document)
+                    .collect();
+                connection.insert(collection, &batch)
+            })
+    }
+
     /// Times one long operation.
     pub fn run_once(
         &self,

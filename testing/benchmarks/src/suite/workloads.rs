@@ -24,6 +24,7 @@ pub(super) struct Workload {
 pub(super) enum Group {
     Loading,
     Queries,
+    Schemas,
     SingleOperations,
     Ycsb,
     QueuesAndTransactions,
@@ -47,11 +48,12 @@ pub(super) enum Kind {
 
 impl Group {
     /// In the order of the report.
-    pub const ALL: [Group; 6] = [
+    pub const ALL: [Group; 7] = [
         Group::SingleOperations,
         Group::Ycsb,
         Group::QueuesAndTransactions,
         Group::Queries,
+        Group::Schemas,
         Group::Loading,
         Group::Failover,
     ];
@@ -60,6 +62,7 @@ impl Group {
         match self {
             Group::Loading => "Loading",
             Group::Queries => "Queries",
+            Group::Schemas => "Arrays, time series and large reads",
             Group::SingleOperations => "Single operations",
             Group::Ycsb => "YCSB",
             Group::QueuesAndTransactions => "Queues and transactions",
@@ -106,6 +109,9 @@ fn all() -> Vec<Workload> {
     ];
     for query in QUERIES {
         all.push(alone(Group::Queries, query.name, Kind::Query(query)));
+    }
+    for query in super::schemas::QUERIES {
+        all.push(alone(Group::Schemas, query.name, Kind::Query(query)));
     }
     for (name, kind) in [
         ("point read", Kind::PointRead),

@@ -33,7 +33,12 @@ INDEX_SETS: dict[str, list[Document]] = {
     ],
     "queue": [{"kind": 1, "state": 1, "lock": 1, "time": 1}, {"state": 1, "owner": 1, "score": 1}, {"lock": 1, "kind": 1}],
     "arrays": [{"tags": 1, "time": -1}, {"items.sku": 1, "items.count": 1}, {"kind": 1, "tags": 1}, {"score": 1}],
+    "feeds": [{"tags": 1, "owner": 1, "time": -1}, {"state": 1, "items.sku": 1, "score": 1}, {"name": 1, "tags": 1}],
+    "wildcard": [{"$**": 1}],
+    "collated": [{"name": 1, "time": 1}, {"state": 1, "tags": 1}, {"owner": 1, "name": 1}],
 }
+# Of the indexes of that set, and of most of its queries.
+COLLATION = {"locale": "en", "strength": 2}
 
 
 def documents() -> list[Document]:
@@ -43,6 +48,9 @@ def documents() -> list[Document]:
         row: Document = {"_id": number, **{field: value(random) for field, value in _SCALARS.items()}}
         row |= {"time": number, "state": random.choice(_STATES), "tags": random.sample(_TAGS, 2)}
         row["items"] = [{"sku": random.randrange(20), "count": random.randrange(100)} for _ in range(2)]
+        if number % 500 == 0:
+            row["tags"].append("rare")
+            row["extra"] = {"since": number}
         if random.random() < 0.98:
             row["lock"] = None
         if random.random() < 0.01:
@@ -69,10 +77,12 @@ def _expression(random: Random, field: str) -> Document:
 def _condition(random: Random, field: str) -> Document:
     if field == "tags":
         tags = random.sample(_TAGS, 2)
-        return {field: random.choice([tags[0], tags[0], {"$in": tags}, {"$all": tags}])}
+        return {field: random.choice([tags[0], tags[0], {"$in": tags}, {"$all": tags}, {"$all": [*tags[:1], "rare"]}])}
+    if field.startswith("extra"):
+        return {field: random.choice([{"$exists": True}, {"$ne": None}])}
     if field.startswith("items"):
         sku, count = random.randrange(20), random.randrange(100)
-        member = {"sku": sku, "count": random.choice([count, {"$gt": count}])}
+        member = {"sku": sku, "count": random.choice([count, {"$gt": count}, {"$gt": count, "$lt": count + 5}])}
         return {"items": {"$elemMatch": member}} if random.random() < 0.7 else {"items.sku": sku}
     values = sorted(_SCALARS[field](random) for _ in range(random.choice([2, 3, 20])))
     value = random.choice(values)
@@ -80,9 +90,9 @@ def _condition(random: Random, field: str) -> Document:
     forms += [{random.choice(["$lt", "$gt"]): value}]
     special: dict[str, list[Any]] = {
         "state": [{"$ne": "done"}, {"$nin": ["done", "failed"]}],
-        "lock": [None, None, {"$ne": None}],
+        "lock": [None, None, {"$ne": None}, {"$type": "number"}, {"$mod": [2, 0]}],
         "score": [None, {"$exists": False}],
-        "name": [Regex(f"^{str(value)[:3]}"), Regex(f"{str(value)[2:]}$")],
+        "name": [Regex(f"^{str(value)[:3]}"), Regex(f"{str(value)[2:]}$"), Regex(rf"\A\Q{str(value)[:4]}\E", "m")],
     }
     forms += special.get(field, [])
     choice = random.random()
@@ -96,8 +106,15 @@ def _conjunction(random: Random, fields: list[str]) -> list[Document]:
 
 
 def query(random: Random, collection: str, index_set: str) -> Document:
+    command = _command(random, collection, index_set)
+    return command | {"collation": COLLATION} if index_set == "collated" and random.random() < 0.8 else command
+
+
+def _command(random: Random, collection: str, index_set: str) -> Document:
     """A command that mostly names the leading fields of one index, and often other fields too."""
     indexes = INDEX_SETS[index_set]
+    if index_set == "wildcard":
+        indexes = [*INDEX_SETS["single"], {"extra": 1}, {"extra.since": 1}]
     indexed = list(random.choice(indexes))
     count = random.randint(1, len(indexed)) if random.random() < 0.9 else 0
     fields = indexed[:1][:count] + [it for it in indexed[1:count] if random.random() < 0.7]

@@ -1,4 +1,4 @@
-//! Collection scans on idle cores.
+//! Collection scans, and index scans that fetch documents, on idle cores.
 //!
 //! A scan starts serially. Once it has examined two ranges' worth of documents in one batch of its
 //! cursor, it knows how dense the keys are and splits what follows into key ranges
@@ -26,8 +26,9 @@ use std::sync::Arc;
 
 use query_language::resources::QueryResources;
 
+use super::entries::EntryLayout;
 use super::range::RangeScan;
-use super::{Scan, Source, document_bounds};
+use super::{Scan, Source};
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use crate::workers::Workers;
@@ -49,11 +50,13 @@ const PAUSE_RANGES_MAX: u64 = 64;
 /// Consecutive nearly empty ranges after which the density of keys is measured again.
 const SPARSE_RANGES_MAX: u32 = 2;
 
-/// The state of a collection scan that may use workers.
+/// The state of a scan that may use workers.
 pub(super) struct Parallel {
     workers: Arc<dyn Workers>,
     preparation: Arc<Preparation>,
     resources: QueryResources,
+    /// Set for an index scan.
+    entries: Option<EntryLayout>,
     direction: ScanDirection,
     /// The documents that a range should have.
     range_documents: u64,
@@ -68,7 +71,7 @@ pub(super) struct Parallel {
 
 /// A stretch of the scan that is read in ranges.
 struct Split {
-    /// All keys of the scan.
+    /// All keys of the scan, or of the range of the index that it is in.
     bounds: Keys,
     read_ahead: ReadAhead,
     /// The range whose rows are being returned.
@@ -77,17 +80,22 @@ struct Split {
 }
 
 impl Scan {
-    /// Lets workers read ahead, if this is a large collection scan and its owner has any. Call it
+    /// Lets workers read ahead, if this scan may be large and its owner has any. Call it
     /// before the first row; a later call replaces the preparation.
     pub fn allow_workers(
         &mut self,
         preparation: impl FnOnce() -> Preparation,
         resources: &QueryResources,
     ) {
-        let Source::Documents(documents) = &self.source else {
-            return;
+        let (direction, entries) = match &self.source {
+            Source::Documents(documents) => (documents.direction(), None),
+            Source::Entries(entries) if entries.plain_layout().is_some() => {
+                (entries.direction(), entries.plain_layout())
+            }
+            _ => return,
         };
-        let is_suitable = self.average_document_bytes <= AVERAGE_DOCUMENT_BYTES_MAX
+        let is_suitable = self.skip == 0
+            && self.average_document_bytes <= AVERAGE_DOCUMENT_BYTES_MAX
             && self.covering.is_none()
             && self.measurement_key.is_none()
             && self.state.allows_read_ahead();
@@ -101,16 +109,23 @@ impl Scan {
         if counts.map_or(0, |it| it.documents) < COLLECTION_RANGES_MIN * range_documents {
             return;
         }
+        if entries.is_some() && collection.is_none_or(|it| it.has_long_keys) {
+            return;
+        }
         let preparation = preparation();
         // Workers would do nothing but copy.
-        if self.filter.is_none() && matches!(preparation, Preparation::Whole) {
+        if self.filter.is_none()
+            && entries.is_none_or(|it| it.is_id)
+            && matches!(preparation, Preparation::Whole)
+        {
             return;
         }
         self.parallel = Some(Box::new(Parallel {
             workers,
             preparation: Arc::new(preparation),
             resources: resources.clone(),
-            direction: documents.direction(),
+            entries,
+            direction,
             range_documents,
             collection_bytes: counts.map_or(0, |it| it.bytes),
             due_at: range_documents,
@@ -136,7 +151,12 @@ impl Scan {
             parallel.try_split(self);
         }
         // An error drops `parallel`, which stops the workers.
-        let row = parallel.next_row(self)?;
+        let before = self.counts.documents;
+        let row = parallel.next_row(self);
+        if parallel.entries.is_some() {
+            self.counts.keys += self.counts.documents - before;
+        }
+        let row = row.inspect_err(|_| self.source = Source::Finished)?;
         self.parallel = Some(parallel);
         Ok(row)
     }
@@ -162,25 +182,32 @@ impl Scan {
     }
 
     fn continue_with(&mut self, keys: Keys, parallel: &Parallel) {
-        self.source = if keys.from < keys.to {
-            Source::Documents(RangeScan::part_of(
-                parallel.collection_bytes,
-                &*self.state,
-                keys.from,
-                Some(keys.to),
-                parallel.direction,
-            ))
-        } else {
-            Source::Finished
-        };
+        let rest = (keys.from < keys.to).then(|| {
+            let (bytes, state) = (parallel.scan_bytes(), &*self.state);
+            RangeScan::part_of(bytes, state, keys.from, Some(keys.to), parallel.direction)
+        });
+        match &mut self.source {
+            Source::Entries(entries) => *entries.current() = rest,
+            source => *source = rest.map_or(Source::Finished, Source::Documents),
+        }
     }
 }
 
 impl Parallel {
+    /// See [`state_machine::ReadableState::partial_range`]. The size of an index scan is not known.
+    fn scan_bytes(&self) -> u64 {
+        self.entries.map_or(self.collection_bytes, |_| 0)
+    }
+
     /// Takes a sample of the keys, and splits the rest of the scan if a core is idle.
     fn try_split(&mut self, scan: &mut Scan) {
         self.due_at = scan.counts.documents + self.range_documents;
-        let Source::Documents(documents) = &mut scan.source else {
+        let current = match &mut scan.source {
+            Source::Documents(documents) => Some(&*documents),
+            Source::Entries(entries) => entries.current().as_ref(),
+            _ => None,
+        };
+        let Some(documents) = current else {
             return;
         };
         let earlier = std::mem::replace(&mut self.sample, documents.last_key().map(<[u8]>::to_vec));
@@ -190,26 +217,34 @@ impl Parallel {
         if !self.workers.has_idle_core() {
             return;
         }
-        let (from, Some(to)) = document_bounds(&*scan.state, scan.collection_id) else {
+        let Some((from, to)) = documents.bounds() else {
             return;
         };
-        let bounds = Keys { from, to };
+        let bounds = Keys {
+            from: from.to_vec(),
+            to: to.to_vec(),
+        };
         let Some(boundaries) = Boundaries::new(&bounds, &earlier, last, self.direction) else {
             return;
         };
         let job = Job {
             state: Arc::clone(&scan.state),
+            collection_id: scan.collection_id,
+            entries: self.entries,
             direction: self.direction,
             filter: scan.filter.clone(),
             preparation: Arc::clone(&self.preparation),
             range_documents: self.range_documents,
-            collection_bytes: self.collection_bytes,
+            collection_bytes: self.scan_bytes(),
         };
         let share = self.resources.optional_share(usize::MAX);
         let Some(read_ahead) = ReadAhead::start(job, boundaries, &self.workers, share) else {
             return;
         };
-        scan.source = Source::Finished;
+        match &mut scan.source {
+            Source::Entries(entries) => *entries.current() = None,
+            source => *source = Source::Finished,
+        }
         self.due_at = 0;
         self.split = Some(Split {
             bounds,

@@ -7,13 +7,15 @@ use document::DocumentError;
 use query_language::filter::Filter;
 use query_language::projection::{Projection, TopLevelFields};
 use query_language::sort::SortSpec;
-use state_machine::ReadableState;
+use state_machine::{ReadableState, Slice, keyspace};
 
 use super::boundaries::Keys;
 use super::stages::Stages;
 use crate::large_rows;
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
+use crate::scan::entries::EntryLayout;
+use crate::scan::fetch::Fetcher;
 use crate::scan::range::RangeScan;
 use crate::scan::step::ScanCounts;
 
@@ -80,6 +82,9 @@ impl From<QueryError> for Refusal {
 /// What all ranges of a scan have in common.
 pub(super) struct Job {
     pub state: Arc<dyn ReadableState>,
+    pub collection_id: u32,
+    /// Set if the keys are those of an index.
+    pub entries: Option<EntryLayout>,
     pub direction: ScanDirection,
     pub filter: Option<Filter>,
     pub preparation: Arc<Preparation>,
@@ -100,7 +105,8 @@ impl Job {
         );
         let (mut output, mut counts) = (Output::default(), ScanCounts::default());
         let (mut held, mut held_bytes) = (Vec::new(), 0);
-        while let Some(bytes) = range.next_value(&*self.state)? {
+        let mut fetcher = Fetcher::default();
+        while let Some(bytes) = self.next_document(&mut range, &mut fetcher)? {
             if counts.documents >= DENSITY_MAX * self.range_documents
                 || bytes.len() > large_rows::SMALL_BYTES_MAX
                 || (counts.documents.is_multiple_of(DOCUMENTS_PER_CHECK) && should_stop())
@@ -124,7 +130,9 @@ impl Job {
                 Preparation::Top(..) | Preparation::Stages(_) => {
                     held_bytes += bytes.len();
                     check_size(held_bytes)?;
-                    held.push(Row::stored(bytes)?);
+                    // Each fetched document could keep another block in memory.
+                    let own = self.entries.map(|_| Slice::new(&bytes));
+                    held.push(Row::stored(own.unwrap_or(bytes))?);
                     continue;
                 }
             }
@@ -145,6 +153,22 @@ impl Job {
             last: RowEnd::default(),
             total: counts,
         })
+    }
+
+    #[inline]
+    fn next_document(
+        &self,
+        range: &mut RangeScan,
+        fetcher: &mut Fetcher,
+    ) -> Result<Option<Slice>, Refusal> {
+        let value = range.next_value(&*self.state)?;
+        let (Some(layout), Some(entry)) = (self.entries.filter(|it| !it.is_id), &value) else {
+            return Ok(value);
+        };
+        let key = range.last_key().unwrap_or_default();
+        let parts = keyspace::index_entry_parts(layout.unique, key, entry).ok_or(Refusal::Other)?;
+        let document = fetcher.fetch(&*self.state, self.collection_id, parts.id)?;
+        document.map(Some).ok_or(Refusal::Other)
     }
 }
 

@@ -1,12 +1,14 @@
 //! `$mod`: fractions are cut off on both sides, the sign of the remainder is the dividend's.
 
 use bson::raw::RawBsonRef;
+use bson::spec::ElementType;
 use document::error::DocumentError;
 use document::order::Number;
 
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
+use crate::intervals::{self, IndexBounds};
 
 #[derive(Debug)]
 struct Modulo {
@@ -45,6 +47,10 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
 impl Predicate for Modulo {
     fn rank(&self) -> Rank {
         Rank::Modulo
+    }
+
+    fn index_bounds(&self) -> Option<IndexBounds> {
+        intervals::of_types(&[ElementType::Double])
     }
 
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {

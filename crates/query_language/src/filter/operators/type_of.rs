@@ -8,6 +8,7 @@ use document::types::add_element_types;
 use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
+use crate::intervals::{self, IndexBounds};
 
 #[derive(Debug)]
 struct TypeOf(Vec<ElementType>);
@@ -38,6 +39,10 @@ impl Predicate for TypeOf {
 
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool {
         value.is_some_and(|value| self.0.contains(&value.element_type()))
+    }
+
+    fn index_bounds(&self) -> Option<IndexBounds> {
+        intervals::of_types(&self.0)
     }
 
     fn types(&self) -> Option<&[ElementType]> {

@@ -171,7 +171,7 @@ impl Job {
         removed.extend(truncated.iter().map(Table::id));
         Ok(Outcome {
             dropped_entries: self.dropped,
-            written_bytes: outputs.iter().map(|table| table.summary.bytes).sum(),
+            written_bytes: outputs.iter().map(|table| table.summary.file_bytes).sum(),
             edit: Edit {
                 removed,
                 truncated,

@@ -2,13 +2,13 @@
 //!
 //! ```text
 //! block         entries, 0xff, restart offsets (u16 or u32), optional hash index, trailer
-//! index entry   0, offset, size, version, key length, key       (the last entry of that block)
+//! index entry   type, offset, size, version, key length, key    (the last entry of that block)
 //! data entry    type, version, [shared length,] key length, key, [value length, value]
 //! ```
 //!
 //! Numbers in entries are LEB128. A data entry at a restart offset has its whole key; the others
-//! share a prefix with that key. Every index entry is a restart. A block must be validated
-//! before it is searched.
+//! share a prefix with that key. Every index entry is a restart, and its type is 0, or 1 for a column
+//! block. A block must be validated before it is searched.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -190,6 +190,14 @@ impl IndexBlock {
         let offset = read_varint(bytes, &mut at);
         let bytes = read_varint(bytes, &mut at) as u32;
         Handle { offset, bytes }
+    }
+
+    pub fn is_columns(&self, number: usize) -> bool {
+        self.block.bytes[self.block.restart(number)] == 1
+    }
+
+    pub fn last_key(&self, number: usize) -> &[u8] {
+        self.entry(number).0
     }
 
     /// The entries that only a comparison of whole keys can order relative to `key`.

@@ -1,9 +1,12 @@
 //! Writes the index and data blocks that [`super::block`] describes.
 
-use super::Handle;
 use super::block::{END_OF_ENTRIES, TRAILER_BYTES};
+use super::{BlockKind, Handle};
 use crate::engine::Version;
 use crate::slice::COPY_BYTES;
+
+/// Of data blocks.
+pub(super) const RESTART_INTERVAL: u8 = 16;
 
 /// The entries of one block, which are added in order.
 pub(super) struct BlockBuilder {
@@ -24,6 +27,10 @@ impl BlockBuilder {
             restart_key: Vec::new(),
             entries: 0,
         }
+    }
+
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
     }
 
     /// The bytes of the entries so far.
@@ -52,9 +59,9 @@ impl BlockBuilder {
     }
 
     /// Adds an index entry for the block that ends with this key and version.
-    pub fn add_handle(&mut self, key: &[u8], version: Version, handle: Handle) {
+    pub fn add_handle(&mut self, key: &[u8], version: Version, handle: Handle, kind: BlockKind) {
         assert!(self.begin_entry(), "index entries are restarts");
-        self.bytes.push(0);
+        self.bytes.push(u8::from(kind == BlockKind::Columns));
         self.put(handle.offset);
         self.put(u64::from(handle.bytes));
         self.put(version);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
 
-use super::block_builder::BlockBuilder;
+use super::block_builder::{BlockBuilder, RESTART_INTERVAL};
 use super::compression::{Codec, Compressor, TRAINING_BYTES};
 use super::format_3::{self, Statistics};
 use super::sections::Sections;
@@ -20,10 +20,12 @@ use crate::lsm::memtable;
 const BLOCK_BYTES: usize = 4 << 10;
 const PARTITION_BYTES: usize = 4 << 10;
 const KEYS_PER_FILTER_PARTITION: usize = PARTITION_BYTES * 8 / bloom::BITS_PER_KEY;
-const RESTART_INTERVAL: u8 = 16;
 const WRITE_BYTES: usize = 128 << 10;
 /// A format 4 block is stored uncompressed unless compression saves this fraction.
 const SAVING_DIVISOR: usize = 16;
+/// What a row of a column block adds to [`Summary::bytes`]. Its few bytes on disk would make a large
+/// tree look small, although merging it costs as much as any other entry.
+const COLUMN_ROW_BYTES: u64 = 24;
 
 /// How a table is written.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,12 @@ pub(crate) struct TableBuilder {
     compressor: Compressor,
     block: BlockBuilder,
     block_bytes: usize,
+    /// The last entry that `block` or a column block has taken.
+    placed_key: Vec<u8>,
+    placed_version: Version,
+    /// Measurements that follow it; `None` if the table is to have no column blocks.
+    measurements: Option<columns::Builder>,
+    column_rows: u64,
     /// Data blocks that wait until the dictionary is trained on them; `None` afterwards.
     training: Option<Vec<Finished>>,
     dictionary: Option<Vec<u8>>,
@@ -61,6 +69,7 @@ pub(crate) struct TableBuilder {
 struct Finished {
     bytes: Vec<u8>,
     end: (Slice, Version),
+    kind: BlockKind,
 }
 
 /// The file, behind a buffer.
@@ -97,6 +106,10 @@ impl TableBuilder {
             compressor: Compressor::default(),
             block: BlockBuilder::new(RESTART_INTERVAL),
             block_bytes: 0,
+            placed_key: Vec::new(),
+            placed_version: 0,
+            measurements: (style.format == TableFormat::Current).then(Default::default),
+            column_rows: 0,
             training: (style.codec == Codec::Zstd).then(Vec::new),
             dictionary: None,
             index: BlockBuilder::new(1),
@@ -143,18 +156,31 @@ impl TableBuilder {
         let order = crate::lsm::order::compare(&self.last_key, key);
         let is_in_order = order.then(version.cmp(&self.last_version)).is_lt();
         assert!(is_in_order, "keys ascend, and their versions descend");
+        if self.statistics.keys == 0 {
+            self.summary.first = key.into();
+        }
         if order.is_lt() {
-            self.add_key(key);
+            self.statistics.keys += 1;
+            key.clone_into(&mut self.last_key);
         }
         self.last_version = version;
         self.summary.entries += 1;
         self.summary.tombstones += u64::from(value.is_none());
         self.statistics.oldest = self.statistics.oldest.min(version);
         self.statistics.newest = self.statistics.newest.max(version);
-        self.block.add(key, version, value);
-        self.block_bytes += key.len() + value.map_or(0, <[u8]>::len);
-        if self.block_bytes >= BLOCK_BYTES {
-            self.end_block()?;
+
+        // A column block has only the newest version of a key.
+        let measurement =
+            value.filter(|it| order.is_lt() && columns::Builder::is_measurement(key, it));
+        let ends_rows = |rows: &columns::Builder| {
+            !rows.is_empty() && !measurement.is_some_and(|it| rows.accepts(key, it))
+        };
+        if self.measurements.as_ref().is_some_and(ends_rows) {
+            self.place_measurements()?;
+        }
+        match (&mut self.measurements, measurement) {
+            (Some(rows), Some(value)) => rows.push(key, version, value),
+            _ => self.place(key, version, value, order.is_lt())?,
         }
         Ok(())
     }
@@ -173,9 +199,8 @@ impl TableBuilder {
 
     /// Syncs the table, which must have an entry. Its name is not synced, and it is not listed.
     pub fn finish(mut self) -> io::Result<Table> {
-        if self.block_bytes > 0 {
-            self.end_block()?;
-        }
+        self.place_measurements()?;
+        self.end_block()?;
         self.end_training()?;
         if self.index.len() > 0 {
             self.end_index_block();
@@ -204,6 +229,7 @@ impl TableBuilder {
                 .dictionary
                 .map(|it| out.plain_block(&it, BlockKind::Other))
                 .transpose()?,
+            has_columns: self.column_rows > 0,
             data_codec: self.style.codec,
             index_codec: Codec::None,
         };
@@ -224,7 +250,7 @@ impl TableBuilder {
         Ok(Table {
             summary: Summary {
                 file_bytes: out.written,
-                bytes: out.written,
+                bytes: out.written + self.column_rows * COLUMN_ROW_BYTES,
                 ..self.summary
             },
             checksum: out.hasher.digest128(),
@@ -232,24 +258,71 @@ impl TableBuilder {
         })
     }
 
-    fn add_key(&mut self, key: &[u8]) {
-        if self.statistics.keys == 0 {
-            self.summary.first = key.into();
+    #[inline]
+    fn place(
+        &mut self,
+        key: &[u8],
+        version: Version,
+        value: Option<&[u8]>,
+        is_new_key: bool,
+    ) -> io::Result<()> {
+        if is_new_key {
+            self.add_to_filter(key);
+            key.clone_into(&mut self.placed_key);
         }
+        self.placed_version = version;
+        self.block.add(key, version, value);
+        self.block_bytes += key.len() + value.map_or(0, <[u8]>::len);
+        if self.block_bytes >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        Ok(())
+    }
+
+    /// Writes them as a column block, or else like other entries.
+    fn place_measurements(&mut self) -> io::Result<()> {
+        let Some(mut rows) = self.measurements.take() else {
+            return Ok(());
+        };
+        match rows.encode().zip(rows.entries().next_back()) {
+            Some((bytes, (key, version, _))) => {
+                self.end_block()?;
+                self.add_to_filter(columns::series_of(key).expect("the key of a measurement"));
+                key.clone_into(&mut self.placed_key);
+                self.placed_version = version;
+                self.column_rows += rows.entries().len() as u64;
+                self.add_block(bytes, BlockKind::Columns)?;
+            }
+            None => {
+                for (key, version, value) in rows.entries() {
+                    self.place(key, version, Some(value), true)?;
+                }
+            }
+        }
+        rows.clear();
+        self.measurements = Some(rows);
+        Ok(())
+    }
+
+    /// For the entries after `placed_key`.
+    fn add_to_filter(&mut self, key: &[u8]) {
         if self.style.is_partitioned && self.hashes.len() >= KEYS_PER_FILTER_PARTITION {
             self.end_filter_block();
         }
-        self.statistics.keys += 1;
         self.hashes.push(memtable::hash(key));
-        key.clone_into(&mut self.last_key);
     }
 
     fn end_block(&mut self) -> io::Result<()> {
-        let block = Finished {
-            bytes: self.block.finish(),
-            end: (Slice::from(&self.last_key), self.last_version),
-        };
-        self.block_bytes = 0;
+        if std::mem::take(&mut self.block_bytes) == 0 {
+            return Ok(());
+        }
+        let bytes = self.block.finish();
+        self.add_block(bytes, BlockKind::Data)
+    }
+
+    fn add_block(&mut self, bytes: Vec<u8>, kind: BlockKind) -> io::Result<()> {
+        let end = (Slice::from(&self.placed_key), self.placed_version);
+        let block = Finished { bytes, end, kind };
         self.statistics.data_blocks += 1;
         self.statistics.plain_bytes += block.bytes.len() as u64;
         let Some(training) = &mut self.training else {
@@ -277,8 +350,9 @@ impl TableBuilder {
         if saves_little && self.style.format == TableFormat::Current {
             stored = (Codec::None, plain);
         }
-        let handle = self.out.block(stored, plain.len(), BlockKind::Data)?;
-        self.index.add_handle(&block.end.0, block.end.1, handle);
+        let handle = self.out.block(stored, plain.len(), block.kind)?;
+        self.index
+            .add_handle(&block.end.0, block.end.1, handle, block.kind);
         self.index_end = block.end;
         // With long keys, partitions of one entry would make the top level as large as the index.
         let partition_bytes = PARTITION_BYTES.max(self.index_end.0.len() * 32);
@@ -292,13 +366,15 @@ impl TableBuilder {
         self.index_blocks.push(Finished {
             bytes: self.index.finish(),
             end: self.index_end.clone(),
+            kind: BlockKind::Index,
         });
     }
 
     fn end_filter_block(&mut self) {
         self.filter_blocks.push(Finished {
             bytes: bloom::build(&self.hashes),
-            end: (Slice::from(&self.last_key), 0),
+            end: (Slice::from(&self.placed_key), 0),
+            kind: BlockKind::Filter,
         });
         self.hashes.clear();
     }
@@ -323,8 +399,8 @@ impl Output {
         let is_partitioned = blocks.len() > 1;
         let handle = if is_partitioned {
             let mut index = BlockBuilder::new(1);
-            for Finished { bytes, end } in blocks {
-                index.add_handle(&end.0, end.1, self.plain_block(bytes, kind)?);
+            for Finished { bytes, end, kind } in blocks {
+                index.add_handle(&end.0, end.1, self.plain_block(bytes, *kind)?, *kind);
             }
             self.end_section(partitions);
             self.plain_block(&index.finish(), BlockKind::Index)?

@@ -95,6 +95,10 @@ impl Allowance {
         }
     }
 
+    pub(super) fn is_spent(&self) -> bool {
+        self.bytes == 0
+    }
+
     #[inline]
     pub(super) fn spend(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes as u64);

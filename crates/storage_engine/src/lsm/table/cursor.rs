@@ -1,12 +1,14 @@
 //! A cursor over all versions of the keys of one table, in either direction.
 
+use std::cmp::Ordering;
 use std::io;
 
 use super::block::{DataCursor, IndexBlock};
 use super::cache::Allowance;
-use super::loading::ReadAhead;
+use super::loading::{ReadAhead, malformed};
 use super::{BlockKind, Table};
-use crate::engine::Version;
+use crate::engine::{ColumnBlock, Version};
+use crate::files::{corrupt, in_file};
 use crate::lsm::order::{Direction, Target, Versioned};
 
 impl Table {
@@ -23,6 +25,8 @@ impl Table {
             partition: None,
             index,
             block: None,
+            sought: 0,
+            sampled: None,
             entry: DataCursor::default(),
             ahead: ReadAhead::default(),
         })
@@ -38,12 +42,33 @@ pub(crate) struct TableCursor {
     index: IndexBlock,
     /// The number of the loaded data block in `index`.
     block: Option<usize>,
+    /// The number of the block that [`TableCursor::seek_columns`] found.
+    sought: usize,
+    /// The offset of the column block of which a single row was read last.
+    sampled: Option<u64>,
     pub entry: DataCursor,
     ahead: ReadAhead,
 }
 
 impl TableCursor {
-    /// The newest entry of `key` at or below `as_of`.
+    /// The newest entry of `key` at or below `as_of`. The position is then unspecified.
+    #[inline]
+    pub fn look_up(
+        &mut self,
+        table: &Table,
+        key: &[u8],
+        as_of: Version,
+        allowance: &mut Allowance,
+    ) -> io::Result<Option<Versioned>> {
+        if table.layout()?.has_columns
+            && let Some(found) = self.get_row(table, Target::visible(key, as_of), allowance)?
+        {
+            return Ok(found);
+        }
+        self.get(table, key, as_of, allowance)
+    }
+
+    /// The same, by moving to that entry.
     pub fn get(
         &mut self,
         table: &Table,
@@ -54,6 +79,58 @@ impl TableCursor {
         let target = Target::visible(key, as_of);
         let is_found = self.seek(table, target, allowance)? && self.entry.has_key(key);
         Ok(is_found.then(|| self.entry.versioned()))
+    }
+
+    /// Answers [`TableCursor::look_up`] from a column block, where expanding it would not pay: it cannot
+    /// have the key, or it would be neither cached nor used again.
+    fn get_row(
+        &mut self,
+        table: &Table,
+        target: Target<'_>,
+        allowance: &mut Allowance,
+    ) -> io::Result<Option<Option<Versioned>>> {
+        let Some(number) = self
+            .locate(table, target)?
+            .filter(|it| self.index.is_columns(*it))
+        else {
+            return Ok(None);
+        };
+        let handle = self.index.handle(number);
+        if self.block == Some(number) || table.hides(target.key) || table.is_expanded(handle) {
+            return Ok(None);
+        }
+        let block = table.column_block(handle, &mut self.ahead, allowance)?;
+        if *target.key < *block.first_key() {
+            return Ok(Some(None));
+        }
+        if !allowance.is_spent() || self.sampled.replace(handle.offset) == Some(handle.offset) {
+            return Ok(None);
+        }
+        let mut found = None;
+        let keep = |version, value: &[u8]| {
+            found = Some(Versioned {
+                version,
+                value: Some(value.into()),
+            })
+        };
+        block
+            .find(target.key, keep)
+            .ok_or_else(|| table.named(malformed(handle)))?;
+        // Older versions follow only the last key, and then the target is in the next block.
+        Ok(Some(
+            found.filter(|it| !target.follows(Ordering::Equal, it.version)),
+        ))
+    }
+
+    /// The number of the block with the target, whose partition it loads.
+    fn locate(&mut self, table: &Table, target: Target<'_>) -> io::Result<Option<usize>> {
+        if let Some(partitions) = &self.partitions {
+            let Some(partition) = partitions.find(target) else {
+                return Ok(None);
+            };
+            self.load_partition(table, partition)?;
+        }
+        Ok(self.index.find(target))
     }
 
     /// Moves to the target, keeping the loaded blocks if it is in them.
@@ -74,18 +151,51 @@ impl TableCursor {
         {
             return Ok(self.entry.seek(target));
         }
-        if let Some(partitions) = &self.partitions {
-            let Some(partition) = partitions.find(target) else {
-                return Ok(false);
-            };
-            self.load_partition(table, partition)?;
-        }
-        let Some(block) = self.index.find(target) else {
+        let Some(block) = self.locate(table, target)? else {
             return Ok(false);
         };
         self.load_block(table, block, allowance)?;
         self.entry.prefetch();
         Ok(self.entry.seek(target))
+    }
+
+    /// The column block with the first key from `key` on, which the table must have. If that key is
+    /// in another block, or the table hides some of the rows, moves to it instead.
+    pub fn seek_columns(
+        &mut self,
+        table: &Table,
+        key: &[u8],
+        allowance: &mut Allowance,
+    ) -> io::Result<Option<ColumnBlock>> {
+        let target = Target::start_of(key.max(table.first()));
+        let missing = || {
+            in_file(
+                &table.path(),
+                corrupt("a table without the keys that the manifest lists"),
+            )
+        };
+        self.sought = self.locate(table, target)?.ok_or_else(missing)?;
+        if self.index.is_columns(self.sought) {
+            let block =
+                table.column_block(self.index.handle(self.sought), &mut self.ahead, allowance)?;
+            if !table.hides(&block.first_key()) {
+                return Ok(Some(block));
+            }
+        }
+        self.seek(table, target, allowance)?
+            .then_some(None)
+            .ok_or_else(missing)
+    }
+
+    /// After [`TableCursor::seek_columns`]: the last key before the next column block or after
+    /// `further` blocks, or of a table without column blocks.
+    pub fn end_of_blocks<'a>(&'a self, table: &'a Table, further: usize) -> &'a [u8] {
+        if !table.layout().is_ok_and(|layout| layout.has_columns) {
+            return table.last();
+        }
+        let later = (self.sought + 1..self.index.len()).take(further);
+        let rows = later.take_while(|number| !self.index.is_columns(*number));
+        self.index.last_key(rows.last().unwrap_or(self.sought))
     }
 
     /// Moves to the last entry of a key below `key`, or of the table.
@@ -167,7 +277,12 @@ impl TableCursor {
         allowance: &mut Allowance,
     ) -> io::Result<()> {
         if self.block != Some(number) {
-            let bytes = table.data_block(self.index.handle(number), &mut self.ahead, allowance)?;
+            let (handle, ahead) = (self.index.handle(number), &mut self.ahead);
+            let bytes = if self.index.is_columns(number) {
+                table.expanded_block(handle, ahead, allowance)?
+            } else {
+                table.data_block(handle, BlockKind::Data, ahead, allowance)?
+            };
             self.entry.load(bytes);
             self.block = Some(number);
         }

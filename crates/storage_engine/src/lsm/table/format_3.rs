@@ -68,7 +68,7 @@ pub(super) fn read_frame(stored: &[u8], kind: BlockKind, layout: &Layout) -> io:
     let codec = match kind {
         BlockKind::Data => layout.data_codec,
         BlockKind::Index => layout.index_codec,
-        BlockKind::Filter | BlockKind::Other => Codec::None,
+        BlockKind::Filter | BlockKind::Other | BlockKind::Columns => Codec::None,
     };
     Ok(Frame {
         codec,
@@ -165,6 +165,7 @@ fn parse_footer(sections: &Sections, block: Slice, file_bytes: u64) -> Option<(L
         index: root("tli", sections.find("index").is_some())?,
         filter: root("filter_tli", true).or_else(|| root("filter", false)),
         dictionary: None,
+        has_columns: false,
         data_codec: codec("compression#data")?,
         index_codec: codec("compression#index")?,
     };

@@ -17,6 +17,7 @@ const MAGIC: &[u8; 8] = b"CSTORSST";
 const VERSION: u32 = 4;
 const PARTITIONED_INDEX: u32 = 1;
 const PARTITIONED_FILTER: u32 = 2;
+const COLUMNS: u32 = 4;
 
 /// Binds a checksum to the block's place, so that a misdirected read or write is detected.
 fn seed(table: TableId, offset: u64) -> u64 {
@@ -82,7 +83,8 @@ pub(super) fn footer(layout: &Layout) -> Vec<u8> {
         footer.extend(handle.bytes.to_le_bytes());
     }
     let flags = (u32::from(layout.index.is_partitioned) * PARTITIONED_INDEX)
-        | (u32::from(filter.is_partitioned) * PARTITIONED_FILTER);
+        | (u32::from(filter.is_partitioned) * PARTITIONED_FILTER)
+        | (u32::from(layout.has_columns) * COLUMNS);
     footer.extend(flags.to_le_bytes());
     footer.extend(VERSION.to_le_bytes());
     footer.extend(MAGIC);
@@ -108,7 +110,7 @@ fn parse_footer(footer: &[u8]) -> Option<Layout> {
     };
     let (index, filter, dictionary) = (handle()?, handle(), handle());
     let flags = fields.u32()?;
-    let is_known = flags & !(PARTITIONED_INDEX | PARTITIONED_FILTER) == 0
+    let is_known = flags & !(PARTITIONED_INDEX | PARTITIONED_FILTER | COLUMNS) == 0
         && fields.u32()? == VERSION
         && fields.0 == MAGIC;
     let root = |handle, flag| Root {
@@ -121,6 +123,7 @@ fn parse_footer(footer: &[u8]) -> Option<Layout> {
         index: root(index, PARTITIONED_INDEX),
         filter: filter.map(|handle| root(handle, PARTITIONED_FILTER)),
         dictionary,
+        has_columns: flags & COLUMNS != 0,
         ..Layout::default()
     })
 }

@@ -8,11 +8,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 
 use super::block::{self, IndexBlock};
+use super::block_builder::{BlockBuilder, RESTART_INTERVAL};
 use super::cache::{Allowance, Cached};
 use super::compression::{self, Codec, Dictionary};
 use super::{BlockKind, Filter, Handle, Layout, Root, Table, bloom, format_3, format_4};
 use crate::Slice;
-use crate::engine::TableFormat;
+use crate::engine::{ColumnBlock, TableFormat};
 use crate::files::{corrupt, in_file, read_exact};
 
 /// A miss this close to the previous read continues a sequential pattern.
@@ -20,6 +21,7 @@ const SEQUENTIAL_DISTANCE: u64 = 8 << 10;
 /// Sequential misses before reading ahead.
 const SEQUENTIAL_MISSES_MIN: u32 = 2;
 const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;
+const EXPANDED_BYTES_TYPICAL: usize = 128 << 10;
 
 /// The most recent read of one cursor from its table's file.
 #[derive(Default)]
@@ -120,14 +122,59 @@ impl Table {
         Ok(bytes)
     }
 
-    pub(super) fn data_block(
+    pub(super) fn column_block(
+        &self,
+        handle: Handle,
+        ahead: &mut ReadAhead,
+        allowance: &mut Allowance,
+    ) -> io::Result<ColumnBlock> {
+        let bytes = self.data_block(handle, BlockKind::Columns, ahead, allowance)?;
+        ColumnBlock::parse(bytes).ok_or_else(|| self.named(malformed(handle)))
+    }
+
+    /// Whether [`Table::expanded_block`] would find it in the cache.
+    pub(super) fn is_expanded(&self, handle: Handle) -> bool {
+        self.in_cache(expanded(handle), BlockKind::Data).is_some()
+    }
+
+    /// The rows of a column block as a data block.
+    pub(super) fn expanded_block(
         &self,
         handle: Handle,
         ahead: &mut ReadAhead,
         allowance: &mut Allowance,
     ) -> io::Result<Slice> {
+        let expanded = expanded(handle);
         let (cache, uses_cache) = (&self.file.store.cache, !allowance.bypasses_cache);
-        if uses_cache && let Some(bytes) = self.in_cache(handle, BlockKind::Data) {
+        if uses_cache && let Some(bytes) = self.in_cache(expanded, BlockKind::Data) {
+            allowance.spend(bytes.len());
+            return Ok(bytes);
+        }
+        let mut rows = BlockBuilder::new(RESTART_INTERVAL);
+        rows.reserve(EXPANDED_BYTES_TYPICAL);
+        self.column_block(handle, ahead, allowance)?
+            .for_each_entry(|key, version, value| rows.add(key, version, Some(value)))
+            .ok_or_else(|| self.named(malformed(handle)))?;
+        let bytes = Slice::from(rows.finish());
+        if uses_cache && cache.admits(allowance, bytes.len()) {
+            cache.insert(
+                self.id(),
+                expanded.offset,
+                Cached::Block(BlockKind::Data, bytes.clone()),
+            );
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn data_block(
+        &self,
+        handle: Handle,
+        kind: BlockKind,
+        ahead: &mut ReadAhead,
+        allowance: &mut Allowance,
+    ) -> io::Result<Slice> {
+        let (cache, uses_cache) = (&self.file.store.cache, !allowance.bypasses_cache);
+        if uses_cache && let Some(bytes) = self.in_cache(handle, kind) {
             // Otherwise each repetition of a scan would add another part.
             allowance.spend(bytes.len());
             return Ok(bytes);
@@ -155,19 +202,12 @@ impl Table {
             // A cached block must not keep its neighbors in memory.
             let may_share = stored.len() == buffer.len() || !uses_cache;
             let dictionary = ahead.dictionary.as_deref();
-            self.decode(
-                layout,
-                &stored,
-                handle,
-                BlockKind::Data,
-                dictionary,
-                may_share,
-            )
+            self.decode(layout, &stored, handle, kind, dictionary, may_share)
         };
         let bytes = load().map_err(|error| self.named(error))?;
         cache.blocks_read.fetch_add(u64::from(uses_cache), Relaxed);
         if uses_cache && cache.admits(allowance, bytes.len()) {
-            let cached = Cached::Block(BlockKind::Data, bytes.clone());
+            let cached = Cached::Block(kind, bytes.clone());
             cache.insert(self.id(), handle.offset, cached);
         }
         Ok(bytes)
@@ -240,20 +280,30 @@ impl Table {
             BlockKind::Data => block::is_valid_data(&bytes),
             BlockKind::Index => block::is_valid_index(&bytes),
             BlockKind::Filter => bloom::is_valid(&bytes),
-            BlockKind::Other => true,
+            // The decoder of columns checks what it reads.
+            BlockKind::Other | BlockKind::Columns => true,
         };
         if !is_valid {
-            return Err(corrupt(format!(
-                "a malformed block at offset {}",
-                handle.offset
-            )));
+            return Err(malformed(handle));
         }
         Ok(bytes)
     }
 
-    fn named(&self, error: io::Error) -> io::Error {
+    pub(super) fn named(&self, error: io::Error) -> io::Error {
         in_file(&self.path(), error)
     }
+}
+
+/// Both forms of a column block are cached; no other block starts inside it.
+fn expanded(handle: Handle) -> Handle {
+    Handle {
+        offset: handle.offset.wrapping_add(1),
+        ..handle
+    }
+}
+
+pub(super) fn malformed(handle: Handle) -> io::Error {
+    corrupt(format!("a malformed block at offset {}", handle.offset))
 }
 
 impl ReadAhead {

@@ -199,7 +199,7 @@ proptest! {
         let mut builder = block_builder::BlockBuilder::new(if is_index { 1 } else { 4 });
         for (key, entry) in numbered(11) {
             if is_index {
-                builder.add_handle(&key, entry.version, Handle { offset: 300, bytes: 200 });
+                builder.add_handle(&key, entry.version, Handle { offset: 300, bytes: 200 }, BlockKind::Data);
             } else {
                 builder.add(&key, entry.version, entry.value.as_deref().map(|it| &it[..2]));
             }

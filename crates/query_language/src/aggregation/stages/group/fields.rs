@@ -5,6 +5,7 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::{self, DocumentWriter};
 
+use super::column_demand::{ColumnDemand, Followers};
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::expression::{Evaluation, Expression, Value};
@@ -117,6 +118,52 @@ impl Field {
             argument: Argument::of(specification.argument(), names),
             grows: specification.grows(),
             specification,
+        }
+    }
+
+    /// Adds what it reads to `demand`; `None` unless it can take columns without growing.
+    pub fn add_to(&self, demand: &mut ColumnDemand, names: &Names) -> Option<()> {
+        let name = self.specification.name();
+        let keeps_one = matches!(name, "$first" | "$last" | "$min" | "$max");
+        let sums = matches!(
+            name,
+            "$sum" | "$count" | "$avg" | "$stdDevPop" | "$stdDevSamp"
+        );
+        match &self.argument {
+            Argument::Found(place) if !demand.inputs.contains(&names.0[*place]) => {
+                demand.inputs.push(names.0[*place].clone());
+            }
+            Argument::Found(_) | Argument::Constant(_) => {}
+            Argument::Expression => {
+                let path = self
+                    .specification
+                    .argument()
+                    .as_path()
+                    .filter(|_| keeps_one)?;
+                demand.constants.insert(path.first()?.clone());
+            }
+        }
+        (keeps_one || sums).then_some(())
+    }
+
+    /// Hands the followers of a document to its accumulator, after [`Field::add_to`] gave `demand`.
+    pub fn feed_followers(
+        &self,
+        followers: &Followers<'_>,
+        (demand, names): (&ColumnDemand, &Names),
+        accumulator: &mut dyn Accumulator,
+    ) -> Result<(), DocumentError> {
+        match &self.argument {
+            Argument::Found(place) => {
+                let column = demand.inputs.iter().position(|it| *it == names.0[*place]);
+                accumulator.add_all(followers.columns[column.expect("it was added")])
+            }
+            Argument::Constant(value) => {
+                let value = Some(value.as_raw_bson_ref());
+                (0..followers.count).try_for_each(|_| accumulator.add(value))
+            }
+            // The accumulator keeps one value, and has had this one.
+            Argument::Expression => Ok(()),
         }
     }
 

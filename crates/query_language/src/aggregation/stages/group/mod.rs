@@ -8,6 +8,7 @@
 //! together, in the order of the keys. A single group has to fit in memory in the end, so one that holds
 //! most of the memory is never spilled: it waits if the pool is full, and fails above the limit.
 
+pub(in crate::aggregation) mod column_demand;
 mod fields;
 mod memo;
 
@@ -33,6 +34,7 @@ use crate::expression::{Expression, Scope, Value};
 use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, Need};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
+use column_demand::{ColumnDemand, Followers};
 use fields::{Field, FieldValues, Input, Names};
 use memo::Memo;
 
@@ -47,6 +49,8 @@ struct Inner {
     fields: Vec<Field>,
     /// What they look at.
     names: Names,
+    /// Set if it can take columns.
+    demand: Option<ColumnDemand>,
     /// How keys are compared.
     order: ValueOrder,
     context: Context,
@@ -114,7 +118,7 @@ impl Group {
         let scope = Scope::new(context);
         let mut names = Names::default();
         let mut id = id.map(|id| Input::new(id, &mut names));
-        let mut fields = Vec::new();
+        let (mut fields, mut demand) = (Vec::new(), None);
         for field in raw::elements(specification) {
             if field.name == "_id" {
                 if id.is_some() {
@@ -128,6 +132,7 @@ impl Group {
                 }
                 let expression = Expression::parse(field.value(), context)?;
                 id = Some(Input::new(expression, &mut names));
+                demand = ColumnDemand::of_key(field.value());
                 continue;
             }
             let accumulator = AccumulatedField::parse(field.name, field.value(), &scope)?;
@@ -136,11 +141,18 @@ impl Group {
         let id = id.ok_or_else(|| {
             DocumentError::location(15955, "a group specification must include an _id")
         })?;
+        let demand = demand.and_then(|mut demand| {
+            let added = fields
+                .iter()
+                .try_for_each(|it| it.add_to(&mut demand, &names));
+            added.map(|()| demand)
+        });
         Ok(Group {
             inner: Arc::new(Inner {
                 id,
                 fields,
                 names,
+                demand,
                 order: context.value_order(),
                 context: context.clone(),
             }),
@@ -159,6 +171,12 @@ impl RunStage for Group {
             let mut collector = Box::new(Collector::new(inner, input.keeping()));
             while let Some(document) = input.lend() {
                 collector.push(document?)?;
+                // Once it spills, the group of that document may not be in memory.
+                if collector.away.is_none()
+                    && let Some(followers) = input.followers()
+                {
+                    collector.push_followers(&followers)?;
+                }
             }
             collector.finish()
         })
@@ -180,6 +198,10 @@ impl RunStage for Group {
     fn group_ends(&self) -> Option<GroupEnds> {
         let fields = self.inner.fields.iter().map(|field| &field.specification);
         GroupEnds::of(&self.inner.id.expression, fields)
+    }
+
+    fn column_demand(&self) -> Option<ColumnDemand> {
+        self.inner.demand.clone()
     }
 
     fn count_shape(&self) -> Option<CountShape> {
@@ -229,6 +251,16 @@ impl Collector {
             dominant_key: None,
             away: None,
         }
+    }
+
+    fn push_followers(&mut self, followers: &Followers<'_>) -> Result<(), DocumentError> {
+        let inner = &*self.inner;
+        let demand = inner.demand.as_ref().expect("the lender was given one");
+        let accumulators = &mut self.held.entries[self.held.last].accumulators;
+        for (field, accumulator) in inner.fields.iter().zip(accumulators) {
+            field.feed_followers(followers, (demand, &inner.names), accumulator.as_mut())?;
+        }
+        Ok(())
     }
 }
 
@@ -342,6 +374,8 @@ struct OpenGroups {
     places: KeyTable,
     entries: Vec<Entry>,
     memo: Memo,
+    /// The place of the entry that was found or inserted last.
+    last: usize,
     /// The key that was looked up last, unless its group was found.
     key: Vec<u8>,
 }
@@ -352,6 +386,7 @@ impl OpenGroups {
             places: KeyTable::default(),
             entries: Vec::new(),
             memo: Memo::new(),
+            last: 0,
             key: Vec::new(),
         }
     }
@@ -362,6 +397,7 @@ impl OpenGroups {
         if let Some(kept) = &kept
             && let Some(place) = self.memo.group(kept)
         {
+            self.last = place;
             return Some(&mut self.entries[place]);
         }
         self.encode(id, order);
@@ -369,6 +405,7 @@ impl OpenGroups {
         if let Some(kept) = kept {
             self.memo.keep(kept, place);
         }
+        self.last = place;
         Some(&mut self.entries[place])
     }
 
@@ -380,7 +417,7 @@ impl OpenGroups {
 
     /// Adds the entry of the key that was looked up last.
     fn insert(&mut self, entry: Entry) -> &mut Entry {
-        self.places.insert(&self.key);
+        self.last = self.places.insert(&self.key);
         self.entries.push(entry);
         self.entries.last_mut().expect("just pushed")
     }

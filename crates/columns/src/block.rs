@@ -1,0 +1,291 @@
+//! Reads a block: all of it as entries, or single columns.
+
+use std::ops::{Range, RangeInclusive};
+
+use bson::spec::ElementType;
+use bson::{DateTime, RawBsonRef};
+
+use crate::cells::{self, Cells};
+use crate::integers::Input;
+use crate::{COLUMNS_MAX, PLAIN_BYTES_MAX, ROWS_MAX, position};
+
+/// A number, date, Boolean or null; `None` where a row lacks the field.
+pub type Number = Option<RawBsonRef<'static>>;
+
+/// A block whose header has been read. It has at least one row.
+pub struct Block<B> {
+    bytes: B,
+    rows: usize,
+    series: Range<usize>,
+    /// The time and the record id of the first and the last row.
+    ends: [(i64, i64); 2],
+    newest_version: u64,
+    times: Range<usize>,
+    record_ids: Range<usize>,
+    versions: Range<usize>,
+    shape_numbers: Range<usize>,
+    shapes: Range<usize>,
+    /// The first is the time, and has no data.
+    columns: Vec<Column>,
+}
+
+struct Column {
+    /// The type, the name and its terminator.
+    head: Range<usize>,
+    kind: ElementType,
+    count: usize,
+    extremes: Option<(i64, i64)>,
+    data: Range<usize>,
+}
+
+impl<B: AsRef<[u8]>> Block<B> {
+    /// Reads the header.
+    pub fn parse(bytes: B) -> Option<Block<B>> {
+        let all = bytes.as_ref();
+        let section = |input: &mut Input<'_>| {
+            let length = input.bytes()?.len();
+            let end = all.len() - input.0.len();
+            Some(end - length..end)
+        };
+        let input = &mut Input(all);
+        let rows = input.count(ROWS_MAX).filter(|rows| *rows > 0)?;
+        let series = section(input)?;
+        let ends = [
+            (input.signed()?, input.signed()?),
+            (input.signed()?, input.signed()?),
+        ];
+        let newest_version = input.number()?;
+        let (times, record_ids, versions) = (section(input)?, section(input)?, section(input)?);
+        let (shape_numbers, shapes) = (section(input)?, section(input)?);
+        let mut columns = Vec::new();
+        for number in 0..input.count(COLUMNS_MAX).filter(|count| *count > 0)? {
+            let head = section(input).filter(|head| head.len() >= 2)?;
+            let mut column = Column {
+                kind: ElementType::from(all[head.start])?,
+                head,
+                count: rows,
+                extremes: Some((ends[0].0, ends[1].0)),
+                data: 0..0,
+            };
+            if number > 0 {
+                column.count = input.count(rows)?;
+                column.extremes = match input.byte()? {
+                    0 => None,
+                    _ => Some((input.signed()?, input.signed()?)),
+                };
+                column.data = section(input)?;
+            }
+            columns.push(column);
+        }
+        Some(Block {
+            bytes,
+            rows,
+            series,
+            ends,
+            newest_version,
+            times,
+            record_ids,
+            versions,
+            shape_numbers,
+            shapes,
+            columns,
+        })
+    }
+
+    /// What the keys of all rows start with.
+    pub fn series(&self) -> &[u8] {
+        self.part(&self.series)
+    }
+
+    /// The key of the first row.
+    pub fn first_key(&self) -> Vec<u8> {
+        self.key(self.ends[0])
+    }
+
+    /// The key of the last row.
+    pub fn last_key(&self) -> Vec<u8> {
+        self.key(self.ends[1])
+    }
+
+    /// The times of the first and the last row.
+    pub fn time_range(&self) -> RangeInclusive<i64> {
+        self.ends[0].0..=self.ends[1].0
+    }
+
+    /// The highest version of a row.
+    pub fn newest_version(&self) -> u64 {
+        self.newest_version
+    }
+
+    /// The time of each row.
+    pub fn times(&self) -> Option<Vec<i64>> {
+        self.list(&self.times)
+    }
+
+    /// How many rows have a key below `key`.
+    pub fn rows_before(&self, key: &[u8]) -> Option<usize> {
+        if *key <= *self.first_key() {
+            return Some(0);
+        }
+        let positions: Vec<_> = self
+            .times()?
+            .into_iter()
+            .zip(self.list(&self.record_ids)?)
+            .collect();
+        Some(positions.partition_point(|it| *self.key(*it) < *key))
+    }
+
+    /// For each type that a field has, its least and greatest value; `None` unless all its values
+    /// are dates or numbers other than NaN.
+    pub fn extremes(&self, name: &str) -> Option<Vec<[RawBsonRef<'static>; 2]>> {
+        let extremes = self.named(name).map(|(_, column)| {
+            let (least, greatest) = column.extremes?;
+            Some([number(column.kind, least)?, number(column.kind, greatest)?])
+        });
+        extremes.collect()
+    }
+
+    /// Appends the BSON element of a field that is the same in all rows, or nothing if no row has
+    /// it. `None` if it varies.
+    pub fn append_constant(&self, name: &str, out: &mut Vec<u8>) -> Option<()> {
+        if let Some((_, column)) = self.named(name).next() {
+            let cell = cells::constant(self.part(&column.data));
+            let cell = cell.filter(|_| column.count == self.rows)?;
+            out.extend_from_slice(self.part(&column.head));
+            out.extend_from_slice(cell);
+        }
+        Some(())
+    }
+
+    /// The value of a field in each row; `None` if one is no [`Number`].
+    pub fn numbers(&self, name: &str) -> Option<Vec<Number>> {
+        let mut numbers = vec![None; self.rows];
+        for (at, column) in self.named(name) {
+            let mut cells = self.cells(at)?;
+            let mut next = || number(column.kind, cells.next_word()?);
+            if column.count == self.rows {
+                for value in &mut numbers {
+                    *value = Some(next()?);
+                }
+                continue;
+            }
+            let shapes = self.shapes()?.into_iter();
+            let has_column: Vec<bool> = shapes.map(|it| it.contains(&(at as u8))).collect();
+            for (value, shape) in numbers.iter_mut().zip(self.list(&self.shape_numbers)?) {
+                if *has_column.get(usize::try_from(shape).ok()?)? {
+                    *value = Some(next()?);
+                }
+            }
+        }
+        Some(numbers)
+    }
+
+    /// Visits the key, version and value of each row, as they were given to the builder.
+    pub fn for_each_entry(&self, visit: impl FnMut(&[u8], u64, &[u8])) -> Option<()> {
+        self.visit_rows(0..self.rows, visit)
+    }
+
+    /// Visits the version and value of the row with this key, if there is one.
+    pub fn find(&self, key: &[u8], mut visit: impl FnMut(u64, &[u8])) -> Option<()> {
+        if *key < *self.first_key() || *key > *self.last_key() {
+            return Some(());
+        }
+        let row = self.rows_before(key)?;
+        self.visit_rows(row..self.rows.min(row + 1), |own, version, value| {
+            if own == key {
+                visit(version, value);
+            }
+        })
+    }
+
+    fn visit_rows(
+        &self,
+        rows: Range<usize>,
+        mut visit: impl FnMut(&[u8], u64, &[u8]),
+    ) -> Option<()> {
+        let (times, record_ids) = (self.times()?, self.list(&self.record_ids)?);
+        let (versions, shape_numbers) =
+            (self.list(&self.versions)?, self.list(&self.shape_numbers)?);
+        let shapes = self.shapes()?;
+        let columns = self.columns.iter().enumerate();
+        let columns = columns.map(|(at, it)| Some((self.part(&it.head), self.cells(at)?)));
+        let mut columns: Vec<_> = columns.collect::<Option<_>>()?;
+        let (mut key, mut value) = (self.series().to_vec(), Vec::new());
+        let mut bytes_left = PLAIN_BYTES_MAX;
+        let shape_of = |row: usize| {
+            shapes
+                .get(usize::try_from(shape_numbers[row]).ok()?)
+                .copied()
+        };
+        for row in 0..rows.start {
+            for column in shape_of(row)? {
+                columns.get_mut(usize::from(*column))?.1.skip()?;
+            }
+        }
+        for row in rows {
+            key.truncate(self.series.len());
+            key.extend(position(times[row], record_ids[row]));
+            value.clear();
+            value.extend([0; 4]);
+            for column in shape_of(row)? {
+                let (head, cells) = columns.get_mut(usize::from(*column))?;
+                value.extend_from_slice(head);
+                cells.append_next(&mut value)?;
+                bytes_left.checked_sub(value.len())?;
+            }
+            value.push(0);
+            let length = value.len() as u32;
+            value[..4].copy_from_slice(&length.to_le_bytes());
+            bytes_left = bytes_left.checked_sub(key.len() + value.len())?;
+            visit(&key, versions[row].cast_unsigned(), &value);
+        }
+        Some(())
+    }
+
+    fn part(&self, range: &Range<usize>) -> &[u8] {
+        &self.bytes.as_ref()[range.clone()]
+    }
+
+    fn key(&self, (time, record_id): (i64, i64)) -> Vec<u8> {
+        [self.series(), &position(time, record_id)].concat()
+    }
+
+    fn list(&self, range: &Range<usize>) -> Option<Vec<i64>> {
+        Input(self.part(range)).list(self.rows)
+    }
+
+    fn shapes(&self) -> Option<Vec<&[u8]>> {
+        let (mut input, mut shapes) = (Input(self.part(&self.shapes)), Vec::new());
+        while !input.0.is_empty() {
+            shapes.push(input.bytes()?);
+        }
+        Some(shapes)
+    }
+
+    fn named(&self, name: &str) -> impl Iterator<Item = (usize, &Column)> {
+        let columns = self.columns.iter().enumerate();
+        columns.filter(move |(_, it)| {
+            self.part(&(it.head.start + 1..it.head.end - 1)) == name.as_bytes()
+        })
+    }
+
+    fn cells(&self, at: usize) -> Option<Cells<'_>> {
+        match (at, &self.columns[at]) {
+            (0, _) => Some(Cells::Words(self.times()?.into_iter(), 8)),
+            (_, column) => Cells::decode(column.kind, column.count, self.part(&column.data)),
+        }
+    }
+}
+
+#[inline]
+fn number(kind: ElementType, word: i64) -> Number {
+    Some(match kind {
+        ElementType::Double => RawBsonRef::Double(f64::from_bits(word.cast_unsigned())),
+        ElementType::Int32 => RawBsonRef::Int32(word as i32),
+        ElementType::Int64 => RawBsonRef::Int64(word),
+        ElementType::DateTime => RawBsonRef::DateTime(DateTime::from_millis(word)),
+        ElementType::Boolean => RawBsonRef::Boolean(word != 0),
+        ElementType::Null => RawBsonRef::Null,
+        _ => return None,
+    })
+}

@@ -1,0 +1,44 @@
+//! A column encoding of consecutive measurements of one time series (`docs/file_format.md`, "Column
+//! blocks").
+//!
+//! A *measurement* is an entry whose key ends with a time and a record id, and whose value is a BSON
+//! document that begins with the same time. Its *series* is the rest of the key. Decoding returns the
+//! same bytes, so it does no harm if another entry happens to look like one.
+//!
+//! The decoder accepts any bytes, and returns `None` for those that are no block.
+
+#![forbid(unsafe_code)]
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod block;
+mod builder;
+mod cells;
+mod integers;
+#[cfg(test)]
+mod tests;
+
+pub use block::{Block, Number};
+pub use builder::Builder;
+
+/// The time and the record id at the end of a key.
+const POSITION_BYTES: usize = 16;
+const ROWS_MAX: usize = 1024;
+/// Of the keys and values in a block, all of which a point read decodes.
+const PLAIN_BYTES_MAX: usize = 192 << 10;
+const COLUMNS_MAX: usize = 256;
+
+/// The series of a measurement's key.
+#[inline]
+pub fn series_of(key: &[u8]) -> Option<&[u8]> {
+    key.split_last_chunk::<POSITION_BYTES>().map(|it| it.0)
+}
+
+/// The time and the record id.
+fn split_position(position: &[u8; POSITION_BYTES]) -> (i64, i64) {
+    let both = i128::from_be_bytes(*position);
+    ((both >> 64) as i64 ^ i64::MIN, both as i64)
+}
+
+fn position(time: i64, record_id: i64) -> [u8; POSITION_BYTES] {
+    (i128::from(time ^ i64::MIN) << 64 | i128::from(record_id.cast_unsigned())).to_be_bytes()
+}

@@ -1,0 +1,216 @@
+//! The input of a `$group` or a count over a time series, taken from its column blocks.
+//!
+//! The rows of a block fall into *runs* that are in one group. The first row of a run becomes a
+//! document with the fields that the `$group` reads, and the `$group` takes the others as columns.
+//! Accumulators receive the same values in the same order as from a scan, which reads all that is not
+//! in a usable block.
+
+use std::ops::{Range, RangeInclusive};
+
+use bson::{DateTime, RawBsonRef, RawDocumentBuf};
+use document::raw::{self, DocumentWriter};
+use query_language::aggregation::{ColumnDemand, Followers};
+use query_language::filter::Filter;
+use state_machine::{ColumnBlock, ReadableState};
+
+use crate::find::PlannedFind;
+use crate::planner::conjunction::Conjunction;
+use crate::planner::plan::Access;
+use crate::planner::series_scan::{SeriesScan, constants_of};
+use crate::request::{QueryError, ScanDirection};
+use crate::row::Row;
+use crate::scan::Scan;
+use crate::scan::step::{ScanCounts, ScanStep};
+
+/// A scan whose filter the time range and the meta value decide.
+pub(crate) struct ColumnPlan {
+    scan: SeriesScan,
+    demand: ColumnDemand,
+    time_field: String,
+}
+
+/// A running [`ColumnPlan`]. It cannot be suspended; its reader takes all of it at once.
+pub(crate) struct ColumnRows {
+    scan: Scan,
+    filter: Filter,
+    demand: ColumnDemand,
+    time_field: String,
+    times: RangeInclusive<i64>,
+    block: Option<DecodedBlock>,
+}
+
+struct DecodedBlock {
+    constants: RawDocumentBuf,
+    times: Vec<i64>,
+    inputs: Vec<Vec<Option<RawBsonRef<'static>>>>,
+    /// The rows that have not been returned.
+    rest: Range<usize>,
+}
+
+impl ColumnPlan {
+    pub fn of(
+        planned: &PlannedFind,
+        mut demand: ColumnDemand,
+        state: &dyn ReadableState,
+    ) -> Result<Option<ColumnPlan>, QueryError> {
+        let (find, collection) = (&planned.find, planned.collection.as_ref());
+        let Some((collection, series)) = collection.and_then(|it| Some((it, it.time_series()?)))
+        else {
+            return Ok(None);
+        };
+        let scan = match &planned.plan.access {
+            Access::Series(scan) => scan.clone(),
+            Access::Collection(ScanDirection::Forward) => {
+                let conjunction = Conjunction::of_filter(&find.filter, find.collation.as_ref());
+                SeriesScan::new(collection.id, series, &conjunction)
+            }
+            _ => return Ok(None),
+        };
+        let is_possible = scan.decides_by_series
+            && scan.ends.is_none()
+            && scan.direction == ScanDirection::Forward
+            && !planned.plan.must_sort
+            && (find.skip, find.limit) == (0, None)
+            && demand
+                .period
+                .as_ref()
+                .is_none_or(|(it, _)| *it == series.time_field);
+        if !is_possible {
+            return Ok(None);
+        }
+        if !find.filter.is_always_true() {
+            demand.constants.extend(series.meta_field.clone());
+        }
+        let fits = |block: ColumnBlock| {
+            constants_of(&block, &demand.constants).is_some()
+                && demand.inputs.iter().all(|it| block.numbers(it).is_some())
+        };
+        let has_workers = matches!(planned.plan.access, Access::Collection(_));
+        if has_workers && !scan.first_block(state)?.is_some_and(fits) {
+            return Ok(None);
+        }
+        Ok(Some(ColumnPlan {
+            scan,
+            demand,
+            time_field: series.time_field.clone(),
+        }))
+    }
+
+    /// Starts the scan in place of `planned`, from which it was derived.
+    pub fn rows(mut self, mut planned: PlannedFind, state: &dyn ReadableState) -> ColumnRows {
+        self.scan.offers_columns = true;
+        let (filter, times) = (planned.find.filter.clone(), self.scan.times.clone());
+        planned.plan.access = Access::Series(self.scan);
+        ColumnRows {
+            scan: planned.scan(state),
+            filter,
+            demand: self.demand,
+            time_field: self.time_field,
+            times,
+            block: None,
+        }
+    }
+}
+
+impl ColumnRows {
+    /// The next document.
+    pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
+        loop {
+            if let Some(block) = &mut self.block
+                && let Some(row) = block.rest.next()
+            {
+                return Ok(Some(
+                    block.document(row, &self.time_field, &self.demand).into(),
+                ));
+            }
+            self.block = None;
+            let step = self.scan.advance();
+            if let Some((block, from)) = self.scan.offered_columns()
+                && let Some(decoded) = self.decode(&block, &from)
+            {
+                self.accept(decoded)?;
+            }
+            self.scan.report();
+            match step? {
+                ScanStep::Item(row) => return Ok(Some(row)),
+                ScanStep::Skipped => {}
+                ScanStep::End => return Ok(None),
+            }
+        }
+    }
+
+    /// Takes the rest of the run of the last document, if that was from a block.
+    pub fn followers(&mut self) -> Option<Followers<'_>> {
+        let block = self.block.as_mut()?;
+        let Range { start, end } = block.rest;
+        let last_ms = self.demand.end_of_period(block.times[start - 1]);
+        let count = block.times[start..end].partition_point(|time| *time <= last_ms);
+        block.rest.start += count;
+        let columns = block
+            .inputs
+            .iter()
+            .map(|it| &it[start..start + count])
+            .collect();
+        Some(Followers { count, columns })
+    }
+
+    /// How many documents match, and what was examined for that.
+    pub fn count(mut self) -> Result<(u64, ScanCounts), QueryError> {
+        while self.next_row()?.is_some() {
+            self.block = None;
+        }
+        Ok((self.scan.counts.matched, self.scan.counts))
+    }
+
+    /// The rows from the key `from` on; `None` if the block has to be read as documents.
+    fn decode(&self, block: &ColumnBlock, from: &[u8]) -> Option<DecodedBlock> {
+        let constants = constants_of(block, &self.demand.constants)?;
+        let inputs = self.demand.inputs.iter().map(|name| block.numbers(name));
+        let times = block.times()?;
+        let start = times.partition_point(|time| time < self.times.start());
+        let start = start.max(block.rows_before(from)?);
+        let end = times.partition_point(|time| time <= self.times.end());
+        Some(DecodedBlock {
+            constants,
+            inputs: inputs.collect::<Option<_>>()?,
+            times,
+            rest: start..end.max(start),
+        })
+    }
+
+    fn accept(&mut self, block: DecodedBlock) -> Result<(), QueryError> {
+        let rows = block.rest.len() as u64;
+        self.scan.pass_offered_columns();
+        self.scan.counts.documents += rows;
+        // One row answers for all.
+        if rows > 0
+            && self.filter.try_matches(&block.document(
+                block.rest.start,
+                &self.time_field,
+                &self.demand,
+            ))?
+        {
+            self.scan.counts.matched += rows;
+            self.block = Some(block);
+        }
+        Ok(())
+    }
+}
+
+impl DecodedBlock {
+    /// A name may occur twice, with the same value.
+    fn document(&self, row: usize, time_field: &str, demand: &ColumnDemand) -> RawDocumentBuf {
+        let mut document = DocumentWriter::with_capacity(self.constants.as_bytes().len() + 64);
+        document.append(
+            time_field,
+            RawBsonRef::DateTime(DateTime::from_millis(self.times[row])),
+        );
+        raw::elements(&self.constants).for_each(|it| document.copy(&it));
+        for (name, column) in demand.inputs.iter().zip(&self.inputs) {
+            if let Some(value) = column[row] {
+                document.append(name, value);
+            }
+        }
+        document.finish()
+    }
+}

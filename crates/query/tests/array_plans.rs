@@ -1,0 +1,126 @@
+//! The keys and documents that queries examine through indexes that hold arrays.
+#![allow(clippy::unwrap_used)]
+
+use bson::{Document, doc};
+use query::write::{InsertRequest, WriteOptions, WritePlanner};
+use query::{ExplainRequest, ExplainedCommand, FindRequest, Hint, Verbosity};
+
+use crate::support::{Database, namespace, raw};
+
+fn with_index(key: Document, feature_level: u32) -> Database {
+    let document = |n: i32| {
+        let tags = if n % 100 == 0 {
+            vec!["common", "rare"]
+        } else {
+            vec!["common"]
+        };
+        let mut document = doc! { "_id": n, "tags": tags, "at": n, "name": format!("n{n}"), "items": [{ "qty": n }, { "qty": -n }] };
+        if n % 200 == 0 {
+            document.insert("extra", doc! { "x": 1, "y": 2 });
+        }
+        raw(&document)
+    };
+    let mut database = Database::new();
+    database.feature_level = feature_level;
+    let documents = (0..2_000).map(document).collect();
+    database
+        .write(WritePlanner::insert(
+            WriteOptions::new(namespace()),
+            InsertRequest { documents },
+        ))
+        .unwrap();
+    database
+        .create_index(raw(&doc! { "key": key, "name": "i" }))
+        .unwrap();
+    database
+}
+
+/// Rows, keys and documents.
+fn work(database: &Database, find: FindRequest) -> [i32; 3] {
+    let request = ExplainRequest {
+        explained: ExplainedCommand::Find(find),
+        verbosity: Verbosity::ExecutionStats,
+    };
+    let explained = query::explain(&database.reader().snapshot(), request).unwrap();
+    let statistics = explained.get_document("executionStats").unwrap();
+    ["nReturned", "totalKeysExamined", "totalDocsExamined"]
+        .map(|it| statistics.get_i32(it).unwrap())
+}
+
+fn find(filter: Document) -> FindRequest {
+    FindRequest::new(namespace(), raw(&filter))
+}
+
+#[test]
+fn a_page_of_a_feed_reads_only_its_rows_once_the_index_knows_its_arrays() {
+    let page = || FindRequest {
+        sort: Some(raw(&doc! { "at": -1 })),
+        limit: Some(20),
+        ..find(doc! { "tags": "common", "at": { "$gt": 5, "$lt": 1_000 } })
+    };
+    let mut database = with_index(doc! { "tags": 1, "at": -1 }, 8);
+    assert!(work(&database, page())[1] > 900);
+    database.feature_level = 9;
+    while let Some(step) = database.reader().array_scan_command() {
+        database.apply(step);
+    }
+    assert_eq!(work(&database, page()), [20, 20, 20]);
+}
+
+#[test]
+fn the_rarest_member_is_looked_up_in_whatever_order_they_are_named() {
+    let database = with_index(doc! { "tags": 1 }, 9);
+    for tags in [["common", "rare"], ["rare", "common"]] {
+        for hint in [None, Some(Hint::Name("i".to_owned()))] {
+            let request = FindRequest {
+                hint,
+                ..find(doc! { "tags": { "$all": &tags[..] } })
+            };
+            assert_eq!(work(&database, request), [20, 20, 20]);
+        }
+    }
+}
+
+#[test]
+fn fields_without_arrays_are_covered_and_one_member_takes_both_bounds() {
+    let database = with_index(doc! { "items.qty": 1, "name": 1 }, 9);
+    let within = doc! { "items": { "$elemMatch": { "qty": { "$gte": 900, "$lt": 910 } } } };
+    assert_eq!(work(&database, find(within)), [10, 10, 10]);
+    let names = FindRequest {
+        projection: Some(raw(&doc! { "_id": 0, "name": 1 })),
+        ..find(doc! { "items.qty": { "$in": [7, -7, 8] } })
+    };
+    assert_eq!(work(&database, names), [2, 3, 0]);
+}
+
+#[test]
+fn a_wildcard_index_is_not_used_below_an_empty_name() {
+    let mut database = with_index(doc! { "$**": 1 }, 9);
+    let documents = vec![raw(&doc! { "_id": -1, "": { "a": 1 } })];
+    database
+        .write(WritePlanner::insert(
+            WriteOptions::new(namespace()),
+            InsertRequest { documents },
+        ))
+        .unwrap();
+    for filter in [doc! { "": { "$exists": true } }, doc! { ".a": 1 }] {
+        assert_eq!(work(&database, find(filter))[0], 1);
+    }
+}
+
+#[test]
+fn a_wildcard_index_with_arrays_elsewhere_serves_ranges_and_presence() {
+    let database = with_index(doc! { "$**": 1 }, 9);
+    assert_eq!(
+        work(&database, find(doc! { "at": { "$gte": 900, "$lt": 910 } })),
+        [10, 10, 10]
+    );
+    assert_eq!(
+        work(&database, find(doc! { "extra": { "$exists": true } })),
+        [10, 20, 10]
+    );
+    assert_eq!(
+        work(&database, find(doc! { "extra.x": { "$ne": null } })),
+        [10, 10, 10]
+    );
+}

@@ -1,0 +1,300 @@
+//! Property: on a time series in column blocks, the accesses that skip blocks, read only the ends of
+//! each series or aggregate on columns give exactly what the stages give on all measurements.
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+
+use bson::{Bson, DateTime, Document, bson, doc, rawdoc};
+use platform::SimulatedDisk;
+use query::write::{InsertRequest, WriteOptions, WritePlanner};
+use query::{
+    DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, Interrupt, Row, Verbosity,
+};
+use query_language::Context;
+use splitmix::Random;
+use state_machine::{Command, Snapshot};
+use storage_engine::{Engine, LsmEngine, Options};
+
+use crate::support::{Database, delete, namespace, pipeline, raw, rows};
+
+const STEP_MS: i64 = 47_000;
+
+struct Series {
+    database: Database,
+    engine: Arc<LsmEngine>,
+}
+
+impl Series {
+    fn new() -> Series {
+        let options = Options {
+            level_0_tables_max: 2,
+            ..Options::default()
+        };
+        let engine =
+            LsmEngine::open_stepped(SimulatedDisk::new(0), "/engine".as_ref(), options).unwrap();
+        let mut database = Database::on(engine.clone());
+        database.apply(Command::CreateCollection {
+            namespace: namespace(),
+            options: rawdoc! { "timeseries": { "timeField": "t", "metaField": "m" } },
+        });
+        Series { database, engine }
+    }
+
+    fn insert(&mut self, documents: impl IntoIterator<Item = Document>) {
+        let documents = documents.into_iter().map(|it| raw(&it)).collect();
+        let planner =
+            WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
+        assert_eq!(self.database.write(planner).unwrap().errors().count(), 0);
+    }
+
+    fn compact(&mut self) {
+        self.engine.flush_all().unwrap();
+        self.engine.compact_all().unwrap();
+    }
+}
+
+fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> T {
+    choices[random.index(choices.len())].clone()
+}
+
+/// Around the date from which `$dateTrunc` counts.
+fn at(step: i64) -> DateTime {
+    DateTime::from_millis(946_684_800_000 + (step - 200) * STEP_MS)
+}
+
+fn measurement(random: &mut Random, series: usize, step: i64) -> Document {
+    let metas = [
+        vec![Some(bson!({ "s": 1, "r": "a" }))],
+        vec![Some(bson!({ "s": 2, "r": "a" }))],
+        vec![Some(bson!({ "s": [2, 3], "r": "b" }))],
+        vec![Some(bson!({ "s": 4 })), Some(bson!({ "s": 4.0 }))],
+        vec![Some(Bson::Null), None],
+    ];
+    let tenths = random.below(100) as i32 + 100 * series as i32;
+    let v = if tenths % 10 == 0 {
+        bson!(tenths / 10)
+    } else {
+        bson!(f64::from(tenths) / 10.0)
+    };
+    let mut document = doc! { "_id": 1, "t": at(step - random.below(2) as i64), "v": v };
+    document.extend(pick(random, &metas[series]).map(|it| ("m".to_owned(), it)));
+    let rare = [
+        bson!(f64::NAN),
+        bson!("text"),
+        bson!([1, 500]),
+        Bson::Null,
+        bson!(1_i64 << 60),
+    ];
+    match random.below(600) {
+        0 => document.insert("w", pick(random, &rare)),
+        1..300 => document.insert("w", step as i32),
+        _ => None,
+    };
+    document
+}
+
+fn filter(random: &mut Random) -> Document {
+    let (step, number) = (random.below(700) as i64, random.below(55) as i32);
+    let by_meta = [
+        doc! { "m.s": 2 },
+        doc! { "m.r": "a" },
+        doc! { "m": { "s": 4 } },
+        doc! { "m": null },
+        doc! { "m.s": { "$type": "double" } },
+    ];
+    let by_time = [
+        bson!({ "$gte": at(step) }),
+        bson!({ "$gt": at(step), "$lte": at(step + 150) }),
+        bson!({ "$ne": at(step) }),
+    ];
+    let by_value = [
+        doc! { "v": { "$gt": number } },
+        doc! { "w": { "$gte": 20 * number } },
+        doc! { "w": pick(random, &[Bson::Null, bson!("text"), bson!(f64::NAN)]) },
+        doc! { "$expr": { "$lt": ["$w", number] } },
+    ];
+    let parts = [
+        pick(random, &by_meta),
+        doc! { "t": pick(random, &by_time) },
+        pick(random, &by_value),
+    ];
+    parts
+        .into_iter()
+        .filter(|_| random.below(3) == 0)
+        .flatten()
+        .collect()
+}
+
+fn stages(random: &mut Random) -> Vec<Document> {
+    let truncated =
+        |unit, size| bson!({ "$dateTrunc": { "date": "$t", "unit": unit, "binSize": size } });
+    let keys = [
+        bson!("$m"),
+        bson!("$m.s"),
+        bson!({ "m": "$m", "r": "$m.r" }),
+        Bson::Null,
+        bson!({ "s": "$m.s", "at": truncated("hour", 1) }),
+        bson!({ "a": truncated("minute", 7), "b": { "$hour": "$t" } }),
+        truncated("day", 2),
+        bson!({ "$dateToString": { "date": "$t", "format": "%d %H" } }),
+        bson!({ "$hour": { "date": "$t", "timezone": "+05:30" } }),
+    ];
+    let at_ends = [
+        doc! { "$first": "$v" },
+        doc! { "$last": "$w" },
+        doc! { "$max": "$t" },
+        doc! { "$first": "$m.r" },
+        doc! { "$top": { "sortBy": { "t": -1 }, "output": "$v" } },
+        doc! { "$bottom": { "sortBy": { "m.s": 1 }, "output": "$v" } },
+    ];
+    let of_all = [
+        doc! { "$avg": "$v" },
+        doc! { "$sum": "$w" },
+        doc! { "$sum": 1 },
+        doc! { "$min": "$w" },
+        doc! { "$stdDevPop": "$v" },
+    ];
+    let mut group = doc! { "_id": pick(random, &keys) };
+    for name in ["a", "b"].into_iter().take(random.index(3)) {
+        let accumulators = if random.below(2) == 0 {
+            &at_ends[..]
+        } else {
+            &of_all[..]
+        };
+        group.insert(name, pick(random, accumulators));
+    }
+    let sort = doc! { "$sort": pick(random, &[doc! { "t": -1 }, doc! { "t": 1 }, doc! { "m.s": 1, "t": -1 }, doc! { "m.r": -1 }]) };
+    let rest = match random.below(8) {
+        0 => vec![],
+        1 => vec![doc! { "$count": "n" }],
+        // Ties are in no defined order where one series is read backward.
+        2 => vec![
+            sort,
+            doc! { "$limit": random.between(1, 30) as i32 },
+            doc! { "$project": { "t": 1, "m": 1 } },
+            doc! { "$project": { "t": 1 } },
+        ],
+        3 | 4 if group.get("_id") == Some(&bson!("$m")) => vec![
+            doc! { "$sort": { "m": 1, "t": -1 } },
+            doc! { "$group": group },
+        ],
+        _ => vec![doc! { "$group": group }],
+    };
+    [vec![doc! { "$match": filter(random) }], rest].concat()
+}
+
+fn distinct(key: &str, filter: &Document) -> DistinctRequest {
+    DistinctRequest {
+        namespace: namespace(),
+        key: key.to_owned(),
+        filter: raw(filter),
+        hint: None,
+        context: Context::at(0, 1),
+        interrupt: Interrupt::never(),
+    }
+}
+
+fn check(snapshot: &Snapshot, random: &mut Random) {
+    let all = query::find(snapshot, FindRequest::new(namespace(), rawdoc! {})).unwrap();
+    let all: Vec<Row> = all.map(Result::unwrap).collect();
+    let on_all = |stages: &[Document]| {
+        let (input, request) = (all.clone().into_iter().map(Ok), pipeline(stages));
+        query::aggregate_of(input, &request.pipeline, request.context, request.interrupt)
+    };
+    for _ in 0..60 {
+        let stages = stages(random);
+        let found = rows(query::aggregate(snapshot, pipeline(&stages))).unwrap();
+        let expected = rows(on_all(&stages)).unwrap();
+        assert!(
+            found.iter().map(raw).eq(expected.iter().map(raw)),
+            "{stages:?}\n{found:?}\n{expected:?}"
+        );
+    }
+    for key in ["m", "m.s", "m.r"] {
+        let filter = filter(random);
+        let matches = on_all(&[doc! { "$match": &filter }]).unwrap();
+        let expected = query::distinct_of(matches, key, &Context::at(0, 1)).unwrap();
+        assert_eq!(
+            query::distinct(snapshot, distinct(key, &filter)).unwrap(),
+            expected,
+            "{filter}"
+        );
+    }
+}
+
+#[test]
+fn every_access_gives_what_the_stages_give_on_all_measurements() {
+    let first = std::env::var("PROPTEST_RNG_SEED").map_or(1, |it| it.parse().unwrap());
+    let (random, mut series) = (&mut Random::new(first), Series::new());
+    for steps in [0..250, 250..500, 500..560] {
+        let places = steps
+            .clone()
+            .flat_map(|step| (0..5).map(move |it| (it, step)));
+        series.insert(places.map(|(it, step)| measurement(random, it, step)));
+        let older = series.database.reader().snapshot();
+        series.insert((steps.end..steps.end + 20).map(|step| measurement(random, 0, step)));
+        if steps.start == 250 {
+            series.compact();
+        }
+        series.engine.flush_all().unwrap();
+        check(&older, random);
+        // A late arrival and a deletion, which overlap blocks.
+        series.insert([measurement(random, 1, steps.start + 9)]);
+        let gone = delete(&doc! { "m.s": 3, "t": at(steps.start + 30) }, true);
+        series
+            .database
+            .write(WritePlanner::delete(
+                WriteOptions::new(namespace()),
+                vec![gone],
+            ))
+            .unwrap();
+        check(&series.database.reader().snapshot(), random);
+    }
+}
+
+#[test]
+fn the_last_readings_the_devices_and_rare_values_cost_little() {
+    let mut series = Series::new();
+    let reading = |n: i32| doc! { "t": at((n / 4).into()), "m": { "s": n % 4 }, "v": if n == 5_000 { 99 } else { n % 50 } };
+    series.insert((0..8_000).map(reading));
+    series.compact();
+    let examined = |explained| {
+        let request = ExplainRequest {
+            explained,
+            verbosity: Verbosity::ExecutionStats,
+        };
+        let mut explained = query::explain(&series.database.reader().snapshot(), request).unwrap();
+        if let Ok(stages) = explained.get_array("stages") {
+            explained = stages[0]
+                .as_document()
+                .unwrap()
+                .get_document("$cursor")
+                .unwrap()
+                .clone();
+        }
+        explained
+            .get_document("executionStats")
+            .unwrap()
+            .get_i32("totalDocsExamined")
+            .unwrap()
+    };
+    let of = |stages: &[Document]| examined(ExplainedCommand::Aggregate(pipeline(stages), None));
+    let latest = doc! { "$group": { "_id": "$m.s", "v": { "$first": "$v" } } };
+    assert_eq!(
+        of(&[doc! { "$sort": { "m.s": 1, "t": -1 } }, latest]),
+        4 * 7
+    );
+    assert_eq!(
+        of(&[doc! { "$group": { "_id": "$m", "t": { "$max": "$t" } } }]),
+        4 * 7
+    );
+    assert_eq!(
+        of(&[doc! { "$sort": { "t": -1 } }, doc! { "$limit": 10 }]),
+        4 * 24
+    );
+    assert_eq!(
+        examined(ExplainedCommand::Distinct(distinct("m.s", &doc! {}))),
+        4 * 5
+    );
+    assert!(of(&[doc! { "$match": { "v": { "$gt": 90 } } }]) <= 1_024);
+}

@@ -1,0 +1,76 @@
+//! Records the arrays of written documents, and scans a collection for those of indexes that became
+//! multikey below feature level 9 (see `catalog/array_paths.rs`).
+
+use bson::RawDocument;
+
+use super::index_build::documents_after;
+use super::overlay::Overlay;
+use super::{OrFault, Stop};
+use crate::catalog::{IndexEntry, NewArrays};
+
+/// One step of a scan reads at most this much, because writes wait for it.
+const STEP_DOCUMENTS_MAX: usize = 4_000;
+const STEP_BYTES_MAX: usize = 2 << 20;
+
+pub(super) fn record(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u32, new: NewArrays) {
+    if new.is_empty() {
+        return;
+    }
+    // Looked up anew: the caller's entry may be older than an earlier change of this command.
+    let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
+        return;
+    };
+    if let Some(index) = collection.index_by_id(index_id) {
+        let changed = index.with_arrays(new, overlay.edition);
+        if (changed.multikey, &changed.array_paths) != (index.multikey, &index.array_paths) {
+            overlay.put_collection(collection.with_index(changed));
+        }
+    }
+}
+
+/// Examines the next documents for the indexes whose scan is furthest behind.
+pub(super) fn scan(overlay: &mut Overlay<'_>, collection_id: u32) -> Result<(), Stop> {
+    let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
+        return Ok(());
+    };
+    let Some(position) = collection.array_scan_position() else {
+        return Ok(());
+    };
+    let indexes = collection.indexes.iter();
+    let indexes = indexes.filter(|index| index.array_scan_position() == Some(position));
+    let mut found: Vec<(IndexEntry, NewArrays)> = indexes
+        .map(|it| {
+            (
+                it.scanned_for_arrays(Some(Vec::new())),
+                NewArrays::default(),
+            )
+        })
+        .collect();
+
+    let after = Some(position).filter(|key| !key.is_empty());
+    let (mut last, mut documents, mut bytes) = (None, 0, 0);
+    for entry in documents_after(overlay, &collection, after) {
+        let (key, stored) = entry.or_fault()?;
+        if let Ok(document) = RawDocument::from_bytes(&stored) {
+            // Partial filters are not evaluated: a path too many only makes bounds less tight.
+            for (index, new) in &mut found {
+                new.add(index, document);
+            }
+        }
+        documents += 1;
+        bytes += stored.len() * found.len();
+        if documents == STEP_DOCUMENTS_MAX || bytes >= STEP_BYTES_MAX {
+            last = Some(key.to_vec());
+            break;
+        }
+    }
+
+    let changed = found
+        .into_iter()
+        .fold((*collection).clone(), |all, (index, new)| {
+            let index = index.with_arrays(new, overlay.edition);
+            all.with_index(index.scanned_for_arrays(last.clone()))
+        });
+    overlay.put_collection(changed);
+    Ok(())
+}

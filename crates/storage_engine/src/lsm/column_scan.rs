@@ -1,0 +1,156 @@
+//! Finds the column blocks that a reader may use in place of a scan.
+//!
+//! That is the case if all rows of a block are visible, and no other run or memtable has a key among
+//! them. Measurements mostly arrive in the order of their times, so it is the usual one.
+
+use std::io;
+use std::sync::Arc;
+
+use crate::engine::{ColumnBlock, ColumnScan, Piece, Version};
+use crate::lsm::list::Run;
+use crate::lsm::order::{Direction, KeyRange, successor};
+use crate::lsm::table::{Allowance, TableCursor};
+use crate::lsm::view::View;
+use crate::lsm::{Shared, maintenance};
+use crate::{Slice, StorageFault};
+
+/// While no block can be used, pieces of rows double up to this many blocks: each costs a seek.
+const ROW_BLOCKS_MAX: usize = 32;
+
+pub(crate) struct RunHeads {
+    shared: Arc<Shared>,
+    view: Arc<View>,
+    as_of: Version,
+    allowance: Allowance,
+    /// For each run of the view.
+    heads: Vec<Option<Head>>,
+    /// The blocks that the next piece of rows includes after the first.
+    further_blocks: usize,
+}
+
+/// What a run has next.
+struct Head {
+    table: usize,
+    cursor: TableCursor,
+    /// The first key of the column block, or else the next key.
+    key: Vec<u8>,
+    /// The head is valid for positions up to this.
+    last: Vec<u8>,
+    /// Taken when it is returned, after which the position must pass it.
+    columns: Option<ColumnBlock>,
+}
+
+impl RunHeads {
+    pub fn new(shared: Arc<Shared>, as_of: Version) -> Self {
+        let view = shared.views.current();
+        Self {
+            heads: view.tables.runs.iter().map(|_| None).collect(),
+            allowance: shared.store.cache.allowance(),
+            shared,
+            view,
+            as_of,
+            further_blocks: 0,
+        }
+    }
+
+    fn piece(&mut self, from: &[u8], to: &[u8]) -> io::Result<Piece> {
+        let range = KeyRange {
+            low: from.into(),
+            high: Some(to.into()),
+        };
+        let view = &*self.view;
+        if view.deleted.may_overlap(&range) {
+            return Ok(Piece::RowsUntil(to.to_vec()));
+        }
+        for (head, run) in self.heads.iter_mut().zip(view.tables.runs.iter()) {
+            if head.as_ref().is_none_or(|head| *head.last < *from) {
+                *head = Head::at(run, &range, head.take(), &mut self.allowance)?;
+            }
+        }
+        let heads = || {
+            self.heads
+                .iter()
+                .enumerate()
+                .filter_map(|(run, it)| Some((run, it.as_ref()?)))
+        };
+        let Some((first_run, first)) = heads().min_by_key(|(_, head)| &head.key) else {
+            return Ok(Piece::RowsUntil(to.to_vec()));
+        };
+
+        let memtables = (0..view.memtable_count()).map(|number| view.memtable(number));
+        let in_memory = memtables
+            .filter_map(|it| Some(it.key(it.seek(from)?)))
+            .min();
+        let others = heads().filter(|(run, _)| *run != first_run);
+        let end = others
+            .map(|(_, head)| &head.key[..])
+            .chain(in_memory)
+            .fold(to, Ord::min);
+        let is_visible = |block: &ColumnBlock| block.newest_version() <= self.as_of;
+        if first.columns.as_ref().is_some_and(is_visible) && *first.last < *end {
+            self.further_blocks = 0;
+            let head = self.heads[first_run].as_mut();
+            return Ok(Piece::Columns(
+                head.and_then(|it| it.columns.take()).expect("it has one"),
+            ));
+        }
+
+        // Rows end where a column block may be usable again.
+        let next_key = in_memory
+            .into_iter()
+            .fold(&first.key[..], Ord::min)
+            .max(from);
+        let ends = heads().map(|(run, head)| {
+            let table = &view.tables.runs[run].tables[head.table];
+            if head.columns.is_some() && *head.key > *next_key {
+                return Slice::from(&head.key);
+            }
+            successor(head.cursor.end_of_blocks(table, self.further_blocks))
+        });
+        let until = ends.filter(|end| end[..] > *from).min();
+        self.further_blocks = (2 * self.further_blocks + 1).min(ROW_BLOCKS_MAX);
+        Ok(Piece::RowsUntil(
+            until.as_deref().map_or(to, |it| it.min(to)).to_vec(),
+        ))
+    }
+}
+
+impl ColumnScan for RunHeads {
+    fn piece_at(&mut self, from: &[u8], to: &[u8]) -> Result<Piece, StorageFault> {
+        let piece = self.piece(from, to);
+        piece.map_err(|error| maintenance::report(&self.shared, "scan", error))
+    }
+}
+
+impl Head {
+    fn at(
+        run: &Run,
+        range: &KeyRange,
+        previous: Option<Head>,
+        allowance: &mut Allowance,
+    ) -> io::Result<Option<Head>> {
+        let Some((number, from)) = run.entrance(range, Direction::Forward) else {
+            return Ok(None);
+        };
+        let table = &run.tables[number];
+        let mut cursor = match previous.filter(|head| head.table == number) {
+            Some(head) => head.cursor,
+            None => table.cursor()?,
+        };
+        let mut key = Vec::new();
+        let columns = cursor.seek_columns(table, from, allowance)?;
+        match &columns {
+            Some(block) => key = block.first_key(),
+            None => cursor.entry.copy_key(&mut key),
+        }
+        Ok(Some(Head {
+            table: number,
+            cursor,
+            last: columns
+                .as_ref()
+                .map_or_else(|| key.clone(), ColumnBlock::last_key),
+            key,
+            columns,
+        }))
+    }
+}

@@ -1,0 +1,145 @@
+//! Measurements in column blocks read as they do in memory, as rows and as pieces.
+
+use bson::{DateTime, rawdoc};
+use platform::SimulatedDisk;
+
+use super::*;
+use crate::Piece;
+
+fn key(series: u8, time: i64) -> Vec<u8> {
+    [
+        &b"kind1"[..],
+        &[series],
+        &(time ^ i64::MIN).to_be_bytes(),
+        &[0; 8],
+    ]
+    .concat()
+}
+
+fn measurement(series: u8, time: i64, value: u64) -> (Vec<u8>, Option<Vec<u8>>) {
+    let document = rawdoc! { "t": DateTime::from_millis(time), "v": (value % 1_000) as f64 / 10.0 };
+    (key(series, time), Some(document.into_bytes()))
+}
+
+fn stepped(table_bytes: u64) -> Arc<LsmEngine> {
+    let options = Options {
+        table_bytes,
+        // A series of lookups soon has to read single rows.
+        cache_bytes: 64 << 10,
+        ..small_options()
+    };
+    let engine =
+        LsmEngine::open_stepped(SimulatedDisk::new(0), "/engine".as_ref(), options).unwrap();
+    engine.upgrade_format();
+    engine
+}
+
+/// The entries of a range, and how many came from column blocks.
+fn by_pieces(engine: &LsmEngine, mut from: Vec<u8>, to: &[u8], as_of: Version) -> (Pairs, usize) {
+    let (mut pieces, mut found, mut in_columns) =
+        (engine.column_scan(as_of).unwrap(), Vec::new(), 0);
+    while *from < *to {
+        let next = match pieces.piece_at(&from, to).unwrap() {
+            Piece::RowsUntil(end) => {
+                found.extend(collect(engine.range(
+                    Bound::Included(&from),
+                    Bound::Excluded(&end),
+                    as_of,
+                )));
+                end
+            }
+            Piece::Columns(block) => {
+                let before = found.len();
+                let add = |key: &[u8], _, value: &[u8]| {
+                    found.extend((*key >= *from).then(|| (key.to_vec(), value.to_vec())))
+                };
+                block.for_each_entry(add).unwrap();
+                in_columns += found.len() - before;
+                successor(&block.last_key()).to_vec()
+            }
+        };
+        assert!(from < next && *next <= *to);
+        from = next;
+    }
+    (found, in_columns)
+}
+
+#[test]
+fn appends_late_arrivals_overwrites_and_deletes_read_as_in_memory() {
+    let mut in_columns = 0;
+    for seed in 0..12_u64 {
+        let mut counter = seed << 32;
+        let mut below = |limit: u64| {
+            counter += 1;
+            xxhash_rust::xxh3::xxh3_64(&counter.to_le_bytes()) % limit
+        };
+        let (engine, model, mut now) = (stepped(1 << 10), MemoryEngine::new(), 0);
+        for version in 1..60 {
+            let mut batch = std::collections::BTreeMap::new();
+            let count = below(120) as i64;
+            for (series, time) in
+                (0..3).flat_map(|series| (now..now + count).map(move |it| (series, 2 * it)))
+            {
+                batch.extend([measurement(series, time, below(1_000))]);
+            }
+            now += count + 1;
+            for _ in 0..below(seed + 1) / 2 {
+                let (key, value) =
+                    measurement(below(3) as u8, below(2 * now as u64) as i64, version);
+                batch.insert(key, value.filter(|_| below(2) == 0));
+            }
+            let batch = Vec::from_iter(batch);
+            model.write(version, &batch);
+            engine.write(version, &batch);
+            engine.set_oldest_reader(version.saturating_sub(9));
+            if below(3) > 0 {
+                engine.flush_all().unwrap();
+            }
+            // Unfinished compactions leave truncated tables.
+            for _ in 0..below(6) {
+                engine.compaction_step(60_000).unwrap();
+            }
+
+            let as_of = version - below(9.min(version));
+            let (from, to) = (
+                key(below(2) as u8, below(2 * now as u64) as i64),
+                key(2, below(3 * now as u64) as i64),
+            );
+            let range = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+            let expected = collect(model.range(range.0, range.1, as_of));
+            assert!(
+                both_ends(&*engine, range.0, range.1, as_of, below(u64::MAX)) == expected,
+                "seed {seed}"
+            );
+            let (found, rows) = by_pieces(&engine, from.clone(), &to, as_of);
+            assert!(found == expected, "seed {seed}, version {version}");
+            in_columns += rows;
+            let mut lookup = engine.lookup(as_of).unwrap();
+            for _ in 0..30 {
+                let key = key(below(4) as u8, below(2 * now as u64) as i64);
+                assert_eq!(lookup(&key).unwrap(), model.get(&key, as_of).unwrap());
+                assert_eq!(
+                    engine.get(&key, as_of).unwrap(),
+                    model.get(&key, as_of).unwrap()
+                );
+            }
+        }
+    }
+    assert!(in_columns > 100_000, "{in_columns}");
+}
+
+#[test]
+fn a_regular_series_takes_under_two_bytes_for_each_measurement() {
+    let engine = stepped(1 << 20);
+    let rows = (0..4).flat_map(|series| {
+        (0..5_000).map(move |time| measurement(series, time * 1_000, time as u64 * 7_919))
+    });
+    engine.write(1, &Vec::from_iter(rows));
+    engine.flush_all().unwrap();
+    assert!(
+        engine.stats().disk_bytes < 2 * 20_000,
+        "{:?}",
+        engine.stats()
+    );
+    assert_eq!(by_pieces(&engine, key(0, 0), b"kind2", 1).1, 20_000);
+}

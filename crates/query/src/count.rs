@@ -69,6 +69,7 @@ pub(crate) fn count_matches(
     }
     let resources = planned.find.resources.clone();
     let mut scan = planned.scan(state);
+    scan.is_count = true;
     let matches = if covered {
         scan.count_entries(wanted)?
     } else {

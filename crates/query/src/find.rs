@@ -177,6 +177,7 @@ impl ParsedFind {
             needed: self.needed_fields(),
             collation: self.collation.as_ref(),
             rows_max: self.limit.map(|limit| limit.saturating_add(self.skip)),
+            skip: self.skip,
             group_ends: self
                 .group_ends
                 .as_ref()

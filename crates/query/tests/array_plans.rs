@@ -94,9 +94,9 @@ fn fields_without_arrays_are_covered_and_one_member_takes_both_bounds() {
 }
 
 #[test]
-fn a_wildcard_index_is_not_used_below_an_empty_name() {
+fn a_wildcard_index_tells_odd_field_names_from_paths() {
     let mut database = with_index(doc! { "$**": 1 }, 9);
-    let documents = vec![raw(&doc! { "_id": -1, "": { "a": 1 } })];
+    let documents = vec![raw(&doc! { "_id": -1, "": { "a": 1 }, "extra.x": 7 })];
     database
         .write(WritePlanner::insert(
             WriteOptions::new(namespace()),
@@ -106,6 +106,7 @@ fn a_wildcard_index_is_not_used_below_an_empty_name() {
     for filter in [doc! { "": { "$exists": true } }, doc! { ".a": 1 }] {
         assert_eq!(work(&database, find(filter))[0], 1);
     }
+    assert_eq!(work(&database, find(doc! { "extra.x": 7 }))[0], 0);
 }
 
 #[test]

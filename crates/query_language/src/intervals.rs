@@ -301,10 +301,13 @@ pub(crate) fn of_types(types: &[ElementType]) -> Option<IndexBounds> {
         let (lower, upper) = class_range(example.as_raw_bson_ref())?;
         Some(Interval { lower, upper })
     };
-    Some(union(
-        types.iter().map(of_type).collect::<Option<_>>()?,
-        false,
-    ))
+    let numbers = [T::Double, T::Int32, T::Int64, T::Decimal128];
+    let is_whole_class = |kind: &ElementType| {
+        matches!(kind, T::ObjectId | T::Boolean | T::DateTime | T::Timestamp)
+            || numbers.contains(kind) && numbers.iter().all(|it| types.contains(it))
+    };
+    let intervals = types.iter().map(of_type).collect::<Option<_>>()?;
+    Some(union(intervals, types.iter().all(is_whole_class)))
 }
 
 /// Strings that start with `prefix`.

@@ -16,6 +16,7 @@ _QUERIES_PER_INDEX_SET = 150
 # Relative to one key. A document costs less in a collection scan than when it is fetched.
 _FETCH_COST = 10
 _SCAN_COST = 3
+_SEEK_COST = 10
 # Work is excessive above this multiple of MongoDB's, plus an allowance for choices between short scans.
 _FACTOR_MAX = 2
 _ALLOWANCE = 1_500
@@ -46,14 +47,26 @@ class Work:
 @dataclass(frozen=True)
 class KnownExcess:
     reason: str
-    # Takes the command and MongoDB's work.
-    applies: Callable[[Document, Work], bool]
+    # Takes the command, MongoDB's work and ours.
+    applies: Callable[[Document, Work, Work], bool]
 
 
 KNOWN_EXCESSES = [
     KnownExcess(
         "a key does not tell the type of a number, so `distinct` reads a document for each",
-        lambda command, theirs: "DISTINCT_SCAN" in theirs.stages and command["key"] not in ("name", "state"),
+        lambda command, theirs, _: "DISTINCT_SCAN" in theirs.stages and command["key"] not in ("name", "state"),
+    ),
+    KnownExcess(
+        "a scan steps over short gaps between its keys, where MongoDB counts one key for a seek",
+        lambda _, theirs, ours: ours.documents <= theirs.documents and ours.keys <= _SEEK_COST * theirs.keys,
+    ),
+    KnownExcess(
+        "an index that only we can use for `$expr` is preferred to a collection scan, however many documents match",
+        lambda command, theirs, _: "COLLSCAN" in theirs.stages and "$expr" in str(command),
+    ),
+    KnownExcess(
+        "a wildcard index does not tell a dotted path from a field name with a dot, so the documents are read",
+        lambda command, _, ours: ours.indexes == ("$**",) and ("items." in str(command) or "extra." in str(command)),
     ),
 ]
 
@@ -130,7 +143,7 @@ def compare(mongod: Server, cstore: Server, seed: int) -> bool:
                 theirs = replace(theirs, keys=0, documents=round(theirs.documents * bucket_size), stages=("COLLSCAN", "SORT"))
                 ours = replace(ours, keys=0, documents=max(0, ours.documents - _BLOCK_ALLOWANCE), stages=("COLLSCAN",))
             cheaper += theirs.exceeds(ours)
-            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs)), None)
+            reason = next((it.reason for it in KNOWN_EXCESSES if it.applies(command, theirs, ours)), None)
             is_wrong = _answer(mongod, command) != _answer(cstore, command)
             if is_wrong or ours.exceeds(theirs) and reason is None:
                 failures += 1

@@ -19,7 +19,7 @@ use super::{bounds, cached_choice, collection_scan, contest, intersection, probe
 use crate::request::{QueryError, ScanDirection};
 
 /// Indexes that take part in a contest, from the best on; as many exclusions.
-const CONTENDERS_MAX: usize = 8;
+pub(super) const CONTENDERS_MAX: usize = 8;
 /// A union with more branches may read the same keys so often that it loses to one wider scan.
 const DOMINATING_BRANCHES_MAX: usize = 8;
 

@@ -95,7 +95,14 @@ impl Trial {
         let is_counted = wanted.needed.as_ref().is_some_and(BTreeSet::is_empty);
         let fetch_cost = match plan.covering.is_some() || plan.covers_filter && is_counted {
             true => 0,
-            false => FETCH_COST,
+            // Such a plan skips on its keys.
+            false => rows_max
+                .filter(|rows| plan.covers_filter && *rows > 0)
+                .map_or(FETCH_COST, |rows| {
+                    (rows - wanted.skip)
+                        .saturating_mul(FETCH_COST)
+                        .div_ceil(rows)
+                }),
         };
         let seeks = |ranges: usize| ranges as u64 * SEEK_COST;
         let (cost, document_cost, is_finished) = match &plan.access {

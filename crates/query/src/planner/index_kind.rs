@@ -137,6 +137,12 @@ pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
     !is_regular && index.may_hold_arrays(index.fields[field].0.as_str())
 }
 
+/// Whether each entry stands for a value at the paths of the index. A wildcard index has the same
+/// entry for `{"a.b": 1}` as for `{a: {b: 1}}`.
+pub(crate) fn proves_values(index: &IndexEntry) -> bool {
+    !repeats_documents(index) && wildcard_path(index).is_none_or(|path| !path.contains('.'))
+}
+
 /// Whether a scan meets a document once for each of its wildcard values.
 pub(crate) fn repeats_documents(index: &IndexEntry) -> bool {
     matches!(

@@ -134,6 +134,8 @@ pub(crate) struct NearScan {
 #[derive(Debug, Clone)]
 pub(crate) struct UnionScan {
     pub branches: Vec<IndexScan>,
+    /// For each, whether its entries lead to matches only.
+    pub are_exact: Vec<bool>,
     /// Each gives its rows in the wanted order: they are merged by it.
     pub merge: bool,
 }

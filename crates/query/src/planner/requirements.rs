@@ -24,6 +24,7 @@ pub(crate) struct Requirements<'a> {
     pub collation: Option<&'a Collation>,
     /// The skip and the limit together; `None` without a limit.
     pub rows_max: Option<u64>,
+    pub skip: u64,
     /// Set if the reader groups all rows, and needs only the ends of each group.
     pub group_ends: Option<&'a GroupEnds>,
     /// What trial runs may use, and what ends them.

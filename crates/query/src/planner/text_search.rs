@@ -142,6 +142,7 @@ fn union(
     Ok(match branches.is_empty() {
         true => Access::Nothing,
         false => Access::Union(UnionScan {
+            are_exact: vec![false; branches.len()],
             branches,
             merge: false,
         }),

@@ -10,7 +10,7 @@ use super::candidate::Candidate;
 use super::conjunction::Conjunction;
 use super::plan::{Access, Plan, UnionScan};
 use super::requirements::Requirements;
-use super::{bounds, choice, probe};
+use super::{bounds, choice, contest, probe};
 use crate::request::QueryError;
 
 /// What it takes to plan one branch of a disjunction, in [`interruption`]'s sense.
@@ -73,7 +73,7 @@ fn plans_of<'a>(
         if is_probed {
             choice::mark_dominated(&mut candidates);
             if probe::is_a_choice(&candidates) {
-                probe::prefer_shortest(state, &mut candidates)?;
+                prefer_cheapest(state, collection, wanted, &mut candidates)?;
             }
         }
         match candidates.into_iter().next() {
@@ -87,6 +87,29 @@ fn plans_of<'a>(
     let merged = ordered.map(|ordered| plan_of(ordered, true, wanted));
     let sorted = plan_of(narrowest, false, wanted);
     Ok(merged.into_iter().chain([sorted]).collect())
+}
+
+/// Moves the best scan for a branch to the front.
+fn prefer_cheapest(
+    state: &dyn ReadableState,
+    collection: &CollectionEntry,
+    wanted: &Requirements<'_>,
+    candidates: &mut [Candidate],
+) -> Result<(), QueryError> {
+    // A contest could cost more than a query that ends at its limit.
+    let is_read_whole = wanted.rows_max.is_none()
+        || wanted.wants_order() && !candidates.iter().any(|it| it.gives_order);
+    if probe::prefer_shortest(state, candidates)?.is_some() || !is_read_whole {
+        return Ok(());
+    }
+    let rivals = (0..candidates.len()).filter(|at| !candidates[*at].is_dominated);
+    let rivals: Vec<usize> = rivals.take(choice::CONTENDERS_MAX).collect();
+    let plans = rivals
+        .iter()
+        .map(|at| candidates[*at].clone().into_plan(wanted));
+    let winner = contest::winner(state, collection, wanted, plans.collect(), 0)?;
+    candidates[..=rivals[winner]].rotate_right(1);
+    Ok(())
 }
 
 /// Whether the scan depends on the branch. One that does not would be the same in every branch.
@@ -106,26 +129,32 @@ fn serves_branch(candidate: &Candidate, conjunction: &Conjunction<'_>) -> bool {
 
 fn plan_of(candidates: Vec<Candidate>, merge: bool, wanted: &Requirements<'_>) -> Plan {
     let covers_filter = candidates.iter().all(|it| it.covers_filter);
-    let mut branches = Vec::new();
+    let (mut branches, mut are_exact) = (Vec::new(), Vec::new());
     for candidate in candidates {
         if candidate.scan.bounds.iter().any(Vec::is_empty) {
             continue;
         }
-        if !merge {
+        let is_exact = candidate.covers_filter;
+        if merge {
+            match candidate.into_access() {
+                Access::Index(scan) => branches.push(scan),
+                Access::Union(exploded) => branches.extend(exploded.branches),
+                other => unreachable!("a candidate with keys scans an index: {other:?}"),
+            }
+        } else {
             branches.push(candidate.scan);
-            continue;
         }
-        match candidate.into_access() {
-            Access::Index(scan) => branches.push(scan),
-            Access::Union(exploded) => branches.extend(exploded.branches),
-            other => unreachable!("a candidate with keys scans an index: {other:?}"),
-        }
+        are_exact.resize(branches.len(), is_exact);
     }
     if branches.is_empty() {
         return Plan::nothing();
     }
     Plan {
-        access: Access::Union(UnionScan { branches, merge }),
+        access: Access::Union(UnionScan {
+            branches,
+            are_exact,
+            merge,
+        }),
         must_sort: wanted.wants_order() && !merge,
         covers_filter,
         covering: None,

@@ -59,6 +59,8 @@ pub(crate) struct Scan {
     skip: u64,
     /// Set where rows are the keys of measurements: the id part of the last one that was read.
     measurement_key: Option<Vec<u8>>,
+    /// Whether its rows are only counted, and so may be empty.
+    pub is_count: bool,
     pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
@@ -129,6 +131,7 @@ impl Scan {
             source,
             skip: 0,
             measurement_key: None,
+            is_count: false,
             interrupt,
             steps: 0,
             counts: ScanCounts::default(),
@@ -437,7 +440,16 @@ impl Scan {
                     RowContent::Document(fetched.document)
                 }));
             }
-            Source::Union(union) => union.next_document(state, &mut self.counts)?,
+            Source::Union(union) => {
+                match union.next_document(state, &mut self.counts, self.is_count)? {
+                    ScanStep::Item(Some(document)) => ScanStep::Item(document),
+                    ScanStep::Item(None) => {
+                        return Ok(ScanStep::Item(RowContent::OfEntry(RawDocumentBuf::new())));
+                    }
+                    ScanStep::Skipped => ScanStep::Skipped,
+                    ScanStep::End => ScanStep::End,
+                }
+            }
         };
         if let ScanStep::Item(_) = document {
             self.counts.documents += 1;

@@ -16,6 +16,7 @@ use crate::request::QueryError;
 /// A running union.
 pub(crate) struct Union {
     branches: Vec<(EntryOrder, Entries)>,
+    are_exact: Vec<bool>,
     /// Branches that are to be asked for their next entry, the next one last; those that ended are
     /// in none of the lists.
     waiting: Vec<usize>,
@@ -40,6 +41,7 @@ impl Union {
         };
         Union {
             waiting: (0..scan.branches.len()).rev().collect(),
+            are_exact: scan.are_exact,
             branches: scan.branches.into_iter().map(branch).collect(),
             merge: sort.map(|sort| Merge {
                 order: sort.clone(),
@@ -49,16 +51,21 @@ impl Union {
         }
     }
 
-    /// Like [`Union::next`], with the document. The caller counts it.
+    /// Like [`Union::next`], with the document. The caller counts it. For a count, there is none
+    /// where the entry proves a match.
     pub fn next_document(
         &mut self,
         state: &dyn ReadableState,
         counts: &mut ScanCounts,
-    ) -> Result<ScanStep<Slice>, QueryError> {
+        is_count: bool,
+    ) -> Result<ScanStep<Option<Slice>>, QueryError> {
         Ok(match self.next(state, counts)? {
+            ScanStep::Item((position, _)) if is_count && self.are_exact[position] => {
+                ScanStep::Item(None)
+            }
             ScanStep::Item((position, entry)) => {
                 let document = self.branches[position].0.document(&entry, state)?;
-                document.map_or(ScanStep::Skipped, ScanStep::Item)
+                document.map_or(ScanStep::Skipped, |it| ScanStep::Item(Some(it)))
             }
             ScanStep::Skipped => ScanStep::Skipped,
             ScanStep::End => ScanStep::End,

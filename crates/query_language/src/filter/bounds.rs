@@ -53,7 +53,9 @@ impl<'a> FilterBounds<'a> {
                 Node::Not(negated) => all.add_negation(node, negated),
                 Node::Or(branches) => {
                     let merged = on_one_path(branches);
-                    all.has_disjunction |= merged.is_none();
+                    all.has_disjunction |= merged
+                        .as_ref()
+                        .is_none_or(|it| matches!(it.on_arrays, OnArrays::Invalid));
                     all.add(merged);
                 }
                 Node::Expression(expression) => {
@@ -126,7 +128,7 @@ fn not_null<'a>(path: &'a Path, predicate: &dyn Predicate) -> Option<PathBounds<
     })
 }
 
-/// A disjunction of single tests on one path, such as `$or` of equalities.
+/// A disjunction of tests on one path, such as `$or` of equalities or of ranges.
 fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
     let mut merged: Option<PathBounds<'_>> = None;
     let mut may_compare_bytes = false;
@@ -134,10 +136,11 @@ fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
     for branch in branches {
         conjuncts.clear();
         branch.collect_conjuncts(&mut conjuncts);
-        let [only] = conjuncts[..] else {
-            return None;
+        let mut next = match conjuncts[..] {
+            [only] => only.bounds()?,
+            [first, second] => both(first.bounds()?, second.bounds()?)?,
+            _ => return None,
         };
-        let mut next = only.bounds()?;
         may_compare_bytes |=
             !next.collated && next.intervals.iter().any(|it| it.as_point().is_none());
         let Some(merged) = &mut merged else {
@@ -150,14 +153,30 @@ fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
         merged.intervals.append(&mut next.intervals);
         merged.exact &= next.exact;
         merged.collated |= next.collated;
-        if !matches!(next.on_arrays, OnArrays::Exact) {
-            merged.on_arrays = OnArrays::Superset;
+        if !matches!(next.on_arrays, OnArrays::Exact)
+            && !matches!(merged.on_arrays, OnArrays::Invalid)
+        {
+            merged.on_arrays = next.on_arrays;
         }
     }
     // No index orders strings both by a collation and, as a regular expression needs, by bytes.
     let mut merged = merged.filter(|merged| !(merged.collated && may_compare_bytes))?;
     merged.intervals = intervals::union(merged.intervals, merged.exact).intervals;
     Some(merged)
+}
+
+/// Two tests on one path. In an array, each could be satisfied by another member.
+fn both<'a>(first: PathBounds<'a>, second: PathBounds<'a>) -> Option<PathBounds<'a>> {
+    let intervals = intervals::intersection([first.intervals, second.intervals]);
+    // Without intervals, a planner would conclude that nothing matches.
+    let is_usable =
+        first.path == second.path && first.collated == second.collated && !intervals.is_empty();
+    is_usable.then_some(PathBounds {
+        intervals,
+        exact: first.exact && second.exact,
+        on_arrays: OnArrays::Invalid,
+        ..first
+    })
 }
 
 /// Adds the bounds that one member of the array at `path` lies in. `outermost` is the path of the

@@ -112,7 +112,8 @@ fn a_build_of_a_hashed_index_fails_at_an_array() {
 
 #[test]
 fn a_wildcard_index_follows_every_path_and_is_told_by_its_key() {
-    let mut host = Host::new().clustered();
+    // From level 9, its array paths would raise the version of the record.
+    let mut host = Host::new().clustered().with_statements();
     let wildcard = create_index(doc! { "$**": 1 }, "w", doc! {});
     check_format(&mut host, &wildcard);
     let projection = doc! { "wildcardProjection": { "b": 0 } };

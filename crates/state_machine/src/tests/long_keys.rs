@@ -62,7 +62,8 @@ fn earlier_editions_reject_long_keys_with_their_full_length() {
 
 #[test]
 fn long_keys_are_unique_by_their_whole_value_and_maintained_by_every_edition() {
-    let mut host = Host::new().clustered();
+    // From level 9, array paths would raise the version of the record.
+    let mut host = Host::new().clustered().with_statements();
     host.apply(&create_index(doc! { "u": 1 }, "u", doc! { "unique": true }));
     host.apply(&create_index(doc! { "m": -1, "u": 1 }, "m", doc! {}));
     host.apply(&create_index(doc! { "$**": 1 }, "w", doc! {}));

@@ -227,20 +227,15 @@ impl PlannedFind {
             .collection
             .as_ref()
             .is_some_and(|it| it.time_series().is_some());
-        let sorts_entries = |scan| {
-            let sort = self
-                .find
-                .sort
-                .as_ref()
-                .filter(|_| self.find.limit.is_some());
-            sort.is_some_and(|sort| key_sort::is_possible(scan, sort, self.find.collation.as_ref()))
+        let (access, collation) = (&self.plan.access, self.find.collation.as_ref());
+        let sorts_entries = || {
+            let sort = self.find.sort.as_ref();
+            self.find.limit.is_some()
+                && sort.is_some_and(|sort| key_sort::is_possible(access, sort, collation))
         };
         self.plan.covers_filter
-            && match &self.plan.access {
-                Access::Index(scan) => !self.plan.must_sort || !is_series && sorts_entries(scan),
-                Access::Union(_) => !self.plan.must_sort,
-                _ => false,
-            }
+            && matches!(access, Access::Index(_) | Access::Union(_))
+            && (!self.plan.must_sort || !is_series && sorts_entries())
     }
 
     /// The scan alone: matches in the order of the access.
@@ -301,13 +296,10 @@ impl PlannedFind {
             };
         let resources = is_for_workers.then(|| self.find.resources.clone());
         if selects_entries {
-            let sorted = match (&self.plan.access, sort, limit) {
-                (Access::Index(scan), Some((sort, resources)), Some(limit)) => {
-                    let keep = limit.saturating_add(skip);
-                    Some(KeySort::new(scan.clone(), sort, keep, &resources))
-                }
-                _ => None,
-            };
+            let sorted = sort.zip(limit).map(|((sort, resources), limit)| {
+                let keep = limit.saturating_add(skip);
+                KeySort::new(self.plan.access.clone(), sort, keep, &resources)
+            });
             let scan = self.scan(state).sorted_by(sorted).skipping(skip);
             return FindRows::new(scan, None, 0, limit, shaping).with_workers(resources);
         }

@@ -5,7 +5,7 @@ use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{ExplainRequest, ExplainedCommand, FindRequest, Hint, Verbosity};
 
-use crate::support::{Database, namespace, raw};
+use crate::support::{Database, namespace, raw, rows};
 
 fn with_index(key: Document, feature_level: u32) -> Database {
     let document = |n: i32| {
@@ -96,17 +96,59 @@ fn fields_without_arrays_are_covered_and_one_member_takes_both_bounds() {
 #[test]
 fn a_wildcard_index_tells_odd_field_names_from_paths() {
     let mut database = with_index(doc! { "$**": 1 }, 9);
-    let documents = vec![raw(&doc! { "_id": -1, "": { "a": 1 }, "extra.x": 7 })];
+    let odd =
+        doc! { "_id": -1, "": { "a": 1, "b": 1 }, "b": 2, "extra.x": 7, "c.x": 1, "c": { "x": 2 } };
+    let documents = vec![raw(&odd)];
     database
         .write(WritePlanner::insert(
             WriteOptions::new(namespace()),
             InsertRequest { documents },
         ))
         .unwrap();
-    for filter in [doc! { "": { "$exists": true } }, doc! { ".a": 1 }] {
-        assert_eq!(work(&database, find(filter))[0], 1);
+    for (filter, matches) in [
+        (doc! { "": { "$exists": true } }, 1),
+        (doc! { ".a": 1 }, 1),
+        (doc! { "extra.x": 7 }, 0),
+        (doc! { "a": 1 }, 0),
+        (doc! { "b": { "$gt": 0 } }, 1),
+        (doc! { "c.x": { "$gt": 0 } }, 1),
+    ] {
+        assert_eq!(
+            work(&database, find(filter.clone()))[0],
+            matches,
+            "{filter}"
+        );
     }
-    assert_eq!(work(&database, find(doc! { "extra.x": 7 }))[0], 0);
+}
+
+#[test]
+fn an_ordered_scan_skips_on_keys_that_it_tests_for_members() {
+    let database = with_index(doc! { "at": 1, "tags": 1 }, 9);
+    let page = FindRequest {
+        sort: Some(raw(&doc! { "at": -1 })),
+        skip: 10,
+        limit: Some(2),
+        ..find(doc! { "at": { "$gte": 0 }, "tags": { "$in": ["rare", "none"] } })
+    };
+    let [returned, _, documents] = work(&database, page);
+    assert_eq!([returned, documents], [2, 2]);
+}
+
+#[test]
+fn a_union_sorts_its_keys_and_reads_only_the_page() {
+    let database = with_index(doc! { "tags": 1, "name": 1, "at": 1 }, 9);
+    let page = FindRequest {
+        sort: Some(raw(&doc! { "at": -1 })),
+        skip: 1,
+        limit: Some(3),
+        ..find(
+            doc! { "$or": [{ "tags": "rare" }, { "tags": "common", "name": { "$in": ["n1900", "n1850"] } }] },
+        )
+    };
+    assert_eq!(work(&database, page.clone()), [3, 22, 3]);
+    let found = rows(query::find(&database.reader().snapshot(), page)).unwrap();
+    let ids: Vec<i32> = found.iter().map(|it| it.get_i32("_id").unwrap()).collect();
+    assert_eq!(ids, [1_850, 1_800, 1_700]);
 }
 
 #[test]

@@ -65,8 +65,8 @@ KNOWN_EXCESSES = [
         lambda command, theirs, _: "COLLSCAN" in theirs.stages and "$expr" in str(command),
     ),
     KnownExcess(
-        "a wildcard index does not tell a dotted path from a field name with a dot, so the documents are read",
-        lambda command, _, ours: ours.indexes == ("$**",) and ("items." in str(command) or "extra." in str(command)),
+        "wildcard entries are ambiguous for empty and dotted field names, so counts and skips read the documents",
+        lambda _, theirs, ours: ours.indexes == ("$**",) and ours.documents <= ours.keys <= 2 * theirs.keys,
     ),
 ]
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use document::key_encoding::Direction;
 use query_language::filter::{Interval, KeyPattern};
 use query_language::sort::SortSpec;
-use state_machine::catalog::{CollectionEntry, IndexEntry, IndexKind, Layout};
+use state_machine::catalog::{CollectionEntry, IndexEntry, Layout};
 use state_machine::keyspace;
 
 use super::bounds::{self, KeyRange};
@@ -140,15 +140,13 @@ impl Candidate {
             scan.direction = order.direction;
         }
         scan.gives_order = order.is_some() && exploded.is_none();
-        // A multikey scan leaves keys that are stored shortened to the filter.
+        // A multikey scan leaves keys that are stored shortened to the filter, unless it needs them
+        // in full for its order.
         let decides_long_keys = || {
             scan.has_whole_keys()
+                || scan.gives_order
                 || scan.check.is_none() && !scan.ranges.iter().any(KeyRange::has_long_end)
         };
-        let has_values = matches!(
-            index.kind,
-            IndexKind::Ordered | IndexKind::WildcardPath { .. }
-        );
         // What is the same in all entries does not make the search any shorter.
         let searched = |fields| fields - index_kind::given_fields(index, fields);
         Candidate {
@@ -157,8 +155,8 @@ impl Candidate {
                 || index_kind::narrows_prefix(index) && (point_fields > 0 || has_range),
             sound: is_sound(index, conjunction),
             covers_filter: bounds.is_exact
-                && index_kind::proves_values(index)
-                && (!index.multikey || has_values && decides_long_keys()),
+                && !index_kind::has_ambiguous_paths(index)
+                && (!index.multikey || index.kind.is_ordered() && decides_long_keys()),
             is_widened: false,
             is_dominated: false,
             scan,

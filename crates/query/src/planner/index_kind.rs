@@ -137,21 +137,13 @@ pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
     !is_regular && index.may_hold_arrays(index.fields[field].0.as_str())
 }
 
-/// Whether each entry stands for a value at the paths of the index. A wildcard index has the same
-/// entry for `{"a.b": 1}` as for `{a: {b: 1}}`.
-pub(crate) fn proves_values(index: &IndexEntry) -> bool {
-    !repeats_documents(index) && wildcard_path(index).is_none_or(|path| !path.contains('.'))
-}
-
-/// Whether a scan meets a document once for each of its wildcard values.
-pub(crate) fn repeats_documents(index: &IndexEntry) -> bool {
+/// Whether its entries can mislead. A wildcard index has the same entry for `{"a.b": 1}` as for
+/// `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not prove a match, and a
+/// document without arrays can have several for one path.
+pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     matches!(
         index.kind,
-        IndexKind::WildcardPrefix { .. }
-            | IndexKind::WildcardPath {
-                with_subpaths: true,
-                ..
-            }
+        IndexKind::WildcardPrefix { .. } | IndexKind::WildcardPath { .. }
     )
 }
 

@@ -116,7 +116,7 @@ impl IndexScan {
         // A document has each key once.
         let is_one_key =
             || self.index.kind.is_ordered() && self.ranges.len() == 1 && self.has_whole_keys();
-        self.index.multikey && !is_one_key() || index_kind::repeats_documents(&self.index)
+        self.index.multikey && !is_one_key() || index_kind::has_ambiguous_paths(&self.index)
     }
 }
 

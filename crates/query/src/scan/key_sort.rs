@@ -1,5 +1,6 @@
-//! Sorts the entries of an index scan by fields that they hold, and keeps the first few, so that
-//! only their documents are read. Every entry must belong to a match. Ties keep the index's order.
+//! Sorts the entries of an index scan or a union by fields that they hold, and keeps the first few,
+//! so that only their documents are read. Every entry must belong to a match. Ties keep the order of
+//! the scan.
 
 use bson::raw::{RawBinaryRef, cstr};
 use bson::spec::BinarySubtype;
@@ -13,14 +14,14 @@ use state_machine::{ReadableState, Slice};
 use super::entries::{Entries, Entry};
 use super::entry_order::{self, EntryOrder};
 use super::step::{ScanCounts, ScanStep};
+use super::union::Union;
 use crate::planner::index_order::sorts_by_arrays;
-use crate::planner::plan::IndexScan;
+use crate::planner::plan::{Access, IndexScan};
 use crate::request::QueryError;
 
 /// A running sort.
 pub(crate) struct KeySort {
-    entries: Entries,
-    order: EntryOrder,
+    input: Input,
     sort: SortSpec,
     /// `None` once the scan has ended.
     sorter: Option<DocumentSorter>,
@@ -28,12 +29,49 @@ pub(crate) struct KeySort {
     has_used_disk: bool,
 }
 
-/// Whether the entries of `scan` have the sort keys of their documents.
-pub(crate) fn is_possible(
-    scan: &IndexScan,
-    sort: &SortSpec,
-    collation: Option<&Collation>,
-) -> bool {
+enum Input {
+    Index(Box<Entries>, EntryOrder),
+    Union(Union),
+}
+
+impl Input {
+    /// Looks at one key. An item is a document's first entry, and the position of its branch.
+    fn next(
+        &mut self,
+        state: &dyn ReadableState,
+        counts: &mut ScanCounts,
+    ) -> Result<ScanStep<(usize, Entry)>, QueryError> {
+        let entries = match self {
+            Input::Index(entries, _) => entries,
+            Input::Union(union) => return union.next(state, counts),
+        };
+        let step = entries.next(state)?;
+        counts.keys += u64::from(!matches!(step, ScanStep::End));
+        Ok(match step {
+            ScanStep::Item(entry) if !entries.is_first_of_document(&entry) => ScanStep::Skipped,
+            step => step.map(|entry| (0, entry)),
+        })
+    }
+
+    fn order(&self, branch: usize) -> &EntryOrder {
+        match self {
+            Input::Index(_, order) => order,
+            Input::Union(union) => union.order(branch),
+        }
+    }
+}
+
+/// Whether the entries of `access` have the sort keys of their documents.
+pub(crate) fn is_possible(access: &Access, sort: &SortSpec, collation: Option<&Collation>) -> bool {
+    let has_keys = |scan| has_sort_keys(scan, sort, collation);
+    match access {
+        Access::Index(scan) => has_keys(scan),
+        Access::Union(union) => union.branches.iter().all(has_keys),
+        _ => false,
+    }
+}
+
+fn has_sort_keys(scan: &IndexScan, sort: &SortSpec, collation: Option<&Collation>) -> bool {
     let index = &scan.index;
     index.kind.is_ordered()
         && !index.is_id()
@@ -43,12 +81,19 @@ pub(crate) fn is_possible(
 }
 
 impl KeySort {
-    /// Gives the first `keep` entries of a scan for which this [`is_possible`].
-    pub fn new(scan: IndexScan, sort: SortSpec, keep: u64, resources: &QueryResources) -> KeySort {
+    /// Gives the first `keep` entries of an access for which this [`is_possible`].
+    pub fn new(access: Access, sort: SortSpec, keep: u64, resources: &QueryResources) -> KeySort {
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
+        let input = match access {
+            Access::Index(scan) => {
+                let order = EntryOrder::new(&scan, Some(&sort));
+                Input::Index(Box::new(Entries::new(scan, None)), order)
+            }
+            Access::Union(scan) => Input::Union(Union::new(scan, Some(&sort), resources)),
+            other => unreachable!("only index entries have sort keys: {other:?}"),
+        };
         KeySort {
-            order: EntryOrder::new(&scan, Some(&sort)),
-            entries: Entries::new(scan, None),
+            input,
             sort,
             sorter: Some(DocumentSorter::new(Some(keep), resources)),
             sorted: Box::new(std::iter::empty()),
@@ -61,23 +106,21 @@ impl KeySort {
         &mut self,
         state: &dyn ReadableState,
         counts: &mut ScanCounts,
-    ) -> Result<ScanStep<Entry>, QueryError> {
+    ) -> Result<ScanStep<(usize, Entry)>, QueryError> {
         let Some(sorter) = &mut self.sorter else {
             return Ok(match self.sorted.next().transpose()? {
                 Some(record) => ScanStep::Item(entry_of(&record)?),
                 None => ScanStep::End,
             });
         };
-        match self.entries.next(state)? {
-            ScanStep::Item(entry) => {
-                counts.keys += 1;
-                if self.entries.is_first_of_document(&entry)
-                    && let Some(key) = self.order.key(&entry, &self.sort, state, counts)?
-                {
-                    sorter.push(key, record_of(&entry))?;
+        match self.input.next(state, counts)? {
+            ScanStep::Item((branch, entry)) => {
+                let order = self.input.order(branch);
+                if let Some(key) = order.key(&entry, &self.sort, state, counts)? {
+                    sorter.push(key, record_of(branch, &entry))?;
                 }
             }
-            ScanStep::Skipped => counts.keys += 1,
+            ScanStep::Skipped => {}
             ScanStep::End => {
                 self.has_used_disk = sorter.has_used_disk();
                 if let Some(sorter) = self.sorter.take() {
@@ -90,10 +133,11 @@ impl KeySort {
 
     pub(super) fn document(
         &self,
+        branch: usize,
         entry: &Entry,
         state: &dyn ReadableState,
     ) -> Result<Option<Slice>, QueryError> {
-        self.order.document(entry, state)
+        self.input.order(branch).document(entry, state)
     }
 
     pub(super) fn has_used_disk(&self) -> bool {
@@ -102,12 +146,16 @@ impl KeySort {
 
     /// See [`crate::Suspend`].
     pub(super) fn suspend(&mut self) -> usize {
-        self.entries.suspend()
+        match &mut self.input {
+            Input::Index(entries, _) => entries.suspend(),
+            Input::Union(union) => union.suspend(),
+        }
     }
 }
 
-fn record_of((key, value): &Entry) -> RawDocumentBuf {
+fn record_of(branch: usize, (key, value): &Entry) -> RawDocumentBuf {
     let mut record = RawDocumentBuf::new();
+    record.append(cstr!("b"), branch as i64);
     for (name, bytes) in [(cstr!("k"), &key[..]), (cstr!("v"), &value[..])] {
         let subtype = BinarySubtype::Generic;
         record.append(name, RawBinaryRef { subtype, bytes });
@@ -115,7 +163,8 @@ fn record_of((key, value): &Entry) -> RawDocumentBuf {
     record
 }
 
-fn entry_of(record: &RawDocument) -> Result<Entry, DocumentError> {
+fn entry_of(record: &RawDocument) -> Result<(usize, Entry), DocumentError> {
     let (key, value) = (record.get_binary("k")?, record.get_binary("v")?);
-    Ok((Slice::from(key.bytes), Slice::from(value.bytes)))
+    let entry = (Slice::from(key.bytes), Slice::from(value.bytes));
+    Ok((record.get_i64("b")? as usize, entry))
 }

@@ -397,12 +397,12 @@ impl Scan {
                 ScanStep::End => ScanStep::End,
             },
             Source::SortedEntries(sort) => match sort.next(state, &mut self.counts)? {
-                ScanStep::Item(entry) => {
+                ScanStep::Item((branch, entry)) => {
                     let covering = self.covering.as_ref();
                     if let Some(row) = covering.and_then(|it| it.of_entry(&entry.0, &entry.1)) {
                         return Ok(ScanStep::Item(RowContent::OfEntry(row)));
                     }
-                    let document = sort.document(&entry, state)?;
+                    let document = sort.document(branch, &entry, state)?;
                     document.map_or(ScanStep::Skipped, ScanStep::Item)
                 }
                 ScanStep::Skipped => ScanStep::Skipped,

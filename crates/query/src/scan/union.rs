@@ -34,16 +34,16 @@ struct Merge {
 
 impl Union {
     pub fn new(scan: UnionScan, sort: Option<&SortSpec>, resources: &QueryResources) -> Union {
-        let sort = sort.filter(|_| scan.merge);
+        let merged_by = sort.filter(|_| scan.merge);
         let branch = |scan: IndexScan| {
             let order = EntryOrder::new(&scan, sort);
-            (order, Entries::new(scan, sort.map(|_| resources)))
+            (order, Entries::new(scan, merged_by.map(|_| resources)))
         };
         Union {
             waiting: (0..scan.branches.len()).rev().collect(),
             are_exact: scan.are_exact,
             branches: scan.branches.into_iter().map(branch).collect(),
-            merge: sort.map(|sort| Merge {
+            merge: merged_by.map(|sort| Merge {
                 order: sort.clone(),
                 heads: BTreeMap::new(),
             }),
@@ -107,6 +107,11 @@ impl Union {
             self.waiting.pop();
         }
         Ok(ScanStep::Skipped)
+    }
+
+    /// Reads the entries of the branch at `position`.
+    pub(super) fn order(&self, position: usize) -> &EntryOrder {
+        &self.branches[position].0
     }
 
     /// See [`crate::Suspend`].

@@ -5,7 +5,7 @@ use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
 use document::DocumentError;
 
-use super::Followers;
+use super::column_demand::Followers;
 use crate::context::DocumentStream;
 use crate::projection::TopLevelFields;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 use document::DocumentError;
 
-use super::ColumnDemand;
+use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
 use super::pipeline::Pipeline;

@@ -9,6 +9,7 @@
 mod accumulated_field;
 mod borrowed;
 mod carried_scores;
+mod column_demand;
 mod dependencies;
 mod foreign_reads;
 mod group_ends;
@@ -30,6 +31,7 @@ mod unwinding;
 
 pub use crate::context::{Collections, DocumentStream, EqualityIndex, JoinQuery};
 pub use borrowed::{BorrowedDocuments, LendDocuments};
+pub use column_demand::{ColumnDemand, Followers};
 pub use foreign_reads::{foreign_reads, reads_only_input};
 pub use group_ends::{GroupEnd, GroupEnds};
 pub use leading::LeadingFind;
@@ -39,6 +41,5 @@ pub use per_document::{PerDocumentSplit, per_document_stages};
 pub use pipeline::{Pipeline, STAGES_MAX};
 pub use stack::PIPELINE_STACK_BYTES_MAX;
 pub use stage::CountShape;
-pub use stages::group::column_demand::{ColumnDemand, Followers};
 pub use stages::placement::needs_database;
 pub(crate) use stages::stage_names;

@@ -7,8 +7,8 @@ use bson::raw::RawDocument;
 use bson::{Bson, RawDocumentBuf};
 use document::DocumentError;
 
-use super::ColumnDemand;
 use super::borrowed::BorrowedDocuments;
+use super::column_demand::ColumnDemand;
 use super::group_ends::GroupEnds;
 use super::leading_sample::LeadingSample;
 use super::needs::Needs;

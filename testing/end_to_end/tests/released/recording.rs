@@ -14,7 +14,10 @@ use tempfile::TempDir;
 
 use super::{KEEP_HISTORY, by_name, expected, released};
 
-/// An unpacked recording.
+/// Level 9 adds array paths to the catalog, so stored bytes can be compared only below it.
+const HOLD: &str = "--hold-feature-level=8";
+
+/// An unpacked recording. Its members start at the feature level of the latest release.
 pub struct Recording {
     directory: TempDir,
     /// The states `middle` and `end`, and the query `events`.
@@ -42,7 +45,7 @@ impl Recording {
 
     /// Starts a member on a recorded data directory.
     pub async fn open(&self, name: &str) -> Cluster {
-        Cluster::start_prepared(1, &[KEEP_HISTORY], |_, directory| {
+        Cluster::start_prepared(1, &[KEEP_HISTORY, HOLD], |_, directory| {
             std::fs::rename(self.path(name), directory).expect("it was recorded");
         })
         .await
@@ -51,7 +54,7 @@ impl Recording {
     /// Starts a member on a restored backup.
     pub async fn restore(&self, backup: &str, arguments: &[&str]) -> Cluster {
         let backup = self.path(backup);
-        Cluster::start_prepared(1, &[], |_, directory| {
+        Cluster::start_prepared(1, &[HOLD], |_, directory| {
             let restore = ["restore", "--from", text(&backup)];
             succeeds(&[&restore, &["--data-dir", text(directory)][..], arguments].concat());
         })

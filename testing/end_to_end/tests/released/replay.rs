@@ -1,19 +1,36 @@
 //! Every release's backups restore, and its log entries replay to the bytes that it stored itself.
 
 use bson::doc;
-use end_to_end::Cluster;
 use end_to_end::program::{succeeds, text};
+use end_to_end::{Cluster, PATIENCE};
 
 use super::recording::Recording;
 use super::stored_state::assert_same_state;
-use super::verify_user;
+use super::{KEEP_HISTORY, verify_user};
 
-/// Asserts that a member has the state in which the recording ended.
-async fn verify_end(recording: &Recording, cluster: &Cluster) {
+/// Asserts that a member has the state in which the recording ended, and that its answers stay
+/// the same when its feature level rises.
+async fn verify_end(recording: &Recording, cluster: &mut Cluster) {
     let backup = recording.path("today.backup");
     let arguments = ["backup", "--force", "--out", text(&backup)];
     cluster.cstore(&arguments).await;
     assert_same_state(&recording.path("last.backup"), &backup);
+    recording.verify(cluster, "end").await;
+
+    assert!(cluster.stop(0), "it stops cleanly");
+    cluster.set_arguments(&[KEEP_HISTORY]);
+    cluster.start_member(0);
+    cluster.leader().await;
+    let raised = async {
+        loop {
+            let status = cluster.cstore(&["status", "--json"]).await;
+            if status.replace(' ', "").contains("\"feature_level\":9") {
+                break;
+            }
+        }
+    };
+    let raised = tokio::time::timeout(PATIENCE, raised).await;
+    raised.expect("the level rises");
     recording.verify(cluster, "end").await;
 }
 
@@ -36,14 +53,14 @@ async fn backups_restore(release: &str) {
     for backup in ["first.backup", "last.backup"] {
         succeeds(&["backup", "--verify", text(&recording.path(backup))]);
     }
-    let cluster = recording.restore("last.backup", &[]).await;
-    verify_end(&recording, &cluster).await;
+    let mut cluster = recording.restore("last.backup", &[]).await;
+    verify_end(&recording, &mut cluster).await;
     verify_writable(&cluster).await;
 }
 
 async fn archive_replays(release: &str) {
     let recording = Recording::unpack(release);
-    verify_end(&recording, &recording.replay(&[]).await).await;
+    verify_end(&recording, &mut recording.replay(&[]).await).await;
 }
 
 async fn archive_replays_to_a_point(release: &str) {
@@ -59,7 +76,7 @@ async fn archive_replays_to_a_point(release: &str) {
 async fn directory_opens(release: &str, name: &str) {
     let recording = Recording::unpack(release);
     let mut cluster = recording.open(name).await;
-    verify_end(&recording, &cluster).await;
+    verify_end(&recording, &mut cluster).await;
     recording.verify_events(&cluster).await;
     verify_writable(&cluster).await;
     verify_user(&mut cluster, "cases", "indexed").await;

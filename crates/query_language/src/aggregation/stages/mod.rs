@@ -12,7 +12,7 @@ mod foreign;
 mod geo_near;
 mod granularity;
 mod graph_lookup;
-pub(super) mod group;
+mod group;
 mod join;
 mod join_cache;
 mod join_index;

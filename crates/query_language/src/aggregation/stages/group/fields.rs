@@ -5,9 +5,9 @@ use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::DocumentError;
 use document::raw::{self, DocumentWriter};
 
-use super::column_demand::{ColumnDemand, Followers};
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::AccumulatedField;
+use crate::aggregation::column_demand::{ColumnDemand, Followers};
 use crate::expression::{Evaluation, Expression, Value};
 
 /// Fields that are found in one pass; expressions that look at others find them on their own.

@@ -8,7 +8,6 @@
 //! together, in the order of the keys. A single group has to fit in memory in the end, so one that holds
 //! most of the memory is never spilled: it waits if the pool is full, and fails above the limit.
 
-pub(in crate::aggregation) mod column_demand;
 mod fields;
 mod memo;
 
@@ -26,6 +25,7 @@ use document::{DocumentError, ErrorKind};
 use crate::accumulators::Accumulator;
 use crate::aggregation::accumulated_field::{AccumulatedField, check_memory};
 use crate::aggregation::borrowed::{BorrowedDocuments, FieldSelection};
+use crate::aggregation::column_demand::{ColumnDemand, Followers};
 use crate::aggregation::group_ends::GroupEnds;
 use crate::aggregation::needs::Needs;
 use crate::aggregation::stage::{CountShape, RunStage, Sink, Stage, blocking, stoppable};
@@ -34,7 +34,6 @@ use crate::expression::{Expression, Scope, Value};
 use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, Need};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
-use column_demand::{ColumnDemand, Followers};
 use fields::{Field, FieldValues, Input, Names};
 use memo::Memo;
 

@@ -1,7 +1,7 @@
-//! What a leader proposes on its own: the next step of an index build, reclaiming dropped data,
-//! forgetting sessions nobody used for half an hour, the scan for the array paths of older indexes,
-//! and a mark of time when nobody writes, by which it shows how far behind a member is. Commands like
-//! any other, so that every member does the same.
+//! Background commands that the leader proposes: index build steps, reclamation of dropped data,
+//! expiry of sessions idle for 30 minutes, array path scans of older indexes, and a periodic
+//! timestamp on an idle cluster, from which replication lag is measured. They are replicated like any
+//! other command, so that all members apply them alike.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -115,7 +115,7 @@ def _load(server: Server, collection: str, index_set: str) -> float:
         server.require({"create": collection, "timeseries": large_series.OPTIONS})
         server.require({"insert": collection, "documents": documents})
         # Only cstore's SSTables have column blocks.
-        server.run({"compact": collection})
+        server.require({"compact": collection, "force": True})
         buckets = server.require({"collStats": collection}).get("timeseries", {}).get("bucketCount")
         return len(documents) / buckets if buckets else 1
     server.require({"insert": collection, "documents": large.documents()})

@@ -1,8 +1,8 @@
-//! Backups that are being taken from this node: each a thread that exports chunks of one version of
-//! the state, no further ahead of its client than a few chunks, and at low priority.
+//! Backups in progress on this node. Each has a low-priority thread that exports one version of the
+//! state in chunks, at most a few chunks ahead of its client.
 //!
-//! A backup keeps its version readable while it lives, so there is a limit to their number and to
-//! the time one may lie unused. One command at a time uses it.
+//! An open backup pins its version, so the number of backups and their idle time are limited. Only
+//! one command at a time may use a backup.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -16,16 +16,16 @@ use tokio::sync::mpsc;
 
 use crate::{Error, ErrorKind, Runtime, containment};
 
-/// Backups under way on one node.
+/// The limit on concurrent backups per node.
 const BACKUPS_MAX: usize = 4;
-/// Chunks that may be ready before they are asked for; one is about 256 KiB before it is
-/// compressed, or one large document.
+/// Chunks exported ahead of the client. A chunk is about 256 KiB before compression, or one large
+/// document.
 const READY_CHUNKS_MAX: usize = 2;
-/// A reply holds no more than this, or one chunk.
+/// No further chunk is added to a reply that has reached this size.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-/// A backup that nobody has asked to go on for so long is given up.
+/// A backup that is idle for this long is aborted.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Exporting yields to what answers clients.
+/// Exports run at a lower priority than client requests.
 const NICENESS: i32 = 10;
 
 type Chunks = mpsc::Receiver<Result<Vec<u8>, StorageFault>>;
@@ -38,7 +38,7 @@ struct Idle {
 /// The backups of one node.
 pub struct Backups {
     runtime: Runtime,
-    /// `None`: a command is using it.
+    /// The value is `None` while a command is using the backup.
     open: Mutex<BTreeMap<i64, Option<Idle>>>,
     last_id: AtomicI64,
 }
@@ -52,7 +52,7 @@ impl Backups {
         }
     }
 
-    /// Begins a backup and returns its number.
+    /// Starts a backup and returns its id.
     pub fn begin(&self, export: Export, notices: &Notices) -> Result<i64, Error> {
         let mut open = self.open.lock();
         if open.len() >= BACKUPS_MAX {
@@ -63,7 +63,7 @@ impl Backups {
         let spawned = std::thread::Builder::new()
             .name("backup".to_owned())
             .spawn(move || {
-                // Without the permission it works all the same.
+                // Best effort: the backup also works at normal priority.
                 let _ = platform::lower_thread_priority(NICENESS);
                 if let Err(panic) = panics::catch(|| send(export, &sender)) {
                     containment::tell(&notices, "a backup", &panic);
@@ -79,7 +79,7 @@ impl Backups {
         Ok(id)
     }
 
-    /// The next chunks, at least one. A backup that has ended is forgotten.
+    /// Returns the next chunks, at least one. A finished backup is removed.
     pub async fn next(&self, id: i64) -> Result<Vec<Vec<u8>>, Error> {
         let idle = match self.open.lock().get_mut(&id) {
             None => return Err(unknown(id)),
@@ -91,7 +91,7 @@ impl Backups {
             ))
             .into());
         };
-        // Should this command be given up, so is the backup.
+        // Cancelling this command aborts the backup.
         let mut guard = ForgetGuard {
             backups: self,
             id,
@@ -117,12 +117,12 @@ impl Backups {
         Ok(ready)
     }
 
-    /// Gives a backup up; whether there was one.
+    /// Aborts a backup. Returns whether it existed.
     pub fn end(&self, id: i64) -> bool {
         self.open.lock().remove(&id).is_some()
     }
 
-    /// Gives up what lies unused.
+    /// Aborts the backups that have been idle for too long.
     pub fn close_idle(&self) {
         self.open.lock().retain(|_, backup| {
             backup
@@ -135,14 +135,14 @@ impl Backups {
 fn send(export: Export, chunks: &mpsc::Sender<Result<Vec<u8>, StorageFault>>) {
     for chunk in export {
         let failed = chunk.is_err();
-        // Given up by its client, or broken: nothing more is wanted.
+        // Stop if the backup was aborted or the export failed.
         if chunks.blocking_send(chunk).is_err() || failed {
             return;
         }
     }
 }
 
-/// Forgets a backup when dropped, unless disarmed.
+/// Removes a backup when dropped, unless disarmed.
 struct ForgetGuard<'a> {
     backups: &'a Backups,
     id: i64,

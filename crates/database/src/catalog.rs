@@ -1,4 +1,4 @@
-//! Changes of collections and indexes.
+//! Catalog changes: DDL on collections and indexes.
 
 use bson::raw::RawDocument;
 use document::order;
@@ -25,8 +25,8 @@ pub(crate) fn catalog_reply(reply: Reply) -> Result<CatalogReply, Error> {
     }
 }
 
-/// The name of the index of this key; `None` if there is none. Where several have it, only a name
-/// tells which is meant.
+/// Returns the name of the index with this key pattern, if there is one. Fails if several indexes
+/// have the pattern.
 pub fn index_name_by_key(
     key: &RawDocument,
     snapshot: &Snapshot,

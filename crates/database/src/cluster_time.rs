@@ -1,8 +1,8 @@
-//! The leader's duties towards the cluster time, which [`state_machine`] computes from the log.
+//! The leader's maintenance of the cluster time, which [`state_machine`] computes from the log.
 //!
-//! Writes move the clock in small steps. After a long pause the leader moves it with one command,
-//! but only if a majority of the voters' clocks agree with its own. Times that clients gossip are
-//! ignored.
+//! Writes advance the clock in small steps. After a long pause the leader advances it with one
+//! command, but only if a majority of the voters' clocks agree with its own. Times that clients
+//! gossip are ignored.
 
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ pub use state_machine::{index_of, is_wall_time, timestamp_of};
 /// The kind of peer request that asks for a member's wall clock.
 pub const WALL_CLOCK: u8 = 4;
 
-/// By how much the time in the log may be behind when a collection is changed.
+/// The maximum age of the latest time in the log at a catalog change.
 const TIME_AGE_MAX_MS: i64 = 1_000;
 /// The lag at which the leader sets the clock: shortly before writes can no longer move it.
 const LAG_MS_MAX: i64 = (CLOCK_STEP_SECONDS_MAX as i64 - 10) * 1_000;
@@ -71,7 +71,8 @@ pub async fn ensure_started(database: &Database) {
     }
 }
 
-/// Puts the time into the log if it is older there, for a command that carries none.
+/// Proposes a time mark if the latest time in the log is stale, before a command that carries no
+/// time.
 pub(crate) async fn mark(database: &Database) {
     let now_ms = database.runtime.wall_ms();
     let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
@@ -133,9 +134,9 @@ async fn is_confirmed(database: &Database, now_ms: i64) -> bool {
     2 * agreeing > voters.len()
 }
 
-/// Ignores the outcome: the operation that follows meets the same obstacle and reports it.
+/// Ignores the outcome: the following operation hits the same error and reports it.
 async fn propose(database: &Database, command: &Command) {
-    // Older members do without.
+    // Skipped if older members do not support the command.
     if let Ok(encoded) = command.encode_for(database.node.status().feature_level) {
         ask(|done| database.node.propose(encoded, done)).await;
     }

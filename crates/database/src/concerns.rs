@@ -16,10 +16,10 @@ pub struct ReadConcern {
     pub at_time: Option<Timestamp>,
 }
 
-/// The consistency a read asks for.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadLevel {
-    /// What this member has applied.
+    /// Reads this member's applied state.
     Local,
     /// The same as `Local`.
     Available,
@@ -27,20 +27,20 @@ pub enum ReadLevel {
     Majority,
     /// At a read index that the leader has confirmed. Makes a transaction strictly serializable.
     Linearizable,
-    /// As of one point in time, which the reply names.
+    /// Reads at one cluster time, which the reply reports.
     Snapshot,
 }
 
-/// What a write waits for beyond what every acknowledged write has.
+/// The `w` of a write concern. Every acknowledged write is also majority-committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// `w: "majority"` or nothing said.
+    /// `w: "majority"`, the default.
     Majority,
     /// This many members.
     Members(i64),
     /// A write concern mode, by name.
     Tagged(String),
-    /// Members with so many distinct values of each tag.
+    /// Members that cover the given number of distinct values of each tag.
     Tags(TagCounts),
 }
 

@@ -1,9 +1,9 @@
-//! A panic while a command is read, planned or answered ends that command: the member goes on. What
-//! such work holds of shared state (memory, cursors, its place among the operations) is given back
-//! when it is dropped.
+//! Panic containment: a panic while a command is parsed, planned or answered fails only that
+//! command. Its share of common state (memory, cursors, its entry in the operation list) is
+//! released on drop.
 //!
-//! The log says which work it was and where it panicked, and nothing of what is stored. Everything
-//! else that panics still ends the process: see [`platform::panics`].
+//! The server log names the work and the location of the panic, but never stored data. Any other
+//! panic still terminates the process: see [`platform::panics`].
 
 use node::{Notice, Notices, Part, Severity};
 use platform::panics::{self, Panic};
@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use crate::BoxFuture;
 use crate::{Database, Error};
 
-/// Tells the log of work that a panic has ended.
+/// Logs that a panic aborted the work named `what`.
 pub fn tell(notices: &Notices, what: &str, panic: &Panic) {
     notices.tell(&Notice::new(Severity::Error, Part::Control, format!(
         "{what} was aborted by {panic}. This is a bug: please report this line. The server keeps running"
@@ -24,7 +24,7 @@ pub fn failure() -> Error {
     Error::internal("the command failed with an internal error; see the server log for details")
 }
 
-/// Starts work on a thread of its own. A panic there is logged and returned as an error.
+/// Runs `work` on a blocking thread. A panic there is logged and returned as an error.
 pub fn blocking<T: Send + 'static>(
     database: &Database,
     what: &'static str,

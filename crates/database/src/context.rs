@@ -14,19 +14,19 @@ use crate::concerns::{ReadConcern, WriteConcern};
 use crate::transactions::SessionTransaction;
 use crate::write_path::WriteProgress;
 
-/// What the caller records about the owner of a cursor or transaction. Opaque to this crate.
+/// The caller's record of the owner of a cursor or transaction. Opaque to this crate.
 pub type Principal = Arc<dyn Any + Send + Sync>;
 
 /// The unit of fairness: a source address together with the authenticated user, if there is one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientId {
-    /// Where its connections come from.
+    /// The source address of its connections.
     pub address: IpAddr,
     /// The user's unique id.
     pub user: Option<[u8; 16]>,
 }
 
-/// The party that an operation runs for. The defaults describe a local one that never interrupts.
+/// The initiator of an operation. The defaults describe a local caller that never interrupts.
 pub trait Caller: Sync {
     /// The client whose quotas the operation uses.
     fn client_id(&self) -> ClientId {
@@ -36,7 +36,7 @@ pub trait Caller: Sync {
         }
     }
 
-    /// Whether the operation is to stop.
+    /// Whether the operation has been killed.
     fn is_killed(&self) -> bool {
         false
     }
@@ -46,7 +46,7 @@ pub trait Caller: Sync {
         false
     }
 
-    /// Receives how much of a long operation is done, in any unit.
+    /// Reports the progress of a long operation, in any unit.
     fn set_progress(&self, _done: u64, _total: u64) {}
 
     /// Stops a query when the operation is killed, or after `time_left`.
@@ -62,22 +62,22 @@ impl Caller for Uninterrupted {}
 
 /// One operation.
 pub struct OperationContext<'a> {
-    /// Where it runs.
+    /// The database that it runs on.
     pub database: &'a Arc<Database>,
-    /// Whom it runs for.
+    /// Its initiator.
     pub caller: &'a dyn Caller,
     /// On the runtime's clock. Checked between steps; a caller that must not wait beyond it also
     /// applies a timeout, followed by [`crate::write_path::finish_late`].
     pub deadline: Option<Instant>,
-    /// Which state it reads.
+    /// Its read concern.
     pub read_concern: ReadConcern,
-    /// When its write counts as late.
+    /// Its write concern.
     pub write_concern: WriteConcern,
-    /// A session records its statements, so that running it again repeats none of them.
+    /// Whether a session records its statements, so that a retry executes none of them twice.
     pub is_retryable: bool,
-    /// The transaction that it is a statement of. `None` for the commit or abort.
+    /// The enclosing transaction. `None` for the commit or abort itself.
     pub transaction: Option<Arc<SessionTransaction>>,
-    /// What it has written so far.
+    /// The progress of its write.
     pub write: WriteProgress,
 }
 
@@ -102,7 +102,7 @@ impl<'a> OperationContext<'a> {
         Some(deadline.saturating_duration_since(self.database.runtime.now()))
     }
 
-    /// For queries that end with the operation.
+    /// The interrupt for queries that do not outlive the operation.
     pub fn interrupt(&self) -> Interrupt {
         self.caller.interrupt(self.remaining())
     }
@@ -112,7 +112,7 @@ impl<'a> OperationContext<'a> {
     }
 }
 
-/// What the expressions of a query may know: the time, and random numbers seeded by `unique`.
+/// The evaluation context of a query: the time, and random numbers seeded by `unique`.
 pub fn query_context(now_ms: i64, unique: ObjectId) -> Context {
     let [t0, t1, t2, t3, process_and_counter @ ..] = unique.bytes();
     // The seconds must not overlap the counter, or the ids of one process would share seeds.
@@ -140,7 +140,7 @@ mod tests {
         ] {
             let stages = RawArrayBuf::from_iter([stage]);
             let run = |number: u32| {
-                // As one process generates them, at 500 a second.
+                // The ids that one process generates at 500 per second.
                 let [_, counter @ ..] = number.to_be_bytes();
                 let unique = ObjectId::from_parts(number / 500, [1, 2, 3, 4, 5], counter);
                 let pipeline = Pipeline::parse(&stages, &query_context(0, unique)).expect("valid");

@@ -30,19 +30,19 @@ use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
 use crate::spool::Spooled;
 use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
 
-/// How long a batch looks through changes for one that a client of a tail wants. It then gets an
-/// empty batch, and the next one goes on from there.
+/// How long a batch of a tailable cursor searches for a matching change. After that the client gets
+/// an empty batch, and the next batch continues the search.
 const SEARCH_TIME: Duration = Duration::from_millis(500);
-/// Levels of a row: stages add some to what is stored.
+/// The nesting limit of a row. Stages can nest deeper than stored documents.
 const NESTING_MAX: usize = 1_000;
 /// Measured memory of an idle cursor with a trivial query.
 const CURSOR_BASE_BYTES: usize = 2_048;
 /// Estimated size of a parsed query per byte of its command.
 const PARSED_BYTES_PER_BYTE: usize = 4;
-/// A smaller row is not worth a file.
+/// Smaller rows are not worth spooling to a file.
 const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
 
-/// Where a cursor's rows come from.
+/// The rows of a finite query.
 pub type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
 
 /// The memory that one batch may use.
@@ -57,9 +57,9 @@ pub trait BatchCapacity {
     fn hold(&mut self, permit: Option<LargeEventPermit>);
 }
 
-/// What a cursor reads.
+/// The source of a cursor's rows.
 pub enum Source {
-    /// Rows that come to an end.
+    /// A finite sequence of rows.
     Rows(Rows),
     /// Documents that are already in memory.
     Documents(std::vec::IntoIter<RawDocumentBuf>),
@@ -68,7 +68,7 @@ pub enum Source {
 }
 
 impl Source {
-    /// The next row of a batch that began then.
+    /// Returns the next row of the batch that started at `began`.
     fn next(&mut self, control: &Control, began: Instant) -> Result<Option<Row>, Error> {
         let tail = match self {
             Source::Rows(rows) => return Ok(rows.next().transpose()?),
@@ -79,7 +79,7 @@ impl Source {
             match tail.look()? {
                 Look::Ended => return Ok(tail.take()),
                 Look::UpToDate | Look::Throttled => return Ok(None),
-                // One that comes to an end may be read by a client that wants a single batch.
+                // Without `awaitData`, the client may read only one batch, so keep searching.
                 Look::ReadOn if tail.awaits() && control.runtime.since(began) >= SEARCH_TIME => {
                     return Ok(None);
                 }
@@ -120,13 +120,13 @@ impl PendingRow {
 
 /// One cursor.
 pub struct OpenCursor {
-    /// `database.collection`, as replies name it.
+    /// `database.collection`, as it appears in replies.
     pub namespace: String,
     /// The session that it belongs to.
     pub session: Option<Vec<u8>>,
-    /// Who may read it.
+    /// The principal that may read it.
     pub owner: Option<Principal>,
-    /// The number of the transaction that it is a part of.
+    /// The number of the transaction that opened it.
     pub transaction: Option<i64>,
     source: Source,
     pending: Option<PendingRow>,
@@ -134,20 +134,20 @@ pub struct OpenCursor {
     /// Excludes the scans and the pending row, which are measured when the cursor is suspended.
     footprint: Footprint,
     charge: Option<Charge>,
-    /// Rows that may still be given; `None` for all.
+    /// Rows left before the limit; `None` if there is no limit.
     remaining: Option<u64>,
     /// Interrupts its query.
     pub control: Arc<Control>,
     /// When it became idle.
     used: Option<Instant>,
-    /// Whether it stays open however long it is idle.
+    /// Whether it is exempt from the idle timeout.
     pub no_timeout: bool,
-    /// What earlier batches left of the time limit the cursor was opened with.
+    /// The part of the cursor's time limit that earlier batches have not used.
     pub time_left: Option<Duration>,
 }
 
 impl OpenCursor {
-    /// Opens the source of a command of `command_bytes`.
+    /// Opens a cursor on `source`, for a command of size `command_bytes`.
     pub fn open<E>(
         namespace: String,
         source: impl FnOnce() -> Result<Source, E>,
@@ -331,7 +331,7 @@ impl OpenCursor {
         ))
     }
 
-    /// Takes the rows away if [`OpenCursor::check_resumable`] will always fail because of a drop.
+    /// Detaches the source if a drop means that [`OpenCursor::check_resumable`] will always fail.
     fn take_dropped_source(&mut self, catalog: &Catalog) -> Option<Source> {
         let has_rows = self.transaction.is_none() && matches!(self.source, Source::Rows(_));
         if !has_rows || !self.control.source()?.is_dropped(catalog) {
@@ -342,7 +342,7 @@ impl OpenCursor {
         Some(std::mem::replace(&mut self.source, nothing))
     }
 
-    /// Whether there may be more though there is nothing now.
+    /// Whether more rows may arrive later, although none is available now.
     fn goes_on(&self) -> bool {
         matches!(&self.source, Source::Tail(tail) if tail.goes_on())
     }
@@ -352,7 +352,7 @@ impl OpenCursor {
         matches!(self.source, Source::Tail(_))
     }
 
-    /// Whether a batch may be given a time to wait.
+    /// Whether a batch accepts an await timeout.
     pub fn accepts_await_time(&self) -> bool {
         matches!(&self.source, Source::Tail(tail) if tail.accepts_await_time())
     }
@@ -362,7 +362,7 @@ impl OpenCursor {
         !matches!(&self.source, Source::Tail(tail) if tail.is_near())
     }
 
-    /// From where a client of changes can go on; `None` of other cursors.
+    /// The resume token of a change stream; `None` for other cursors.
     pub fn resume_token(&mut self) -> Option<RawDocumentBuf> {
         match &mut self.source {
             Source::Tail(tail) => tail.resume_token(self.pending.is_some()),
@@ -370,7 +370,7 @@ impl OpenCursor {
         }
     }
 
-    /// What it waits for, if it has nothing to give.
+    /// The tail to wait on, if the cursor awaits data and has no pending row.
     pub fn awaited(&mut self) -> Option<&mut dyn Tail> {
         match &mut self.source {
             Source::Tail(tail) if self.pending.is_none() && tail.awaits() => Some(&mut **tail),
@@ -379,7 +379,7 @@ impl OpenCursor {
     }
 }
 
-/// The row, if a client can read it. An unreadable row would close the connection without
+/// Checks that the row is well-formed BSON. An invalid row would close the connection without
 /// identifying the document.
 fn sound(row: Row, namespace: &str) -> Result<Row, Error> {
     let Err(error) = validate::well_formed(&row, NESTING_MAX) else {

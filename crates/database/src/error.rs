@@ -1,4 +1,4 @@
-//! Why an operation failed, and whether it is safe to run again.
+//! Operation errors, and whether an operation is safe to retry.
 
 use std::sync::Arc;
 
@@ -15,20 +15,20 @@ pub struct Error {
     kind: Box<ErrorKind>,
     /// The operation is known to have had no effect. False also where that is not tracked.
     pub nothing_written: bool,
-    /// What may be run again after a temporary overload.
+    /// The unit that may be retried after a temporary overload.
     pub retry: Option<Retry>,
 }
 
-/// The unit that may be run again.
+/// The unit of a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
     /// The operation that failed.
     Operation,
-    /// The whole transaction, which the failure has ended.
+    /// The whole transaction, which the failure has aborted.
     Transaction,
 }
 
-/// The cause of an [`Error`]. Where drivers or users match on MongoDB's wording, so is the message.
+/// The cause of an [`Error`]. Messages use MongoDB's wording where drivers or users match on it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ErrorKind {
     /// The request is invalid, or the stored data rejects it, as with a duplicate key.
@@ -86,13 +86,13 @@ pub enum ErrorKind {
         /// The level of the cluster.
         present: u32,
     },
-    /// An ordinary write named the collection of users or roles.
+    /// An ordinary write targeted the collection of users or roles.
     #[error(
         "users and roles can only be changed with user management commands such as createUser, \
          updateUser and createRole"
     )]
     AccessCollection,
-    /// The MVCC snapshot that was asked for is no longer kept.
+    /// The requested MVCC snapshot is no longer retained.
     #[error("Read timestamp is older than the oldest available timestamp")]
     SnapshotTooOld,
     /// Another writer changed or locked a document that the transaction writes.
@@ -100,7 +100,7 @@ pub enum ErrorKind {
         "Write conflict: another client has changed a document of this transaction since it began; run the transaction again"
     )]
     WriteConflict,
-    /// Another writer changed what a strict transaction read in this collection.
+    /// Another writer changed data that a strict transaction read in this collection.
     #[error(
         "Write conflict: another client has changed documents in {0} that this transaction read; run the transaction again"
     )]
@@ -178,7 +178,7 @@ pub enum ErrorKind {
         "{0} backups are already running on this member; wait for one to finish, or use another member"
     )]
     TooManyBackups(usize),
-    /// Running writes did not end in time for the fsync lock.
+    /// The fsync lock timed out waiting for running writes.
     #[error("Fsync lock timed out waiting for running writes")]
     LockTimeout,
     /// A bug, or an unexpected failure of the operating system.
@@ -186,7 +186,7 @@ pub enum ErrorKind {
     Internal(String),
 }
 
-/// What is exhausted.
+/// An exhausted resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Resource {
     /// The node's queue of proposals and reads.

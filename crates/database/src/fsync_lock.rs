@@ -1,11 +1,11 @@
-//! The lock of `fsync`: writes of clients wait at this member, and its engine leaves its files as
-//! they are, so that they can be copied.
+//! The `fsync` lock: blocks client writes on this member and freezes its engine's files, so that
+//! they can be copied.
 //!
-//! While the leader is locked nobody writes; any other member falls behind at most. The log goes on
-//! at its end at every member: it votes and acknowledges as before, so the lock costs the cluster no
-//! majority. A copy of the files is that of a member that was killed: its start takes up the log.
+//! Locking the leader blocks all writes; a locked follower at most falls behind. A locked member
+//! still appends to its WAL, votes and acknowledges, so the cluster keeps its majority. A copy of
+//! the files is crash-consistent, and is recovered from its WAL at startup.
 //!
-//! A process that stops lets go of the lock.
+//! The lock is released when the process stops.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -17,30 +17,30 @@ use tokio::sync::{Mutex, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use crate::runtime::ask;
 use crate::{Database, Error, ErrorKind, containment};
 
-/// How often a write that waits looks whether it is still of use.
+/// How often a blocked write checks whether it should stop waiting.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 const FLUSH_LOOK_PERIOD: Duration = Duration::from_millis(10);
 
-/// Of one member.
+/// The fsync lock of one member.
 #[derive(Default)]
 pub struct FsyncLock {
-    /// Shared by the writes that are being proposed; the member's while it is locked.
+    /// Held shared by writes that are being proposed, and exclusively while the member is locked.
     gate: Arc<RwLock<()>>,
     count: AtomicU32,
     held: Mutex<Option<Held>>,
 }
 
-/// What the lock consists of.
+/// The guards that are held while the member is locked.
 struct Held {
     _writes: OwnedRwLockWriteGuard<()>,
     _files: HeldFiles,
 }
 
-/// The engine's files stay as they are until this is dropped.
+/// Freezes the engine's files until it is dropped.
 struct HeldFiles(Node);
 
 impl HeldFiles {
-    /// Blocks until no flush or compaction is under way.
+    /// Blocks until no flush or compaction is running.
     fn hold(node: Node) -> Self {
         node.hold_files();
         HeldFiles(node)
@@ -54,8 +54,9 @@ impl Drop for HeldFiles {
 }
 
 impl FsyncLock {
-    /// Lets a write be proposed until the guard is dropped. While the member is locked it waits,
-    /// unless `ends` says why not to, or this member leads no more: who proposes then learns so.
+    /// Admits a write, which may be proposed while the guard is held. Waits while the member is
+    /// locked, unless `ends` returns an error. Returns `None` if this member is no longer the
+    /// leader; the proposal then reports that.
     pub async fn admit(
         &self,
         database: &Database,
@@ -87,8 +88,8 @@ impl FsyncLock {
         self.gate.try_read().ok()
     }
 
-    /// Locks the member, once the writes under way have ended and all is flushed; waits at most so
-    /// long for those. Returns how many times it is locked now.
+    /// Locks the member after running writes have finished and the engine has flushed. Waits at
+    /// most `patience` for the writes. Returns the new lock count.
     pub async fn lock(&self, database: &Database, patience: Duration) -> Result<u32, Error> {
         let mut held = self.held.lock().await;
         if held.is_none() {
@@ -109,7 +110,7 @@ impl FsyncLock {
         Ok(self.count.fetch_add(1, Ordering::Relaxed) + 1)
     }
 
-    /// Takes one lock back, and returns how many are left; `None` if there was none.
+    /// Decrements the lock count and returns it; `None` if the member was not locked.
     pub async fn unlock(&self) -> Option<u32> {
         let mut held = self.held.lock().await;
         let left = self.count.load(Ordering::Relaxed).checked_sub(1)?;
@@ -120,14 +121,14 @@ impl FsyncLock {
         Some(left)
     }
 
-    /// How many times the member is locked.
+    /// The lock count.
     pub fn count(&self) -> u32 {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Lets go of everything: the process stops.
+    /// Releases the lock at shutdown, regardless of its count.
     pub fn release(&self) {
-        // Who is just locking it is told that the process stops.
+        // Does not wait for a concurrent `lock` call: the process is about to exit.
         if let Ok(mut held) = self.held.try_lock() {
             self.count.store(0, Ordering::Relaxed);
             *held = None;
@@ -135,7 +136,7 @@ impl FsyncLock {
     }
 }
 
-/// Returns once the engine's tables hold all that is applied here now.
+/// Waits until everything applied so far has been flushed to SSTables.
 pub async fn flush(database: &Database) -> Result<(), Error> {
     let flushing = ask(|done| database.node.flush(done));
     let index = flushing.await.ok_or(ErrorKind::ShuttingDown)?;

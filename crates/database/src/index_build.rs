@@ -24,11 +24,11 @@ use crate::{Database, Error, ErrorKind, OperationContext};
 /// The result of [`create_indexes`].
 #[derive(Debug, Clone, Copy)]
 pub struct IndexesCreated {
-    /// Whether the collection was created for them.
+    /// Whether the collection was created implicitly.
     pub created_collection: bool,
-    /// The number of indexes that the collection had.
+    /// The number of indexes before the request.
     pub before: u32,
-    /// The number that it has now.
+    /// The number of indexes after it.
     pub after: u32,
 }
 
@@ -88,7 +88,7 @@ pub async fn create_indexes(
     }
 }
 
-/// Drives the build of an index or a shadow to its end, without regard to the client.
+/// Drives the build of an index or a shadow to completion, ignoring client interruptions.
 pub(crate) async fn finish(database: &Database, index_id: u32) -> Result<(), Error> {
     if scan(database, index_id, None).await? == IndexBuildProgress::Complete {
         catalog_reply(propose(database, &Command::IndexBuildFinish { index_id }).await?)?;
@@ -154,7 +154,7 @@ async fn scan(
     let mut limit = INDEX_BUILD_CHUNK_MAX;
     loop {
         if let Some(ended) = client.and_then(ended_before) {
-            // Without the mark that nothing was written: the collection may have been created.
+            // Clears `nothing_written`, because the collection may have been created.
             return Err(ended.into_kind().into());
         }
         if let Some(client) = client {
@@ -191,7 +191,7 @@ enum Abort {
     TooLate,
 }
 
-/// Drops what is left of the indexes that a request has started.
+/// Drops the remaining indexes of those that a request has started.
 async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
     loop {
         let catalog = database.node.reader().catalog();
@@ -243,9 +243,9 @@ fn explain_loss(
     }
 }
 
-/// The documents of the next build step, after one beside which `other_entries` were applied. Large
-/// steps are cheaper per document, but writes wait for them. A single other entry may be
-/// housekeeping's.
+/// The document limit of the next build step, given that `other_entries` were applied during the
+/// last one. Large steps are cheaper per document, but delay writes. A single other entry may come
+/// from housekeeping.
 fn next_step_limit(limit: u32, other_entries: u64) -> u32 {
     match other_entries {
         0 => (limit * 2).min(SORTED_BUILD_CHUNK_MAX),

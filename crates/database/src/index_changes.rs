@@ -14,7 +14,7 @@ use crate::{Error, ErrorKind, OperationContext, catalog, index_build, read_point
 const VIOLATION_BYTES_MAX: usize = 8 << 20;
 /// More than the BSON framing of one group of violations.
 const GROUP_BYTES: usize = 32;
-/// How often a conversion is proposed if its duplicates are gone by the time they are listed.
+/// The number of attempts at a conversion whose duplicates are gone by the time they are listed.
 const ATTEMPTS_MAX: u32 = 3;
 /// Index entries between two checks for an interruption.
 const ENTRIES_PER_CHECK: u64 = 1024;

@@ -31,7 +31,7 @@ const SWEEP_PERIOD: Duration = Duration::from_secs(4);
 /// The settings of a [`Database`].
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Where sorts and groups spill. Whatever is there at the start is deleted.
+    /// The directory for spill files. Leftover files are deleted at startup.
     pub spill_dir: PathBuf,
     /// The address at which clients reach this member.
     pub advertise: String,
@@ -45,17 +45,17 @@ pub struct Config {
 
 /// The database on one member.
 pub struct Database {
-    /// The replica below it.
+    /// The underlying replica.
     pub node: Node,
     /// Its clocks, timers and tasks.
     pub runtime: Runtime,
-    /// Where it logs.
+    /// The server log.
     pub notices: Notices,
     /// The member's role, as operations and clients see it.
     pub topology: Topology,
     /// The open transactions.
     pub transactions: Transactions,
-    /// What change streams share.
+    /// The state that change streams share.
     pub changes: ChangeFeed,
     /// The open cursors.
     pub cursors: Cursors,
@@ -183,7 +183,7 @@ impl Database {
     async fn sweep(self: Arc<Self>) {
         let mut dated = None;
         loop {
-            // `$indexStats` reports since when the use of each index has been counted.
+            // `$indexStats` reports the time at which each index's usage counter started.
             let catalog = self.node.reader().snapshot().catalog().clone();
             if !dated.is_some_and(|dated| Arc::ptr_eq(&dated, &catalog)) {
                 query::date_indexes(&catalog, self.runtime.wall_ms());

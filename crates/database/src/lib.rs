@@ -1,6 +1,6 @@
-//! What a database does whatever its protocol: the write path, read points, transactions, change
-//! streams, cursors, TTL deletion, index builds, `$out` and `$merge`, spilling and backups, over
-//! one [`node::Node`].
+//! The protocol-independent database layer over one [`node::Node`]: the write path, read points,
+//! transactions, change streams, cursors, TTL deletion, index builds, `$out` and `$merge`, spilling
+//! and backups.
 //!
 //! A caller describes one operation in an [`OperationContext`], passes it to a function of
 //! [`write_path`], [`read_point`], [`transactions`], [`catalog`], [`index_build`] or

@@ -6,7 +6,7 @@ use state_machine::limits::TRANSACTION_BYTES_MAX;
 
 /// Largest stored document; a driver reads it from `hello`.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Room that a command may take around one largest document (MongoDB's own allowance).
+/// The overhead that a command may add to a document of the maximum size, as in MongoDB.
 pub const DOCUMENT_OVERHEAD_BYTES: usize = 16 * 1024;
 /// Threads that one client's queries occupy at once, and as many for its other commands: together
 /// half of tokio's blocking pool.
@@ -17,16 +17,17 @@ pub const SPOOL_CHUNK_BYTES: usize = 16 * 1024;
 /// A cursor unused for this long is closed.
 pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A transaction that is open for this long is aborted, unless `transactionLifetimeLimitSeconds` says
-/// otherwise.
+/// A transaction that is open for this long is aborted. The default of
+/// `transactionLifetimeLimitSeconds`.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
-/// Transactions open at once.
+/// The limit on open transactions.
 pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
-/// The last of them, which are reserved for clients with few open transactions.
+/// The part of that limit which is reserved for clients with few open transactions.
 pub const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
 /// A client with fewer open transactions than this may use the reserve.
 pub const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
-/// What one transaction may hold in memory.
+/// The memory limit of one transaction.
 pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;
-/// For so long this member itself remembers how a transaction ended. The log does for longer.
+/// How long this member keeps a transaction's outcome in memory. The replicated session record
+/// lasts longer.
 pub const ENDED_TRANSACTION_KEPT: Duration = Duration::from_secs(60);

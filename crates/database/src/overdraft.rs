@@ -36,7 +36,7 @@ struct Queue {
     threads: BTreeMap<u64, Thread>,
 }
 
-/// A place in the queue; given up when dropped.
+/// A position in the queue; released when dropped.
 struct Place {
     queue: Arc<Mutex<Queue>>,
     ticket: u64,

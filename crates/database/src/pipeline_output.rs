@@ -1,12 +1,12 @@
-//! Pipelines that end in `$merge` or `$out`: what the other stages give is written, in bounded
-//! commands, through the log.
+//! Pipelines that end in `$merge` or `$out`. Their results are written through the log in bounded
+//! commands.
 //!
-//! `$out` fills a collection of another name, which then takes the place of the old one in one
-//! step: readers see either all of the old or all of the new. That step fails if the target's
-//! options or indexes have changed since they were copied. What a failed `$out` leaves is dropped;
-//! after a failover in its middle a collection `tmp.agg_out.…` stays, which may be dropped.
+//! `$out` fills a temporary collection, which then atomically replaces the target: readers see
+//! either all of the old or all of the new. That step fails if the target's options or indexes have
+//! changed since they were copied. A failed `$out` drops its temporary collection; after a
+//! failover, the collection `tmp.agg_out.…` remains and can be dropped.
 //!
-//! As in MongoDB, each statement of `$merge` finds the target by its name.
+//! As in MongoDB, each statement of `$merge` resolves the target by name.
 
 mod merge;
 
@@ -33,8 +33,8 @@ use crate::{
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
 /// Bytes of documents after which a command is full.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// `$merge` goes on after a failure until so many documents, or bytes of them, are written since it
-/// last looked back.
+/// `$merge` continues after a failure, and reports it only at the end of a window of this many
+/// documents or bytes.
 const LOOK_BACK_DOCUMENTS: usize = 100_000;
 const LOOK_BACK_BYTES: usize = 16 << 20;
 
@@ -45,7 +45,7 @@ pub struct Output {
     pub bypass_validation: bool,
 }
 
-/// What a stage may do to its target.
+/// The kinds of writes that a stage may perform on its target.
 #[derive(Debug, Clone, Copy)]
 pub struct Effects {
     /// It inserts documents.
@@ -95,14 +95,14 @@ impl Output {
     }
 }
 
-/// Where the results go.
+/// The destination of the results.
 enum Target {
     /// With the option `timeseries`, if it is given.
     Out(Namespace, Option<RawDocumentBuf>),
     Merge(Box<Merge>),
 }
 
-/// The last stage, if it writes. Such a stage anywhere else is refused.
+/// Parses the last stage if it writes. Rejects such a stage in any other position.
 fn target(
     database: &str,
     pipeline: &[&RawDocument],
@@ -193,7 +193,7 @@ const OUT: TargetErrors = TargetErrors {
     system_collection: 17385,
 };
 
-/// A name that can be written to.
+/// Checks that `namespace` is a valid target.
 fn checked(namespace: Namespace, errors: TargetErrors) -> Result<Namespace, Error> {
     let code = match namespace.collection.as_str() {
         "" => {
@@ -208,8 +208,8 @@ fn checked(namespace: Namespace, errors: TargetErrors) -> Result<Namespace, Erro
     Err(Error::numbered(code, message))
 }
 
-/// Writes what the other stages of a pipeline over `source` give, as of the snapshot that is handed
-/// to `rows`.
+/// Writes the results of a pipeline over `source`. `rows` runs the preceding stages on the snapshot
+/// that it is given.
 pub async fn run<E: From<Error>>(
     context: &OperationContext<'_>,
     output: Output,
@@ -285,10 +285,10 @@ impl From<BulkStatement> for RowWrite {
     }
 }
 
-/// What becomes of failures.
+/// The error handling of an output stage.
 #[derive(Clone, Copy)]
 struct Mode<'a> {
-    /// What follows a statement that failed is written all the same.
+    /// Whether writing continues after a statement has failed.
     goes_on: bool,
     check: &'a (dyn Fn(&StatementOutcome) -> Result<(), Error> + Sync),
 }
@@ -320,7 +320,7 @@ async fn write(
         }
         documents += batch.len();
         bytes += batch_bytes;
-        // Twice what the last attempt has finished, so that little is planned in vain.
+        // Twice the statements that the last attempt finished, to limit wasted planning.
         let mut window = batch.len();
         while !batch.is_empty() {
             // The statements after a failure must wait for its fallback, which keeps their order.
@@ -489,7 +489,7 @@ async fn fill(
     Ok(())
 }
 
-/// The client knows of one collection only.
+/// Rewrites an error to name the target instead of the temporary collection.
 fn as_of_target(error: CommandError, target: &Namespace) -> CommandError {
     match error {
         CommandError::DuplicateKey {

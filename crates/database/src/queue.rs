@@ -1,29 +1,29 @@
-//! Operations that wait for others before they can go on: what `serverStatus` shows as queued.
+//! Counts the blocked operations, which `serverStatus` reports as queued.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// How many wait now.
+/// The numbers of waiting reads and writes.
 #[derive(Debug, Default)]
 pub struct Queue {
     readers: AtomicUsize,
     writers: AtomicUsize,
 }
 
-/// An operation waits until this is dropped.
+/// Counts an operation as waiting until it is dropped.
 pub struct Queued<'a>(&'a AtomicUsize);
 
 impl Queue {
-    /// A read waits for a leader.
+    /// Counts a read that waits for a leader.
     pub fn reader(&self) -> Queued<'_> {
         Queued::in_line(&self.readers)
     }
 
-    /// A write waits: for a lock, for a transaction, or because the engine is behind.
+    /// Counts a write that waits for a lock, a transaction or engine backpressure.
     pub fn writer(&self) -> Queued<'_> {
         Queued::in_line(&self.writers)
     }
 
-    /// Reads and writes that wait.
+    /// The numbers of waiting reads and writes.
     pub fn lengths(&self) -> (usize, usize) {
         let read = |counter: &AtomicUsize| counter.load(Ordering::Relaxed);
         (read(&self.readers), read(&self.writers))

@@ -1,9 +1,9 @@
-//! At which state a read is answered.
+//! Chooses the snapshot that a read uses.
 //!
-//! The default on the leader is linearizable: it confirms its lead, then reads what is applied.
-//! Another member answers only clients that said so (`$readPreference`): at what it has applied,
-//! or, for majority and linearizable reads, at an index the leader confirmed. One that lacks what
-//! it may have shown before it started answers only those.
+//! Reads on the leader are linearizable by default: it confirms its leadership, then reads the
+//! applied state. A follower serves only clients that allow it (`$readPreference`): from its
+//! applied state or, for majority and linearizable reads, at a read index that the leader has
+//! confirmed. A member that has not caught up since its restart serves only confirmed reads.
 
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -18,18 +18,17 @@ use crate::runtime::ask;
 use crate::topology::{ELECTION_PATIENCE, Kind, View};
 use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, Resource, transactions};
 
-/// How long a member without a leader looks for one before it gives a read back that has no time
-/// limit.
+/// How long a read without a deadline waits for a leader.
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PERIOD: Duration = Duration::from_millis(10);
 
-/// What a command reads.
+/// The state that a command reads.
 pub enum ReadView {
-    /// What all members have.
+    /// The replicated state.
     Applied(Snapshot),
-    /// The same, and a collection that is this member's own.
+    /// The replicated state plus a collection that is local to this member.
     Extended(ExtendedSnapshot),
-    /// What the transaction sees that the command is a part of.
+    /// The view of the command's transaction.
     Transaction(TransactionView),
 }
 
@@ -56,7 +55,7 @@ impl Deref for ReadView {
     }
 }
 
-/// What a read sees that may be a part of a transaction.
+/// The state for a read: its transaction's view, or else a snapshot.
 pub async fn view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
     Ok(match &context.transaction {
         Some(transaction) => ReadView::Transaction(transactions::view(transaction).await?),
@@ -64,7 +63,7 @@ pub async fn view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
     })
 }
 
-/// What a write is planned on: a linearizable snapshot, or what its transaction sees.
+/// The state for planning a write: its transaction's view, or else a linearizable snapshot.
 pub async fn planning_view(context: &OperationContext<'_>) -> Result<ReadView, Error> {
     Ok(match &context.transaction {
         Some(transaction) => ReadView::Transaction(transaction.view().await?),
@@ -111,7 +110,7 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
     Ok(database.node.reader().snapshot())
 }
 
-/// The state as of the time that was asked for, or of now.
+/// The snapshot at the requested cluster time, or else the current one.
 async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Result<Snapshot, Error> {
     let database = context.database;
     let confirmed = confirm(database, secondary_allowed, context.deadline).await?;
@@ -124,7 +123,7 @@ async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Resul
             ));
         }
     };
-    // A snapshot session names the same time in its later reads.
+    // A snapshot session requests the same time in its later reads.
     snapshot.lease();
     Ok(snapshot)
 }
@@ -143,8 +142,8 @@ pub fn snapshot_at(database: &Database, index: u64) -> Result<Snapshot, Error> {
 
 /// A linearizable snapshot on the leader, for planning writes.
 pub async fn leader_snapshot(database: &Database) -> Result<Snapshot, Error> {
-    // A follower could get the leader's index too: a write that finds nothing to change would then
-    // seem done here.
+    // A follower could get a read index too, and a write that matches nothing would then succeed on
+    // it.
     if !database.topology.view().is_primary() {
         return Err(ErrorKind::NotLeader.into());
     }
@@ -171,8 +170,8 @@ pub fn not_readable(view: &View) -> Error {
     ErrorKind::Recovering(why).into()
 }
 
-/// Returns once a majority has confirmed the lead and what was committed then is applied here: up
-/// to which index. Looks for a leader until `deadline`, if the request has one.
+/// Waits until a quorum has confirmed the leadership and the read index is applied here, and
+/// returns that index. Waits for a leader until `deadline`, if the request has one.
 pub async fn confirm(
     database: &Database,
     secondary_allowed: bool,
@@ -213,13 +212,12 @@ pub async fn confirm(
     }
 }
 
-/// Returns once the leader that this member follows has answered, or there is none to ask, or it
-/// has been silent for as long as an election may be waited for. One that died a moment ago is
-/// still followed.
+/// Waits until this follower's leader has replied, no leader is known, or the time allowed for an
+/// election has passed. A follower can still name a leader that has just crashed.
 pub async fn await_live_leader(database: &Database) {
     let view = database.topology.view();
     if view.primary.is_some() && !view.is_primary() {
-        // Silence is an answer too: what matters is what the topology says then.
+        // A timeout is not an error: the caller checks the topology afterwards.
         let _ = database
             .runtime
             .timeout(ELECTION_PATIENCE, read_index(database))
@@ -238,7 +236,8 @@ pub async fn applied_by(database: &Database, index: u64, known: usize) -> Option
     ask(|done| database.node.applied_by(index, known, done)).await
 }
 
-/// [`wait_applied`] for an entry of this leader's log, which is never applied if the lead is lost first.
+/// [`wait_applied`] for an entry of this leader's log. Fails if the leadership is lost first,
+/// because the entry may then never be applied.
 pub async fn wait_applied_as_leader(database: &Database, index: u64) -> Result<(), Error> {
     let mut views = database.topology.subscribe();
     let term = views.borrow_and_update().term;
@@ -251,8 +250,8 @@ pub async fn wait_applied_as_leader(database: &Database, index: u64) -> Result<(
     }
 }
 
-/// Waits until this member has applied `index`, and [`node::Node::changes_after`] tells what it has
-/// changed: readers see a state a moment before that.
+/// Waits until this member has applied `index` and [`node::Node::changes_after`] returns its
+/// changes. Snapshots can include the entry slightly earlier.
 pub async fn wait_applied(database: &Database, index: u64) -> Result<(), Error> {
     match ask(|done| database.node.wait_applied(index, done)).await {
         Some(Ok(_)) => Ok(()),

@@ -75,7 +75,7 @@ pub trait Executor: Send + Sync {
 #[derive(Clone)]
 pub struct Runtime(Arc<dyn Executor>);
 
-/// The time limit passed first.
+/// The error of an expired timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -112,7 +112,7 @@ impl Runtime {
         .await
     }
 
-    /// Runs `work` on this thread. If it `may_be_long`, other tasks move elsewhere first.
+    /// Runs `work` on this thread. If it `may_be_long`, other tasks are handed off first.
     pub fn blocking<T>(&self, may_be_long: bool, work: impl FnOnce() -> T) -> T {
         if !may_be_long {
             return work();
@@ -122,7 +122,7 @@ impl Runtime {
         result.expect("the executor calls the work once")
     }
 
-    /// Runs a query that checks its [`query::Interrupt`] on this thread. Other tasks move elsewhere
+    /// Runs a query that checks its [`query::Interrupt`] on this thread. Other tasks are handed off
     /// once it turns out to be long.
     pub fn query<T>(&self, work: impl FnOnce() -> T) -> T {
         let (mut work, mut result) = (Some(work), None);

@@ -1,5 +1,5 @@
-//! Disk space for sorts and groups that do not fit in memory: files in the data directory that have
-//! no name from the moment they are made, so that nothing is left of them after a crash.
+//! Disk space for sorts and groups that do not fit in memory. Spill files are in the data directory
+//! and are unlinked on creation, so that a crash does not leave them behind.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Read, Seek, Write};
@@ -14,18 +14,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The subdirectory of [`Spill::for_spool`].
 const SPOOL: &str = "spool";
-/// Bytes that all operations of a node together may have on a small disk, and in the spool.
+/// The quota of all operations of a node on a small disk, and the quota of the spool.
 const SPILLED_BYTES_MAX: u64 = 8 << 30;
-/// On a large disk they may have one part in this many.
+/// On a large disk, the quota is the disk's size divided by this.
 const DISK_SHARE_DIVISOR: u64 = 10;
-/// Bytes that are left to the log and the tables: a node whose disk is full takes no writes.
+/// Free space reserved for the WAL and SSTables: a node whose disk is full rejects writes.
 const LEFT_FREE_BYTES: u64 = 512 << 20;
-/// Bytes of a run between two looks at how much is free.
+/// Bytes written to a run between two checks of the free space.
 const LOOK_INTERVAL_BYTES: u64 = 16 << 20;
 /// Bytes read and written at once, per run.
 const BUFFER_BYTES: usize = 16 * 1024;
 
-/// A node's disk space for them. Cheap to clone.
+/// A node's spill space. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Spill {
     dir: Arc<Path>,
@@ -39,7 +39,7 @@ pub struct Spill {
 }
 
 impl Spill {
-    /// Space in `dir`, which is made when it is first needed; what a crash left there is removed.
+    /// Uses `dir`, which is created on first use. Removes the files that a crash left there.
     pub fn new(dir: PathBuf) -> Spill {
         remove_leftovers(&dir.join(SPOOL));
         remove_leftovers(&dir);
@@ -71,7 +71,7 @@ impl Spill {
         }
     }
 
-    /// What all runs have on disk now.
+    /// The bytes that all runs currently have on disk.
     pub fn used_bytes(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
@@ -82,8 +82,7 @@ impl Spill {
         self.descriptors.clone().try_acquire_owned().ok()
     }
 
-    /// A file that is gone from the directory as soon as it is there: its space comes back when it
-    /// is closed.
+    /// Creates a file and unlinks it at once, so that closing it frees its space.
     fn file(&self) -> std::io::Result<File> {
         std::fs::create_dir_all(&self.dir)?;
         let number = self.files.fetch_add(1, Ordering::Relaxed);
@@ -104,7 +103,7 @@ impl Spill {
         ))
     }
 
-    /// Refuses what would take the last of the disk.
+    /// Fails if the free disk space is below the reserve.
     fn look_at_free_space(&self) -> Result<(), DocumentError> {
         match platform::file_system_space(&self.dir) {
             Ok(space) if space.available_bytes < self.left_free_bytes => Err(no_space(format!(
@@ -112,7 +111,7 @@ impl Spill {
                 self.dir.display(),
                 self.left_free_bytes >> 20
             ))),
-            // A file system that does not say fails when it is full.
+            // If the free space is unknown, writes fail when the file system is full.
             _ => Ok(()),
         }
     }
@@ -168,7 +167,7 @@ impl SpillSpace for Spill {
     }
 }
 
-/// What a run takes of the disk space; given back when dropped.
+/// A run's share of the spill quota; released when dropped.
 struct DiskShare {
     spill: Spill,
     bytes: u64,
@@ -254,7 +253,7 @@ impl SpillRun for Run {
 struct RunReader {
     file: BufReader<File>,
     left: u64,
-    /// Given back with the last record.
+    /// Released when the reader is dropped.
     _share: DiskShare,
 }
 

@@ -47,12 +47,12 @@ impl TemporaryCollection {
         })
     }
 
-    /// The collection has its final name.
+    /// Keeps the collection, once it has its final name.
     pub(crate) fn keep(&mut self) {
         self.needs_drop = false;
     }
 
-    /// Drops the collection before the client hears of the operation's error.
+    /// Drops the collection before the operation's error is returned to the client.
     pub(crate) async fn discard(mut self) {
         if self.needs_drop {
             drop_quietly(&self.database, self.namespace.clone()).await;

@@ -3,7 +3,7 @@
 use crate::{Runtime, TokioExecutor};
 use node::{Membership, NodeId, NodeStatus, RoleName, Term};
 
-/// What a node of a cluster of one says.
+/// The status of the only node of a cluster.
 pub(crate) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
     NodeStatus {
         cluster_id: [0; 16],

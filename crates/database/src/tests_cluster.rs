@@ -1,4 +1,4 @@
-//! Three members that a test steps by hand, each with its own clock.
+//! A three-member cluster that tests step manually. Each member has its own clock.
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
@@ -116,7 +116,7 @@ impl Members {
             .fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Works until nothing is left to do without a tick.
+    /// Steps all members until no work is left without a tick.
     pub fn settle(&mut self) {
         loop {
             for Member { node, .. } in &mut self.all {
@@ -156,7 +156,7 @@ impl Members {
         panic!("it takes longer than 1,000 ticks");
     }
 
-    /// Lets minutes pass, with enough ticks in each for the leader's housekeeping.
+    /// Advances the clocks by `minutes`, with enough ticks in each for the leader's housekeeping.
     pub fn pass_minutes(&mut self, minutes: u32) {
         for _ in 0..minutes {
             for member in &self.all {

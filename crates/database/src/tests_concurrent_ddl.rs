@@ -27,7 +27,7 @@ use crate::{
     transactions, write_path,
 };
 
-/// More than one entry of a multi-document write, of `$out` or of an index build takes.
+/// More documents than fit in one entry of a multi-document write, `$out` or an index build.
 const DOCUMENTS: i32 = 1_100;
 
 /// Runs `test` where apply checks the expectations, and where the leader does.
@@ -524,7 +524,7 @@ fn a_failing_build_does_not_drop_an_index_that_another_request_has_reported() {
             indexes(database, "a").len() == 2
         });
         let mut other = pin!(create(database, &Uninterrupted, vec![spec("a", true)]));
-        // It gets as far as it can before the first request continues.
+        // The second request runs as far as it can before the first continues.
         let early = members.drive(other.as_mut());
         assert_duplicate(complete(members, build));
         let created = match early {

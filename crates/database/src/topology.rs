@@ -1,8 +1,7 @@
-//! This member's place in the replica set as drivers see it, with the counter that orders its
-//! changes.
+//! This member's view of the replica set as drivers see it, versioned by a counter.
 //!
-//! Promises: every visible change counts up and wakes all waiting `hello`s; an error never carries
-//! a counter ahead of what `hello` returns, since both read the same view.
+//! Every visible change increments the counter and wakes all waiting `hello`s. An error never
+//! carries a counter ahead of the one that `hello` returns, since both read the same view.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,14 +17,14 @@ use crate::Runtime;
 /// The year 2020: seconds since then fit an `i32` until 2088.
 const SET_VERSIONS_SINCE_S: u64 = 1_577_836_800;
 
-/// What this member is to a driver.
+/// This member's role as reported to drivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Takes writes.
+    /// Accepts writes.
     Primary,
     /// A voter or a permanent non-voting member that serves reads.
     Secondary,
-    /// The same, but it has not caught up since it started: neither primary nor secondary.
+    /// Such a member that has not caught up since it started: neither primary nor secondary.
     Recovering,
     /// Catching up, to be promoted; not listed to drivers.
     Learner,
@@ -48,7 +47,7 @@ pub enum Listing {
     Hidden,
 }
 
-/// One state of the topology. Never changes; a change makes a new one.
+/// An immutable snapshot of the topology.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View {
     /// `topologyVersion.counter`
@@ -59,7 +58,7 @@ pub struct View {
     pub member: u64,
     /// Its Raft term.
     pub term: u64,
-    /// The latest change of who is a member, as drivers compare it.
+    /// The version of the replica set configuration, which drivers compare.
     pub set_version: i32,
     /// The client addresses of the primary and of the voters that can be elected.
     pub hosts: Vec<String>,
@@ -73,30 +72,30 @@ pub struct View {
     pub me: String,
     /// The leader's client address.
     pub primary: Option<String>,
-    /// The process is leaving: clients should go elsewhere.
+    /// Whether the process is shutting down, so that clients should use another member.
     pub stopping: bool,
 }
 
-/// The current view and those who wait for the next.
+/// Publishes the current view to its subscribers.
 pub struct Topology {
     runtime: Runtime,
     advertise: String,
     requires_initiation: bool,
     view: watch::Sender<Arc<View>>,
     changes: AtomicU64,
-    /// When this member last lost sight of a leader.
+    /// The time since which this member has known no leader.
     leaderless_since: Mutex<Instant>,
 }
 
-/// How long an answer may wait for the end of an election. One is over within a few election
-/// time-outs; what takes longer is an outage, of which clients had better know.
+/// How long a reply may wait for an election to finish. An election takes a few election timeouts
+/// at most; anything longer is an outage, which clients should be informed of.
 pub const ELECTION_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How long a refused proposal waits for the topology to say why.
+/// How long a rejected proposal waits for the topology to reflect the cause.
 const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Topology {
-    /// A topology in which this member stands outside until its status is known.
+    /// Creates a topology in which this node is not a member until its status is known.
     pub fn new(advertise: String, runtime: Runtime) -> Self {
         let outside = View {
             counter: 0,
@@ -135,17 +134,17 @@ impl Topology {
         self.view.borrow().clone()
     }
 
-    /// Follows the views from now on.
+    /// Subscribes to new views.
     pub fn subscribe(&self) -> watch::Receiver<Arc<View>> {
         self.view.subscribe()
     }
 
-    /// Visible changes so far.
+    /// The number of visible changes so far.
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Relaxed)
     }
 
-    /// Takes in the node's status; pushes a new view if anything in it is visible to drivers.
+    /// Applies the node's status, and publishes a new view if the change is visible to drivers.
     pub fn update(&self, status: &NodeStatus) {
         self.replace(|old| View {
             counter: old.counter,
@@ -154,7 +153,7 @@ impl Topology {
         });
     }
 
-    /// Tells clients to go elsewhere.
+    /// Announces the shutdown to clients.
     pub fn announce_stop(&self) {
         self.replace(|old| View {
             stopping: true,
@@ -200,7 +199,7 @@ impl Topology {
             _ if !status.caught_up => Kind::Recovering,
             _ => Kind::Secondary,
         };
-        // A leader that cannot write yet is not a primary to anybody.
+        // A leader that cannot write yet is not reported as the primary.
         let leader = status
             .leader
             .filter(|leader| *leader != status.id || kind == Kind::Primary);
@@ -238,36 +237,36 @@ impl Topology {
         }
     }
 
-    /// Returns once a leader is known here, or the election has taken so long that nobody should
-    /// wait for it. Drivers that run on one thread look at the members once and give up if none of
-    /// them leads.
+    /// Waits until a leader is known, or the election has taken too long. Single-threaded drivers
+    /// scan the members once, and fail if none of them is the primary.
     pub async fn await_leader(&self) {
         let waited = self.runtime.since(*self.leaderless_since.lock());
         let mut views = self.subscribe();
         let elected =
             views.wait_for(|view| view.primary.is_some() || view.stopping || !view.is_member());
-        // Time being up is an answer too.
+        // A timeout is not an error.
         let left = ELECTION_PATIENCE.saturating_sub(waited);
         let _ = self.runtime.timeout(left, elected).await;
     }
 
-    /// Waits, briefly, until the topology no longer calls this member the primary of the term it was
-    /// refused in. `asked_in` is the view from before the question: a refusal by a member that was no
-    /// primary then needs no explanation, though it may have become one meanwhile.
+    /// After a rejected request, waits briefly until the topology no longer shows this member as
+    /// the primary of that term. `asked_in` is the view from before the request. If the member was
+    /// not the primary then, there is nothing to wait for, even if it has been elected since.
     pub async fn settle(&self, asked_in: &View) {
         if !asked_in.is_primary() {
             return;
         }
         let mut views = self.subscribe();
         let changed = views.wait_for(|view| !view.is_primary() || view.term != asked_in.term);
-        // Still primary: the refusal was a passing one.
+        // If it is still the primary, the rejection was transient.
         let _ = self.runtime.timeout(SETTLE_TIMEOUT, changed).await;
     }
 }
 
-/// Counts the members there have been, as a new one takes the next id. Drivers of before 2022
-/// compare this first, and refuse a primary for which it runs backwards; a restored cluster counts
-/// its members anew. So the seconds come in with which its terms begin (`node::terms_begin_at_s`).
+/// A version that grows with the next node id, and so with every member that joins. Drivers from
+/// before 2022 compare it first, and reject a primary whose version has decreased. Node ids restart
+/// in a restored cluster, so the time in seconds at which its terms begin is added
+/// (`node::terms_begin_at_s`).
 pub fn membership_version(status: &NodeStatus) -> i64 {
     let began = node::terms_begin_at_s(status.term).saturating_sub(SET_VERSIONS_SINCE_S);
     i64::try_from(began.saturating_add(status.membership.next_node_id)).unwrap_or(i64::MAX)
@@ -287,7 +286,7 @@ impl View {
         !matches!(self.kind, Kind::Outside | Kind::Uninitiated | Kind::Removed)
     }
 
-    /// Whether this member may show its state without asking anybody.
+    /// Whether this member may serve reads without contacting the leader.
     pub fn is_readable(&self) -> bool {
         matches!(self.kind, Kind::Primary | Kind::Secondary)
     }
@@ -370,7 +369,7 @@ mod tests {
         assert_eq!(view(4, &status).kind, Kind::Recovering);
     }
 
-    /// A driver on one thread asks once: an answer from the midst of an election would be its last.
+    /// A single-threaded driver asks only once, so a reply during an election would make it fail.
     #[tokio::test]
     async fn an_answer_waits_for_the_end_of_an_election() {
         let topology = Topology::new("127.0.0.1:1".to_owned(), runtime());
@@ -385,15 +384,15 @@ mod tests {
         assert_eq!(waiting.as_mut().poll(&mut context), Poll::Pending);
         topology.update(&follower(2, Some(3)));
         assert_eq!(waiting.as_mut().poll(&mut context), Poll::Ready(()));
-        // An outage is no election: nobody waits for its end.
+        // During an outage, replies do not wait.
         topology.update(&follower(2, None));
         *topology.leaderless_since.lock() -= ELECTION_PATIENCE;
         topology.await_leader().await;
         assert_eq!(topology.view().primary, None);
     }
 
-    /// Drivers keep the greatest pair they saw, in either order, and refuse a primary that is
-    /// behind.
+    /// Drivers keep the greatest pair of term and version, in either order, and reject a primary
+    /// with a smaller one.
     #[tokio::test]
     async fn a_restored_cluster_is_newer_to_drivers_whatever_they_compare_first() {
         let topology = Topology::new("h:1".to_owned(), runtime());

@@ -1,13 +1,13 @@
-//! The background task that deletes documents whose time has passed (indexes and time series
+//! The TTL monitor: a background task that deletes expired documents (indexes and time series
 //! collections with `expireAfterSeconds`).
 //!
-//! Works on the leader only, in passes: small batches are found in a snapshot and proposed as
-//! replicated commands, which look at each document again; all members delete the same. The clock
-//! that counts is the leader's own, read when a batch is looked for: what a stop of the process or
-//! a change of the lead delays can only be deleted later.
+//! It runs in passes, on the leader only. It finds small batches in a snapshot and proposes them as
+//! commands that check each document again, so all members delete the same documents. Expiry uses
+//! the leader's clock at the time of the search, so a paused process or a failover can only delay a
+//! deletion.
 //!
-//! Between two batches it pauses for a multiple of what the last one took, so that clients keep
-//! most of the machine, and so much the more when it is busy.
+//! Between batches it pauses for a multiple of the last batch's duration. That leaves most of the
+//! machine to clients, and slows the monitor further under load.
 
 mod measurements;
 
@@ -24,30 +24,29 @@ use self::measurements::Expiry;
 use crate::write_path::{propose, unexpected};
 use crate::{Database, Error, containment};
 
-/// Entries of an index that one command names.
+/// Index entries per command.
 const BATCH_ENTRIES: usize = 100;
-/// The pause after a batch, in times of what the batch took.
+/// The pause after a batch, as a multiple of the batch's duration.
 const PAUSE_FACTOR: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_millis(2);
-/// A pass ends after so many batches of an index: one that gains expired documents without end must
-/// not hold it up.
+/// The limit on batches per index and pass, so that a pass ends even if documents keep expiring.
 const BATCHES_PER_PASS_MAX: u32 = 10_000;
 
-/// What is set, and what `serverStatus` shows.
+/// The TTL monitor's settings, and its counters for `serverStatus`.
 pub struct TtlMonitor {
     pace: watch::Sender<Pace>,
     /// Completed passes.
     pub passes: AtomicU64,
-    /// Rounds over all indexes; a pass goes on until one finds nothing left.
+    /// Rounds over all indexes; a pass continues until a round finds nothing left.
     pub rounds: AtomicU64,
     /// Documents deleted.
     pub deleted: AtomicU64,
 }
 
-/// When passes are made.
+/// The schedule of TTL passes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// Whether passes are made.
+    /// Whether passes run.
     pub enabled: bool,
     /// The time between two passes.
     pub period: Duration,
@@ -72,13 +71,13 @@ impl TtlMonitor {
         *self.pace.borrow()
     }
 
-    /// Takes effect at once: a period that is over already is followed by a pass.
+    /// Changes the schedule at once. A pass starts if the new period has already elapsed.
     pub fn set_pace(&self, change: impl FnOnce(&mut Pace)) {
         self.pace.send_modify(change);
     }
 }
 
-/// Makes pass after pass until the task is dropped.
+/// Runs passes until the task is dropped.
 pub async fn run(database: Arc<Database>) {
     let mut pace = database.ttl.pace.subscribe();
     let mut last = database.runtime.now();
@@ -93,7 +92,7 @@ pub async fn run(database: Arc<Database>) {
             },
         }
         if database.topology.view().is_primary() {
-            // What cannot be deleted now is found again by the next pass.
+            // The next pass finds the remaining documents again.
             if let Err(failure) = pass(&database).await {
                 tell(&database, &failure);
             }
@@ -102,7 +101,7 @@ pub async fn run(database: Arc<Database>) {
     }
 }
 
-/// A lost lead is no news.
+/// Logs a failed pass, unless this member has lost the leadership.
 fn tell(database: &Database, failure: &Error) {
     if database.topology.view().is_primary() {
         let sentence = format!("TTL monitor cannot delete expired documents: {failure}");
@@ -110,10 +109,10 @@ fn tell(database: &Database, failure: &Error) {
     }
 }
 
-/// Deletes what has expired, a batch of each index in turn.
+/// Deletes the expired documents, one batch of each index in turn.
 pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
     let monitor = &database.ttl;
-    // Where the search goes on: what was deleted need not be passed over again.
+    // The resume position in each index, so that deleted entries are not scanned again.
     let mut places: BTreeMap<u32, Option<Vec<u8>>> = indexes(database)
         .into_iter()
         .map(|index_id| (index_id, None))
@@ -187,7 +186,7 @@ async fn find(
     });
     match searching.await {
         Ok(found) => Ok(found?),
-        // A search that panicked has told so.
+        // The panic has already been logged.
         Err(_) => Ok(None),
     }
 }

@@ -1,4 +1,4 @@
-//! Reading option values as leniently as MongoDB does, and refusing them in its words.
+//! Parses option values as leniently as MongoDB does, and with its error messages.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::number::Numeric;
@@ -41,8 +41,8 @@ pub fn wrong_type(field: &str, value: RawBsonRef<'_>, expected: &str) -> Documen
     ))
 }
 
-/// Whether an optional argument of this value is as good as left out. Holds for every command and
-/// for the options of its statements; what has to be there is then missing.
+/// Whether this value counts as an omitted argument. This applies to every command and to the
+/// options of its statements; a required argument is then reported as missing.
 pub fn is_absent(value: RawBsonRef<'_>) -> bool {
     matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)
 }

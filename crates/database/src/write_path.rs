@@ -1,13 +1,13 @@
-//! Writes: drives a plan through the log, and turns how a proposal ended into what a driver can act
-//! on.
+//! The write path: drives a plan through the log, and maps the outcome of each proposal to a result
+//! that a driver can act on.
 //!
-//! A write whose time is up (`maxTimeMS`, `wtimeout`) is given up only while nothing of it was
-//! proposed. After that it may take effect, so its outcome is waited for: it is known within
-//! moments, also when the lead is lost. The reply then tells it, with a `writeConcernError` that
-//! says it came late.
+//! A write that exceeds its time limit (`maxTimeMS`, `wtimeout`) is abandoned only if nothing has
+//! been proposed yet. After that it may take effect, so it waits for the outcome, which is known
+//! soon even if the leadership is lost. The reply then reports the outcome, with a
+//! `writeConcernError` for the timeout.
 //!
-//! Never reports a change of leadership that drivers cannot see: an answer that says "not primary"
-//! waits until `hello` says so too, or drivers would come straight back.
+//! A "not primary" error is delayed until `hello` reports the same, or drivers would immediately
+//! retry on this member.
 
 mod blocked_writers;
 mod catalog_gate;
@@ -46,29 +46,28 @@ use crate::{
     cluster_time, transactions,
 };
 
-/// How long the outcome of a write is waited for after its time. A member that loses its majority
+/// How long a write waits for its outcome after its deadline. A leader that loses its majority
 /// notices within a few election timeouts.
 const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a write waits for a place in the node's queue before it is turned away.
+/// How long a write waits for room in the node's queue before it is rejected.
 pub(super) const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const OVERLOAD_PERIOD: Duration = Duration::from_millis(5);
 /// With its backoff, an evaluated write then waits about half a minute more.
 const EVALUATED_OVERLOADS_MAX: u32 = 100;
-/// How long a write waits for the members to say what they read.
+/// How long a write waits for the members to announce their feature levels.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
-/// How long a write waits for a transaction that holds a document, before it asks again whether it
-/// does.
+/// How long a write waits for a lock holder before it checks the lock again.
 pub(super) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
-/// How long a member that says it leads may refuse proposals.
+/// How long a write is retried while the node rejects it but the topology still shows a primary.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Gives timestamps to documents that ask for the current time.
+/// Generates BSON timestamps for writes that request the current time.
 #[derive(Debug, Default)]
 pub(crate) struct Timestamps(AtomicU64);
 
 impl Timestamps {
-    /// The second, and how many there were in it; greater than all before.
+    /// Returns the second and a counter within it. Results increase strictly.
     fn next(&self, now_ms: i64) -> Timestamp {
         let second = u32::try_from(now_ms / 1_000).unwrap_or_default();
         let least = u64::from(second) << 32 | 1;
@@ -86,16 +85,16 @@ impl Timestamps {
     }
 }
 
-/// How far the writing of one request has come.
+/// The progress of one request's writes.
 #[derive(Debug, Default)]
 pub struct WriteProgress {
-    /// Something was proposed.
+    /// Whether anything was proposed.
     has_proposed: AtomicBool,
-    /// An outcome is open, or has to be told.
+    /// Whether an outcome is pending or must be reported, even after the deadline.
     owes_answer: AtomicBool,
-    /// An outcome came after its time.
+    /// Whether an outcome arrived after its time limit.
     is_late: AtomicBool,
-    /// A statement was refused.
+    /// Whether a statement was rejected.
     is_refused: AtomicBool,
     /// The log index of its last entry; 0 if that is not known.
     last_index: AtomicU64,
@@ -104,12 +103,12 @@ pub struct WriteProgress {
 }
 
 impl WriteProgress {
-    /// Something was proposed elsewhere, on behalf of the request.
+    /// Records a proposal that other code made on behalf of the request.
     pub fn note_proposed(&self) {
         self.note_applied(0);
     }
 
-    /// The request's entry at `index` is applied.
+    /// Records that the request's entry at `index` is applied.
     pub(crate) fn note_applied(&self, index: u64) {
         self.has_proposed.store(true, Ordering::Relaxed);
         self.last_index.store(index, Ordering::Relaxed);
@@ -125,7 +124,7 @@ impl WriteProgress {
         Some(self.last_index.load(Ordering::Relaxed)).filter(|index| *index > 0)
     }
 
-    /// Whether the request has come to change anything, or to be refused by what is stored.
+    /// Whether the request has proposed anything, even if apply then rejected it.
     pub fn has_proposed(&self) -> bool {
         self.has_proposed.load(Ordering::Relaxed)
     }
@@ -134,12 +133,12 @@ impl WriteProgress {
         self.is_refused.store(true, Ordering::Relaxed);
     }
 
-    /// Whether one of its statements was refused.
+    /// Whether one of its statements was rejected.
     pub fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 
-    /// Whether its effect came after `maxTimeMS` or `wtimeout`.
+    /// Whether it took effect after `maxTimeMS` or `wtimeout`.
     pub fn is_late(&self) -> bool {
         self.is_late.load(Ordering::Relaxed)
     }
@@ -159,8 +158,8 @@ pub async fn finish_late<T>(
     finished.map_err(|_| ErrorKind::TimeLimitAfterProposal.into())
 }
 
-/// Proposes a command of a client, and notes when its time passes meanwhile; what is a part of a
-/// transaction stays with that.
+/// Proposes a client's command, and records whether its time limit passes meanwhile. In a
+/// transaction, the command is applied to the transaction's view instead.
 pub async fn propose_for(
     context: &OperationContext<'_>,
     command: &Command,
@@ -183,7 +182,7 @@ async fn try_propose_for(
     }
     if let Some(transaction) = &context.transaction {
         let outcome = transactions::execute(context, transaction, command).await;
-        // `killOp` has ended the transaction. The driver must not hear that it can run it again.
+        // `killOp` has aborted the transaction. The error must not make the driver retry it.
         return match context.caller.is_killed() {
             true => Err(ErrorKind::Interrupted.into()),
             false => outcome.map(Some),
@@ -228,10 +227,11 @@ async fn propose_blocked(
     }
 }
 
-/// How a proposal ended, unless with an error.
+/// The non-error outcome of a proposal.
 enum Attempt {
     Applied(Reply),
-    /// By a transaction. With that transaction and the documents if the caller has to wait itself.
+    /// A transaction holds a lock. Includes the holder and the documents if the caller, rather than
+    /// the core, has to wait.
     Blocked(Option<(TransactionId, Vec<u64>)>),
 }
 
@@ -258,7 +258,7 @@ enum OnLock {
     Wait,
 }
 
-/// Writes one document of the server's own, on behalf of a request.
+/// Writes one internal document on behalf of a request.
 pub async fn write_one(
     context: &OperationContext<'_>,
     namespace: Namespace,
@@ -287,7 +287,7 @@ pub async fn write_one(
     }
 }
 
-/// Puts a document in place of the one with this `_id`, if there is one.
+/// An upsert that replaces the document with this `_id`.
 pub fn replacement(id: &str, document: RawDocumentBuf) -> Operation {
     Operation::Update {
         filter: rawdoc! { "_id": id },
@@ -413,7 +413,8 @@ async fn propose_noting(
     }
 }
 
-/// What the core needs to queue a command that is proposed as it is, if that is to wait for locks.
+/// The data that the core needs to queue an unevaluated command behind a lock. `None` unless the
+/// command waits for locks.
 fn blocked_write(
     database: &Database,
     command: &Command,
@@ -434,7 +435,7 @@ fn blocked_write(
     }))
 }
 
-/// Whether it changes collections or indexes, for which it does not say when it was planned.
+/// Whether the command changes collections or indexes. Such commands carry no planning time.
 fn changes_catalog(command: &Command) -> bool {
     matches!(
         command,
@@ -451,7 +452,7 @@ fn changes_catalog(command: &Command) -> bool {
     )
 }
 
-/// Why a request is of no use any more of which nothing was proposed.
+/// The error for a request that timed out or was killed before its proposal, if it did.
 pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
     let ended = match context.is_out_of_time() {
         true => ErrorKind::TimeLimit,
@@ -461,8 +462,7 @@ pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
     Some(Error::from(ended).before_any_write())
 }
 
-/// Waits for a writer's turn: while the engine has more before it than it should, writers take turns
-/// instead of being turned away.
+/// Applies backpressure: while the engine is behind, writes are delayed instead of rejected.
 pub(super) async fn take_turn(database: &Database, bytes: usize) {
     let delay = database.node.write_delay(bytes, database.runtime.now());
     if delay.is_zero() {
@@ -476,8 +476,8 @@ pub(super) async fn take_turn(database: &Database, bytes: usize) {
         .fetch_add(micros, Ordering::Relaxed);
 }
 
-/// Returns once every member has said what it reads. Whoever founds a cluster does so a moment
-/// after it leads, and counts as the oldest version until then.
+/// Waits until every member has announced its feature level. The member that bootstraps a cluster
+/// does so shortly after its election, and counts as the oldest release until then.
 async fn await_announcements(database: &Database) {
     let give_up = database.runtime.now() + ANNOUNCEMENT_TIMEOUT;
     loop {
@@ -494,7 +494,7 @@ async fn await_announcements(database: &Database) {
     }
 }
 
-/// Proposes for a request, which owes its client an answer from then on.
+/// Awaits a request's proposal, past its deadline if necessary, and records whether it was late.
 async fn propose_in_time(
     context: Option<&OperationContext<'_>>,
     proposing: impl Future<Output = ProposeOutcome>,
@@ -517,7 +517,7 @@ async fn propose_in_time(
     outcome
 }
 
-/// Whether a write that was acknowledged after so long has missed its `wtimeout`.
+/// Whether a write that was acknowledged after `taken` has missed its `wtimeout`.
 fn is_overdue(concern: &WriteConcern, taken: Duration) -> bool {
     let limit = concern.timeout_ms.filter(|ms| *ms > 0);
     match concern.w {
@@ -557,12 +557,12 @@ async fn propose_once(
     outcome.await.unwrap_or(ProposeOutcome::Unknown)
 }
 
-/// Only the end of a transaction is answered so.
+/// The error for an outcome that only a transaction's commit can have.
 fn unexpected_outcome() -> Error {
     Error::internal("a non-transactional write was rejected as a transaction commit")
 }
 
-/// A reply of another command's kind: a defect, reported as such.
+/// The internal error for a reply that does not match its command.
 pub fn unexpected(reply: &Reply) -> Error {
     Error::internal(format!(
         "unexpected reply from the state machine: {reply:?}"

@@ -55,7 +55,7 @@ pub async fn clone_as_capped(
     Ok(())
 }
 
-/// Replaces a collection by such a copy.
+/// Replaces a collection with a capped copy of itself.
 pub async fn convert_to_capped(
     context: &OperationContext<'_>,
     namespace: &Namespace,
@@ -90,11 +90,11 @@ fn find_source(snapshot: &Snapshot, namespace: &Namespace) -> Result<Arc<Collect
     let namespace = namespace.clone();
     let error = match snapshot.collection(&namespace) {
         None => CommandError::NamespaceNotFound { namespace },
-        // A time series is a view to MongoDB.
+        // MongoDB treats a time series as a view.
         Some(it) if it.is_view() || it.options.get_document("timeseries").is_ok() => {
             CommandError::NotOnView { namespace }
         }
-        // The copy would get new timestamps, and could repeat numbers.
+        // The copy would get new timestamps, and could reuse sequence numbers.
         Some(it) if it.rules.sequence.is_some() || it.rules.timestamps.is_some() => {
             let what = "capping a collection with cstore.autoIncrement or cstore.timestamps";
             CommandError::NotSupported { what: what.into() }
@@ -173,7 +173,7 @@ async fn insert(
         if let Some((_, StatementResult::Failed(error))) = results.last() {
             return Err(error.clone().into());
         }
-        // An entry that has spent its budget leaves the remaining statements.
+        // An entry that exhausts its budget does not apply the remaining statements.
         match &mut command {
             Command::Write(write) if results.len() < write.statements.len() => {
                 write.statements.drain(..results.len());

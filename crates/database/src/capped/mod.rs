@@ -1,5 +1,5 @@
-//! Capped collections above the state machine, which evicts: tailable cursors, conversion, and the
-//! rule that a transaction cannot write to one.
+//! Capped collections: tailable cursors, conversion, and the rule that a transaction cannot write
+//! to one. Eviction is done by the state machine.
 
 mod conversion;
 mod tail;

@@ -21,7 +21,7 @@ const SHARED_EVENTS_MAX: usize = 64;
 /// Approximate size of an event without its documents.
 const EVENT_BYTES: usize = 512;
 
-/// Why a chunk cannot be read.
+/// An error from reading a chunk.
 #[derive(Debug)]
 pub(super) enum ReadError {
     /// The position is before the start of the history.
@@ -34,7 +34,7 @@ pub(super) enum ReadError {
 pub struct ChunkStart {
     /// Its position in the history.
     pub at: HistoryPosition,
-    /// Present within a record.
+    /// Set if the position is inside a record.
     record: Option<Arc<PartialRecord>>,
 }
 
@@ -65,7 +65,8 @@ pub struct FedEntry {
     pub first_place: usize,
     /// The changes.
     pub changed: ChangedEntry,
-    /// By place; one shape each, which bounds their memory.
+    /// Cached events by change position. Only one shape is kept for each, which bounds their
+    /// memory.
     events: Mutex<Vec<(usize, EventShape, Row)>>,
 }
 

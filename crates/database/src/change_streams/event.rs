@@ -1,4 +1,4 @@
-//! One change as an event, with MongoDB's fields in MongoDB's order.
+//! Builds the event for a change, with MongoDB's fields in MongoDB's order.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -11,11 +11,12 @@ use super::options::{Image, StreamOptions};
 use super::token::Token;
 use crate::Error;
 
-/// Finds the document of an `_id` as it is now.
+/// Looks up the current version of a document by `_id`.
 pub(super) type Lookup<'a> =
     dyn Fn(&Change, RawBsonRef<'_>) -> Result<Option<RawDocumentBuf>, Error> + 'a;
 
-/// The type of a change; `None` for one that is told only to those who ask for all.
+/// The `operationType` of a change. `None` if the event requires `showExpandedEvents` and
+/// `is_expanded` is false.
 pub(super) fn name(kind: &ChangeKind, is_expanded: bool) -> Option<&'static str> {
     let expanded = |name| is_expanded.then_some(name);
     match kind {
@@ -33,7 +34,7 @@ pub(super) fn name(kind: &ChangeKind, is_expanded: bool) -> Option<&'static str>
     }
 }
 
-/// The event of a change. An image that it lacks is null, even if the stream requires it.
+/// Builds the event for a change. A missing image is null, even if the stream requires it.
 pub(super) fn of_change(
     options: &StreamOptions,
     token: &Token,
@@ -64,7 +65,7 @@ pub(super) fn of_change(
     Ok(event.finish())
 }
 
-/// The event after which a stream has nothing more to tell.
+/// Builds the `invalidate` event, which is the last event of a stream.
 pub(super) fn invalidate(token: &Token, entry: &FedEntry) -> Result<RawDocumentBuf, Error> {
     let mut event = DocumentWriter::new();
     begin(&mut event, token, "invalidate", &entry.changed);

@@ -26,7 +26,7 @@ const LOOK_SHARE: Duration = Duration::from_micros(50);
 const REST_MIN: Duration = Duration::from_millis(1);
 const REST_MAX: Duration = Duration::from_millis(100);
 
-/// What the streams of one member read.
+/// The change history cache, subscriptions and quotas of one member.
 pub struct ChangeFeed {
     /// The namespaces that are watched.
     pub subscriptions: Subscriptions,
@@ -58,12 +58,12 @@ impl ChangeFeed {
         }
     }
 
-    /// The entry at `index` is applied.
+    /// Records that the entry at `index` has been applied.
     pub fn applied(&self, index: u64) {
         self.subscriptions.applied(index);
     }
 
-    /// Streams that are open.
+    /// The number of open streams.
     pub fn streams(&self) -> usize {
         self.subscriptions.count()
     }

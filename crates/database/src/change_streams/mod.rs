@@ -1,12 +1,13 @@
-//! Change streams: what the log's entries have changed, told to clients as they happen.
+//! Change streams: deliver the changes of applied log entries to clients.
 //!
 //! ```text
 //! node's history ── chunk (decoded) ── feed (shared cache) ── reader (one cursor's position)
 //!   ── stream (scope, options, pipeline) ── a cursor's batches
 //! ```
 //!
-//! Every member tells the same events under the same tokens, for a token names a place in the log.
-//! Only majority-committed entries are applied, and only applied entries produce events.
+//! Every member delivers the same events with the same resume tokens, because a token identifies a
+//! position in the log. Only majority-committed entries are applied, and only applied entries
+//! produce events.
 
 pub(crate) mod backfill;
 mod chunk;
@@ -42,7 +43,7 @@ pub(crate) use tail::check_not_removed;
 pub use tail::{Look, Tail, await_rows};
 pub use token::log_index_of;
 
-/// The options of a pipeline that is a change stream.
+/// Returns the argument of the leading `$changeStream` stage, if the pipeline has one.
 pub fn options<'a>(pipeline: &[&'a RawDocument]) -> Result<Option<&'a RawDocument>, Error> {
     const STAGE: &str = "$changeStream";
     for (place, stage) in pipeline.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! What a client asks of its stream: which changes, from where on, and with which documents.
+//! Change stream options: scope, start position, and pre- and post-images.
 
 use bson::Timestamp;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -8,10 +8,10 @@ use state_machine::{Change, ChangeKind, Namespace, index_of};
 use super::token::Token;
 use crate::{Error, ErrorKind, values};
 
-/// Databases whose changes are nobody's business but the server's.
+/// Internal databases, which cannot be watched.
 const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
-/// Which collections a stream is about.
+/// The collections that a stream watches.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Scope {
     /// One collection.
@@ -35,20 +35,20 @@ impl Scope {
     }
 }
 
-/// Which document comes with an event beside what the event itself has.
+/// Which version of the document is attached to an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Image {
-    /// None; of inserts and replacements, the document.
+    /// No image. Insert and replace events still carry their document.
     Default,
-    /// As it is when the event is read.
+    /// The current version, looked up when the event is read.
     Lookup,
-    /// As it was, if the collection keeps that.
+    /// The image from the time of the change, if the collection records images.
     WhenAvailable,
-    /// As it was, or the stream ends.
+    /// The image from the time of the change. The stream fails if it is missing.
     Required,
 }
 
-/// Where a stream begins.
+/// The start position of a stream.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Start {
     Now,
@@ -62,18 +62,18 @@ pub(super) enum Start {
 /// The options of a change stream.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StreamOptions {
-    /// What it watches.
+    /// The watched collections.
     pub scope: Scope,
     pub(super) start: Start,
     /// `fullDocument` of update events.
     pub full_document: Image,
     /// `fullDocumentBeforeChange`.
     pub before_change: Image,
-    /// Changes of collections and indexes too, and more about each.
+    /// `showExpandedEvents`: adds DDL events and extra fields.
     pub(super) is_expanded: bool,
 }
 
-/// What an event looks like, whatever it is about.
+/// The options that determine the fields of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EventShape {
     full_document: Image,
@@ -82,8 +82,8 @@ pub(super) struct EventShape {
 }
 
 impl StreamOptions {
-    /// Streams for which this is the same tell a change by the same event. `None` of one that shows
-    /// the document as it is by now.
+    /// Streams with equal shapes share the event for `change`. `None` if the event needs a lookup
+    /// of the current document, and so cannot be shared.
     pub(super) fn shape_of(&self, change: &Change) -> Option<EventShape> {
         let is_update = matches!(change.kind, ChangeKind::Update { .. });
         (!is_update || self.full_document != Image::Lookup).then_some(EventShape {
@@ -181,7 +181,8 @@ const OPTIONAL: &[&str] = &[
     "startAtOperationTime",
 ];
 
-/// Tells a malformed resume token from one that another system issued.
+/// Validates the format of a resume token, to distinguish a malformed token from one that another
+/// system issued.
 fn token_document<'a>(name: &str, value: RawBsonRef<'a>) -> Result<&'a RawDocument, Error> {
     let token = values::document(name, value)?;
     let is_hexadecimal = |data: &str| {

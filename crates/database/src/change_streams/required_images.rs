@@ -1,7 +1,7 @@
-//! The error of a stream that requires a pre- or post-image which a change does not have.
+//! Fails a stream that requires a pre- or post-image which a change does not have.
 //!
-//! As in MongoDB, it concerns only events that the stream's filter may select. A stream on a
-//! database can therefore require the images of one collection although others keep none.
+//! As in MongoDB, this applies only to events that the stream's filter may select. A stream on a
+//! database can therefore require the images of one collection although others record none.
 
 use bson::raw::RawDocument;
 use query_language::aggregation::{PartialFilter, Pipeline};
@@ -29,8 +29,8 @@ impl RequiredImages {
         }
     }
 
-    /// True if the event of `change` has the required images. Otherwise false if the filter rejects
-    /// it whatever they are, and an error if not.
+    /// Returns true if the event of `change` has the required images. Otherwise returns false if
+    /// the filter rejects the event regardless of its images, and fails if not.
     pub fn admit(
         &self,
         database: &Database,

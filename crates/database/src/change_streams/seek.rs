@@ -27,7 +27,7 @@ pub struct Location {
     pub since: u64,
 }
 
-/// What a search needs of a record.
+/// The fields of a record that the search needs.
 struct RecordHead {
     index: u64,
     times: Option<ChangeTimes>,
@@ -172,7 +172,7 @@ fn next_record(
     Ok(None)
 }
 
-/// The log index after which all changes from `time_ms` on lie, by the leaders' clocks.
+/// Returns the log index that precedes all changes from `time_ms` on, by the leaders' clocks.
 async fn by_planning_time(context: &OperationContext<'_>, time_ms: i64) -> Result<u64, Error> {
     let database = context.database;
     // An empty history covers the time since the last write. If that is unknown, it covers the

@@ -1,5 +1,5 @@
-//! `$changeStreamSplitLargeEvent`: an event that is too large for one document is told in several, each
-//! with some of its fields and a token of its own.
+//! `$changeStreamSplitLargeEvent`: splits an event that exceeds the document size limit into
+//! fragments, each with some of its fields and its own resume token.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -11,15 +11,15 @@ use crate::{Error, ErrorKind};
 
 pub(super) const STAGE: &str = "$changeStreamSplitLargeEvent";
 
-/// What a client can be given as one document.
+/// The largest document that can be sent to a client.
 const EVENT_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + DOCUMENT_OVERHEAD_BYTES;
-/// `_id`, `splitEvent` and what stands around them.
+/// Space reserved for `_id`, `splitEvent` and BSON framing.
 const ENVELOPE_BYTES: usize = 512;
 
-/// A field, and how many bytes it takes.
+/// A field's size in bytes, name and value.
 type Field<'a> = (usize, &'a str, RawBsonRef<'a>);
 
-/// Takes the stage off the end of a pipeline; whether it was there.
+/// Removes the stage from the end of a pipeline. Returns whether it was present.
 pub(super) fn take_stage(stages: &mut Vec<&RawDocument>) -> Result<bool, Error> {
     let is_split =
         |stage: &RawDocument| matches!(stage.iter().next(), Some(Ok((name, _))) if name == STAGE);
@@ -41,7 +41,7 @@ pub(super) fn take_stage(stages: &mut Vec<&RawDocument>) -> Result<bool, Error> 
     }
 }
 
-/// The event, in as many parts as it needs, without the first `told` of them.
+/// Splits the event if necessary, and skips the first `told` fragments.
 pub(super) fn split(
     event: RawDocumentBuf,
     token: &Token,
@@ -58,7 +58,7 @@ pub(super) fn split(
     Ok(parts.split_off(usize::from(told)))
 }
 
-/// Small fields come first, so that the first fragment says what the event is.
+/// Small fields come first, so that the first fragment identifies the event.
 fn fragments(event: &RawDocument, token: &Token) -> Result<Vec<RawDocumentBuf>, Error> {
     let mut fields = Vec::new();
     for element in event.iter_elements() {

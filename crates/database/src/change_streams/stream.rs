@@ -1,4 +1,4 @@
-//! One client's stream: its place in the log, and the events that wait for its next batch.
+//! One change stream: its position in the log, and the events buffered for its next batch.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use super::token::{Position, Token};
 use super::{event, seek, split};
 use crate::{Database, Error, ErrorKind, OperationContext, ReadLevel, cluster_time, read_point};
 
-/// Stages that may follow: they take one event at a time.
+/// The stages allowed after `$changeStream`. Each processes one event at a time.
 const STAGES: [&str; 8] = [
     "$addFields",
     "$match",
@@ -35,10 +35,10 @@ const STAGES: [&str; 8] = [
     "$unset",
 ];
 
-/// MongoDB's number for the error about any other stage.
+/// MongoDB's error code for any other stage.
 const ILLEGAL_OPERATION: i32 = 20;
 
-/// A stream that a cursor reads.
+/// The source of a change stream cursor.
 pub struct ChangeStream {
     reader: HistoryReader,
     gate: LargeEventGate,
@@ -46,18 +46,18 @@ pub struct ChangeStream {
     options: StreamOptions,
     pipeline: Option<Pipeline>,
     required_images: RequiredImages,
-    /// Events that are too large are told in fragments.
+    /// Whether oversized events are split into fragments.
     splits: bool,
-    /// All up to here is in `ready`, given, or of no interest.
+    /// Every event up to this position is in `ready`, delivered, or filtered out.
     read_up_to: Position,
     /// The latest cluster time known up to `read_up_to`, or the start if that lies ahead.
     time: Timestamp,
     /// Changes with an earlier wall-clock time are skipped.
     not_before: Timestamp,
     ready: VecDeque<Row>,
-    /// The token of the last event that was given, or where the stream began.
+    /// The token of the last delivered event, or of the start position.
     given: RawDocumentBuf,
-    /// This batch has events.
+    /// Whether the current batch contains events.
     gave_some: bool,
     /// The token of the `invalidate` event that has ended the stream.
     invalidation: Option<Token>,
@@ -85,7 +85,7 @@ impl ChangeStream {
         let splits = split::take_stage(&mut stages)?;
         let pipeline = pipeline(&stages, evaluation)?;
         cluster_time::ensure_started(database).await;
-        // What is acknowledged by now is before the stream, or is told by it.
+        // Every write acknowledged so far either precedes the stream or is delivered by it.
         let snapshot = read_point::snapshot(context).await?;
         if let Scope::Collection(namespace) = &options.scope
             && snapshot.catalog().is_view_or_time_series(namespace)
@@ -142,7 +142,7 @@ impl ChangeStream {
         Ok(stream)
     }
 
-    /// What the cursor's replies call it.
+    /// The namespace in the cursor's replies.
     pub fn namespace(&self) -> Namespace {
         match &self.options.scope {
             Scope::Collection(namespace) => namespace.clone(),
@@ -215,7 +215,7 @@ impl ChangeStream {
         place: usize,
         change: &Change,
     ) -> Result<bool, Error> {
-        // An event that ends the stream has the number after that of its cause.
+        // Changes get even numbers, so that an `invalidate` event can follow its cause.
         let event = u32::try_from(2 * place).unwrap_or(Position::ALL - 2);
         let position = Position::after_event(entry.index, event);
         let time = entry.cluster_time(place);
@@ -263,7 +263,7 @@ impl ChangeStream {
         is_in_scope && event::name(&change.kind, self.options.is_expanded).is_some()
     }
 
-    /// Whether what is watched is gone after this change.
+    /// Whether this change invalidates the stream.
     fn ends_with(&self, change: &Change) -> bool {
         match (&self.options.scope, &change.kind) {
             (Scope::Collection(own), ChangeKind::Drop) => *own == change.namespace,
@@ -275,7 +275,7 @@ impl ChangeStream {
         }
     }
 
-    /// Sends an event through the client's stages.
+    /// Runs an event through the client's pipeline.
     fn pass(&mut self, database: &Database, event: Row, token: &Token) -> Result<(), Error> {
         let Some(pipeline) = &self.pipeline else {
             return self.put(event, token);
@@ -359,7 +359,7 @@ impl Tail for ChangeStream {
     }
 
     fn resume_token(&mut self, waits: bool) -> Option<RawDocumentBuf> {
-        // Drivers' users expect the token of the last event; only an empty batch brings another.
+        // Clients expect the last event's token. Only an empty batch gets the high-water mark.
         let gave_some = std::mem::take(&mut self.gave_some);
         Some(match gave_some || waits || self.has_result() {
             true => self.given.clone(),
@@ -368,7 +368,8 @@ impl Tail for ChangeStream {
     }
 }
 
-/// A cluster that was made from another's backup knows nothing of what that told later.
+/// Rejects a token from another cluster. That includes the source of a restored backup, whose later
+/// events this cluster does not have.
 fn check_cluster(token: &Token, own: [u8; 16]) -> Result<(), Error> {
     match token.cluster_id == own {
         true => Ok(()),
@@ -381,7 +382,7 @@ fn check_cluster(token: &Token, own: [u8; 16]) -> Result<(), Error> {
 fn pipeline(stages: &[&RawDocument], evaluation: &Context) -> Result<Option<Pipeline>, Error> {
     let mut listed = RawArrayBuf::new();
     stages.iter().for_each(|stage| listed.push(*stage));
-    // Says first what is no stage at all.
+    // Parse first, so that an unknown stage is reported as unknown.
     let pipeline = Pipeline::parse(&listed, evaluation)?;
     for stage in stages {
         if let Some(first) = stage.iter().next() {
@@ -397,8 +398,8 @@ fn pipeline(stages: &[&RawDocument], evaluation: &Context) -> Result<Option<Pipe
     Ok((!stages.is_empty()).then_some(pipeline))
 }
 
-/// The document as it is now; `None` also if its collection was replaced or `admits` rejects its
-/// size.
+/// Looks up the current document. Also `None` if its collection was replaced or `admits` rejects
+/// its size.
 fn find(
     database: &Database,
     change: &Change,

@@ -21,7 +21,7 @@ use crate::runtime::yield_now;
 /// A reader more than this many log entries behind is lagging.
 const NEAR_ENTRIES: u64 = 64;
 
-/// What a stream is woken for.
+/// The changes that wake a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Interest {
     /// One collection.
@@ -46,7 +46,7 @@ pub struct Subscriptions {
 }
 
 struct State {
-    /// With the number of subscribers.
+    /// Each topic with its number of subscribers.
     topics: HashMap<Interest, (Arc<Topic>, usize)>,
     next: ChunkStart,
 }

@@ -1,4 +1,4 @@
-//! What a cursor reads that has no end.
+//! The source of a tailable cursor.
 
 use std::time::Duration;
 
@@ -12,14 +12,14 @@ use crate::cursors::Control;
 use crate::topology::Kind;
 use crate::{Database, Error, read_point};
 
-/// How far a look for the next row has come.
+/// The outcome of one step of the search for the next row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Look {
-    /// There is a row, or there will never be another.
+    /// A row is ready, or the source is exhausted.
     Ended,
-    /// None in what was read, and there is more to read.
+    /// No row yet, and there is more to read.
     ReadOn,
-    /// None in all that there is by now.
+    /// No row, and everything available has been read.
     UpToDate,
     /// The next row needs a permit from [`Tail::gate`].
     Throttled,
@@ -27,19 +27,19 @@ pub enum Look {
 
 /// Rows of a tailable cursor, which later writes extend.
 pub trait Tail: Send {
-    /// Looks for the next row, through a bounded part of the history.
+    /// Searches a bounded part of the history for the next row.
     fn look(&mut self) -> Result<Look, Error>;
 
-    /// The row that [`Tail::look`] has found.
+    /// Takes the row that [`Tail::look`] has found.
     fn take(&mut self) -> Option<Row>;
 
-    /// Whether there will be more.
+    /// Whether more rows may follow.
     fn goes_on(&self) -> bool;
 
-    /// Whether a batch waits for the first row.
+    /// Whether a batch waits for its first row (`awaitData`).
     fn awaits(&self) -> bool;
 
-    /// Whether a batch may be given a time to wait.
+    /// Whether a batch accepts an await timeout.
     fn accepts_await_time(&self) -> bool {
         true
     }
@@ -63,11 +63,11 @@ pub trait Tail: Send {
         None
     }
 
-    /// The client gets this row.
+    /// Records that this row is delivered to the client.
     fn give(&mut self, _row: &RawDocument) {}
 
-    /// From where the client can go on after this batch, where rows say that; `waits` if one was taken that it did
-    /// not get.
+    /// The token from which the client can resume after this batch, if the source has tokens.
+    /// `waits` is true if a row was taken but not delivered.
     fn resume_token(&mut self, _waits: bool) -> Option<RawDocumentBuf> {
         None
     }
@@ -83,8 +83,8 @@ pub(crate) fn check_not_removed(database: &Database) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns once there is a row, or the time is up. Fails when the cursor or the command is killed,
-/// or this member is removed.
+/// Waits until a row is ready or `patience` has elapsed. Fails when the cursor or the command is
+/// killed, or this member is removed.
 pub async fn await_rows(
     database: &Database,
     tail: &mut dyn Tail,

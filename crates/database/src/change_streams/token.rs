@@ -1,5 +1,5 @@
-//! Resume tokens: a cluster time and a place in the log. The same on every member, and in order
-//! when compared as strings.
+//! Resume tokens: a cluster time and a position in the log. They are identical on every member, and
+//! sort in log order when compared as strings.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp, rawdoc};
@@ -16,14 +16,14 @@ const BYTES: usize = 31;
 const TIME_MARKER: u8 = 0x82;
 const TIME_BYTES: usize = 9;
 
-/// Up to where a client has been told everything.
+/// The position up to which a client has received all events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub index: u64,
     /// The event within that entry; [`Position::ALL`] for all of them.
     pub event: u32,
-    /// How many fragments of that event, if it was too large to be told at once;
-    /// [`Position::WHOLE`] for all of it.
+    /// The number of delivered fragments if that event was split; [`Position::WHOLE`] for the
+    /// complete event.
     pub fragment: u8,
 }
 
@@ -45,7 +45,7 @@ impl Position {
         }
     }
 
-    /// The entry after which all is still to be read; some of the next one may have been told.
+    /// The index of the last fully delivered entry. The next one may be partly delivered.
     pub(super) fn entry_before(&self) -> u64 {
         match self.event {
             Position::ALL => self.index,
@@ -53,7 +53,7 @@ impl Position {
         }
     }
 
-    /// How many fragments were told of the event that ends at `end`.
+    /// The number of delivered fragments of the event that ends at `end`.
     pub(super) fn fragments_of(&self, end: Position) -> u8 {
         let is_within = self.fragment != Position::WHOLE;
         match is_within && (self.index, self.event) == (end.index, end.event) {
@@ -63,14 +63,14 @@ impl Position {
     }
 }
 
-/// What a token says.
+/// A decoded resume token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Token {
     pub cluster_id: [u8; 16],
     /// No event up to `position` is later, and none after it that the stream wants is earlier.
     pub time: Timestamp,
     pub position: Position,
-    /// It came with the event that ended its stream.
+    /// Whether this is the token of an `invalidate` event.
     pub is_invalidation: bool,
 }
 

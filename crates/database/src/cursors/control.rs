@@ -1,4 +1,4 @@
-//! What a running operation must heed, and what it has said of how it goes.
+//! The kill flag, deadline and execution statistics of a running operation.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ pub struct Control {
     /// Milliseconds after `started`; `u64::MAX` for none.
     deadline_ms: AtomicU64,
     killed: AtomicBool,
-    /// For work that waits.
+    /// Wakes waiting work when the operation is killed.
     kill_notice: Notify,
     plan: Mutex<Option<PlanSummary>>,
     source: Mutex<Option<ReadSource>>,
@@ -29,11 +29,11 @@ pub struct Control {
     keys: AtomicU64,
     documents: AtomicU64,
     returned: AtomicU64,
-    /// It waits for others to change something.
+    /// Whether the operation is waiting for changes by other operations.
     waits: AtomicBool,
-    /// How long it has done so.
+    /// The total time spent in such waits.
     waited_micros: AtomicU64,
-    /// The command that opened the cursor, where its database was profiled then.
+    /// The command that opened the cursor, if profiling was enabled for its database then.
     origin: OnceLock<Box<Document>>,
 }
 
@@ -58,7 +58,7 @@ impl Control {
         })
     }
 
-    /// Sets the time limit of what is about to run.
+    /// Sets the time limit for the next execution.
     pub fn limit(&self, remaining: Option<Duration>) {
         let deadline = remaining.map_or(u64::MAX, |remaining| {
             u64::try_from((self.runtime.since(self.started) + remaining).as_millis())
@@ -67,7 +67,7 @@ impl Control {
         self.deadline_ms.store(deadline, Ordering::Relaxed);
     }
 
-    /// Counts from zero, for the next batch of a cursor.
+    /// Resets the counters for the next batch of a cursor.
     pub fn count_anew(&self) {
         let counters = [&self.keys, &self.documents, &self.returned];
         for counter in counters.into_iter().chain([&self.waited_micros]) {
@@ -75,7 +75,7 @@ impl Control {
         }
     }
 
-    /// Serves another operation, after the last one has ended.
+    /// Resets the control for reuse, after the previous operation has ended.
     pub fn serve_anew(&self) {
         self.count_anew();
         self.killed.store(false, Ordering::Relaxed);
@@ -99,7 +99,7 @@ impl Control {
         self.kill_notice.notify_waiters();
     }
 
-    /// Returns once the work is to end early, however long it is nothing but waiting.
+    /// Waits until the operation is killed.
     pub async fn killed(&self) {
         let mut notice = pin!(self.kill_notice.notified());
         notice.as_mut().enable();
@@ -108,12 +108,13 @@ impl Control {
         }
     }
 
-    /// A row goes into the reply.
+    /// Counts a returned row.
     pub fn give(&self) {
         add(&self.returned, 1);
     }
 
-    /// Does work that waits for others to change something, which is no time of its own.
+    /// Awaits `work`, which waits for changes by other operations, and counts its duration as wait
+    /// time rather than execution time.
     pub async fn wait<T>(&self, work: impl Future<Output = T>) -> T {
         let began = self.runtime.now();
         self.waits.store(true, Ordering::Relaxed);
@@ -124,12 +125,12 @@ impl Control {
         done
     }
 
-    /// Whether it waits for others to change something.
+    /// Whether the operation is waiting for changes by other operations.
     pub fn waits(&self) -> bool {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// How long the command has waited for that.
+    /// The total time spent in such waits.
     pub fn waited(&self) -> Duration {
         Duration::from_micros(self.waited_micros.load(Ordering::Relaxed))
     }
@@ -144,7 +145,7 @@ impl Control {
         self.plan.lock().clone()
     }
 
-    /// What a cursor's later rows come from; `None` when there is nothing left to read.
+    /// The source of a cursor's remaining rows; `None` when there is nothing left to read.
     pub fn source(&self) -> Option<ReadSource> {
         self.source.lock().clone()
     }
@@ -160,13 +161,13 @@ impl Control {
         self.origin.get().map(|command| &**command)
     }
 
-    /// Index entries and documents that were looked at.
+    /// The numbers of index keys and documents examined.
     pub fn examined(&self) -> (u64, u64) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (read(&self.keys), read(&self.documents))
     }
 
-    /// Rows of the batch.
+    /// The number of rows returned in this batch.
     pub fn returned(&self) -> u64 {
         self.returned.load(Ordering::Relaxed)
     }

@@ -19,17 +19,16 @@ use crate::{Error, ErrorKind, Principal, Runtime};
 /// Spooled rows of all cursors. Beyond this, rows stay in memory and are charged in full.
 const SPOOLED_ROWS_MAX: usize = 128;
 
-/// A cursor that a command is pulling rows from. It is closed unless it is given back, however the
-/// command ends.
+/// A cursor checked out by a command. It is closed on drop unless it is returned to the table.
 pub struct TakenCursor<'a> {
-    /// `None` once it was given back.
+    /// `None` once it has been returned.
     cursor: Option<Box<OpenCursor>>,
     cursors: &'a Cursors,
     id: i64,
 }
 
 impl TakenCursor<'_> {
-    /// For the next batch.
+    /// Returns the cursor to the table for the next batch.
     pub fn give_back(mut self) {
         if let Some(cursor) = self.cursor.take() {
             self.cursors.put_back(self.id, cursor);
@@ -65,7 +64,7 @@ impl DerefMut for TakenCursor<'_> {
 
 enum Slot {
     Idle(Box<OpenCursor>),
-    /// A command is pulling rows.
+    /// Checked out by a command.
     InUse {
         control: Arc<Control>,
         owner: Option<Principal>,
@@ -169,7 +168,8 @@ impl Cursors {
         }
     }
 
-    /// Whether a cursor waits for rows, so that the time of its next batch is no limit.
+    /// Whether the cursor is idle and tailable, so that the time limit of its next batch is an
+    /// await timeout rather than a deadline.
     pub fn awaits_rows(&self, id: i64) -> bool {
         let open = self.open.lock();
         matches!(open.slots.get(&id), Some(Slot::Idle(cursor)) if cursor.is_tail())
@@ -180,7 +180,7 @@ impl Cursors {
         Some(self.open.lock().slots.get(&id)?.owner().cloned())
     }
 
-    /// Takes a cursor out for one batch.
+    /// Checks out a cursor for one batch.
     pub fn take(&self, id: i64, namespace: &str) -> Result<TakenCursor<'_>, Error> {
         Ok(TakenCursor {
             cursor: Some(self.take_out(id, namespace)?),
@@ -223,9 +223,9 @@ impl Cursors {
         }
     }
 
-    /// Forgets a cursor; whether there was one.
+    /// Closes a cursor. Returns whether it existed.
     pub fn close(&self, id: i64) -> bool {
-        // Dropped outside the lock: rows may hold much.
+        // Dropped outside the lock: rows may hold a lot of memory.
         let slot = self.open.lock().remove(id);
         if let Some(Slot::InUse { control, .. }) = &slot {
             control.kill();
@@ -233,12 +233,12 @@ impl Cursors {
         slot.is_some()
     }
 
-    /// Closes a session's cursors, also one that a command is waiting on: that ends.
+    /// Closes a session's cursors, and kills any command that is using one.
     pub fn close_session(&self, session: &[u8]) {
         self.close_slots(Some(session), |_| true);
     }
 
-    /// Closes those of a transaction that has ended.
+    /// Closes the idle cursors of a transaction that has ended.
     pub fn close_transaction(&self, session: &[u8], number: i64) {
         self.close_idle(Some(session), |cursor| cursor.transaction == Some(number));
     }
@@ -251,7 +251,7 @@ impl Cursors {
         });
     }
 
-    /// Closes what lay unused for too long. Called from time to time.
+    /// Closes the cursors whose idle timeout has expired. Called periodically.
     pub fn close_timed_out(&self) {
         let now = self.runtime.now();
         let closed = self.close_idle(None, |cursor| {
@@ -272,7 +272,7 @@ impl Cursors {
                 released.extend(cursor.take_dropped_source(&catalog));
             }
         }
-        // Dropped outside the lock: rows may hold much.
+        // Dropped outside the lock: rows may hold a lot of memory.
         drop(open);
         drop(released);
     }
@@ -295,7 +295,7 @@ impl Cursors {
             None => open.slots.keys().copied().collect(),
         };
         ids.retain(|id| open.slots.get(id).is_some_and(&condition));
-        // Dropped outside the lock: rows may hold much.
+        // Dropped outside the lock: rows may hold a lot of memory.
         let closed: Vec<Slot> = ids.into_iter().filter_map(|id| open.remove(id)).collect();
         drop(open);
         for slot in &closed {

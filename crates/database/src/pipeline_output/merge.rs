@@ -1,4 +1,4 @@
-//! `$merge`: which document of the target each result meets, and what becomes of both.
+//! `$merge`: matches each result with a document of the target, and builds the write for it.
 
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
@@ -34,10 +34,10 @@ enum WhenNotMatched {
     Fail,
 }
 
-/// The stage.
+/// A parsed `$merge` stage.
 pub(super) struct Merge {
     pub into: Namespace,
-    /// Together they are unique in the target.
+    /// The join fields, which together are unique in the target.
     on: Vec<String>,
     matched: WhenMatched,
     not_matched: WhenNotMatched,
@@ -136,7 +136,7 @@ impl Merge {
         Ok(())
     }
 
-    /// Refuses combinations that mean nothing, and pipelines that cannot run.
+    /// Rejects unsupported combinations of modes, and invalid pipelines.
     fn check_modes(&self, context: &Context) -> Result<(), Error> {
         let nothing = matches!(
             (self.matched, self.not_matched),
@@ -160,7 +160,7 @@ impl Merge {
         Ok(())
     }
 
-    /// The fields of `on` must be unique in the target, or a result could meet several documents.
+    /// The fields of `on` must be unique in the target, or a result could match several documents.
     /// `collation` is that of the pipeline.
     pub(super) fn check_target(
         &self,
@@ -192,7 +192,8 @@ impl Merge {
 
     fn is_unique_by(&self, index: &IndexEntry, collation: Option<&Collation>) -> bool {
         let named = |name: &String| index.fields.iter().any(|(path, _)| path.as_str() == name);
-        // A sparse one leaves out only documents without the fields, and no result is one of them.
+        // A sparse index qualifies: it omits only documents that lack the fields, and every result
+        // must have them.
         index.unique
             && index.is_ready()
             && index.partial.is_none()
@@ -201,7 +202,7 @@ impl Merge {
             && self.on.iter().all(named)
     }
 
-    /// What one result does to the target.
+    /// Builds the write for one result.
     pub(super) fn statement(
         &self,
         row: &RawDocument,
@@ -258,7 +259,7 @@ impl Merge {
         })
     }
 
-    /// The update that takes the result's field names for paths, if one of them contains a dot.
+    /// An update that treats the result's field names as paths, if one of them contains a dot.
     fn update_by_paths(&self, document: &RawDocument) -> Option<RawDocumentBuf> {
         let modifier = match self.matched {
             WhenMatched::Merge => cstr!("$set"),
@@ -285,8 +286,8 @@ impl Merge {
         if document.get("_id")?.is_some() {
             return Ok(variables);
         }
-        // The first `new` is what an upsert inserts, and needs an `_id`; the last one is what the
-        // pipeline sees, and must not change the `_id` of the document that it meets.
+        // An upsert inserts the first `new`, which needs an `_id`. The pipeline sees the last one,
+        // which must not change the `_id` of the matched document.
         let mut constants = RawDocumentBuf::new();
         constants.append(cstr!("new"), with_id(document, runtime)?);
         for variable in &variables {
@@ -319,8 +320,8 @@ impl Merge {
         ordered.finish()
     }
 
-    /// Documents are met as the pipeline compares them; by `_id` alone, in the target's own
-    /// collation.
+    /// The collation for matching: the pipeline's, or `None` for the target's default if the only
+    /// join field is `_id`.
     fn collation(&self, collation: Option<&Collation>) -> Option<RawDocumentBuf> {
         if matches!(&self.on[..], [only] if only == "_id") {
             return None;
@@ -362,7 +363,7 @@ impl Merge {
         Ok(filter)
     }
 
-    /// Whether what became of a statement is what was asked for.
+    /// Fails if the statement failed, or matched nothing under `whenNotMatched: "fail"`.
     pub(super) fn check(&self, outcome: &StatementOutcome) -> Result<(), Error> {
         match outcome {
             StatementOutcome::Failed(error) => Err(error.clone().into()),
@@ -471,7 +472,7 @@ fn fields(value: RawBsonRef<'_>) -> Result<Vec<String>, Error> {
     }
 }
 
-/// The result with an `_id`, made up if it has none.
+/// The result with an `_id`, which is generated if it is missing.
 fn with_id(row: &RawDocument, runtime: &Runtime) -> Result<RawDocumentBuf, Error> {
     if row.get("_id")?.is_some() {
         return Ok(row.to_owned());

@@ -18,7 +18,7 @@ const END: u8 = 0x00;
 /// Interleaved documents in which arrays are leaves, documents in which they are not, and arrays.
 const LEGACY_DOCUMENTS: u8 = 0xf0;
 const ARRAYS: u8 = 0xf2;
-/// What doubles are multiplied by, for control bytes from `0x90` on. `0x80` takes their bits.
+/// The scale factors of doubles, for control bytes from `0x90` on. `0x80` uses their raw bits.
 const SCALES: [f64; 5] = [1.0, 10.0, 100.0, 10_000.0, 100_000_000.0];
 /// The bytes of an ObjectId that deltas apply to, least significant first.
 const OBJECT_ID_BYTES: [usize; 7] = [11, 3, 10, 2, 9, 1, 0];

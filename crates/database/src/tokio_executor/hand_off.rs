@@ -1,4 +1,4 @@
-//! Gives up a runtime's worker thread only once a query turns out to be long.
+//! Hands off a runtime's worker thread only once a query turns out to be long.
 //!
 //! `block_in_place` wakes another thread to take over the worker's tasks, which costs more than a
 //! typical indexed query. It also cannot begin in the middle of a call. So the query runs as a

@@ -1,4 +1,4 @@
-//! The end of a transaction.
+//! Commit and abort.
 //!
 //! A commit runs independently of its request: if the request times out or loses its connection,
 //! the transaction is still decided exactly once. A retry gets the same outcome from this table or,
@@ -21,7 +21,7 @@ use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
 };
 
-/// Returns once the transaction is committed and visible. Asking again gives the same answer.
+/// Returns once the transaction is committed and visible. A retry gets the same outcome.
 pub async fn commit(
     context: &OperationContext<'_>,
     session: &[u8],
@@ -79,7 +79,7 @@ pub fn abort(database: &Database, session: &[u8], number: i64) -> Result<(), Err
     }
 }
 
-/// What the replicated state knows of a transaction that this member does not.
+/// Looks up the outcome of a transaction that is not in memory in the replicated session record.
 async fn recorded(
     context: &OperationContext<'_>,
     session: &[u8],
@@ -87,7 +87,7 @@ async fn recorded(
 ) -> Result<(), Error> {
     let database = context.database;
     let asked_in = database.topology.view();
-    // A leader that has confirmed its lead has applied whatever another may have committed.
+    // A leader that has confirmed its leadership has applied all commits of its predecessors.
     read_point::confirm(database, false, context.deadline).await?;
     let snapshot = database.node.reader().snapshot();
     let latest = snapshot.latest_transaction(session)?;
@@ -96,10 +96,10 @@ async fn recorded(
     fate(latest, number, has_led)
 }
 
-/// What a session's latest number, and whether that is committed, say of a transaction. Where they
-/// do not say that it is, only a member that has led all the while knows that it never will be: one
-/// that was deposed was told by its successor what to read, and the commit may still be on its way
-/// there.
+/// Derives a transaction's outcome from its session's latest number and whether that committed. If
+/// no commit is recorded, only a member that was the leader throughout (`has_led`) knows that there
+/// will be none. A deposed leader got its read index from its successor, where the commit may still
+/// be in flight.
 fn fate(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
     match latest {
         Some((latest, true)) if latest == number => Ok(()),
@@ -109,7 +109,7 @@ fn fate(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), E
     }
 }
 
-/// Ends the transaction, whatever becomes of those who wait for it.
+/// Commits the transaction and publishes the outcome, even if no request waits for it any more.
 async fn decide(database: Arc<Database>, transaction: Arc<SessionTransaction>) {
     let undecided = Undecided {
         database: &database,
@@ -117,7 +117,7 @@ async fn decide(database: Arc<Database>, transaction: Arc<SessionTransaction>) {
         is_over: false,
     };
     let work = transaction.work.lock().await.take();
-    // What they have read is known once they are closed.
+    // The read set is complete only once the transaction's cursors are closed.
     let cursors = &database.cursors;
     cursors.close_transaction(&transaction.session, transaction.number);
     let outcome = match work {
@@ -127,7 +127,7 @@ async fn decide(database: Arc<Database>, transaction: Arc<SessionTransaction>) {
     undecided.finish(outcome);
 }
 
-/// Tells those who wait, also if the work for it came to nothing.
+/// Publishes a commit's outcome to its waiters: unknown, if it is dropped before `finish`.
 struct Undecided<'a> {
     database: &'a Database,
     transaction: &'a SessionTransaction,
@@ -148,7 +148,7 @@ impl Undecided<'_> {
         };
         transactions.note_end(transaction, ending);
         match ending {
-            // The log knows, or will: it is asked next time.
+            // A retry looks up the outcome in the replicated state.
             Outcome::Unknown => transactions.forget(transaction),
             Outcome::Committed | Outcome::Aborted => transactions.close(transaction),
         }
@@ -205,7 +205,7 @@ async fn write(
         let asked_in = database.topology.view();
         let condition = reads.as_ref().map(Reads::condition);
         let unpaused = database.claims.admit(&namespaces).await;
-        // Once asked for, a commit is not given up.
+        // A requested commit cannot be interrupted.
         let admitted = database.fsync_lock.admit(database, || None).await?;
         cluster_time::catch_up(database).await;
         let id = transaction.id;
@@ -230,7 +230,7 @@ async fn write(
                 return Err(ErrorKind::OutcomeUnknown.into());
             }
             ProposeOutcome::TransactionOvertaken => return Err(write_conflict()),
-            // Another ends, and has the collection to itself for that moment.
+            // Another transaction holds the collection exclusively while it commits.
             ProposeOutcome::HeldBy(holder) => {
                 let transactions = &database.transactions;
                 transactions.await_end(holder, HOLDER_PATIENCE).await;

@@ -1,15 +1,15 @@
-//! The transactions of this member's clients, by session: begun, gone on with, ended.
+//! The transaction coordinator: this member's transactions, by session.
 //!
 //! Open transactions exist only in the primary's memory. Their writes enter the log at commit, and
 //! until then are visible only to their own session. A failover aborts them all, and drivers retry
 //! them.
 //!
-//! - `session_transaction`: one of them, and the stages it goes through.
+//! - `session_transaction`: one transaction and its stages.
 //! - `statement`: its reads and writes.
 //! - `savepoint`: partial rollback.
 //! - `ending`: commit and abort.
-//! - `strict`: what makes them as if they had run one after the other.
-//! - `report`: what operators are told.
+//! - `strict`: read validation for strict serializability.
+//! - `report`: monitoring data.
 
 mod collection_lock;
 mod ending;
@@ -51,23 +51,23 @@ pub struct Transactions {
     on_end: OnceLock<EndObserver>,
     issued: AtomicU64,
     lifetime_s: AtomicU64,
-    /// Whether the table has any; so that other writes need not look.
+    /// The number of sessions in the table. While it is 0, lookups skip the lock.
     known: AtomicU64,
     /// Transactions begun since the start.
     pub started: AtomicU64,
-    /// Those that committed.
+    /// Transactions that committed.
     pub committed: AtomicU64,
-    /// Those that aborted, or whose outcome is unknown here.
+    /// Transactions that aborted, or whose outcome is unknown here.
     pub aborted: AtomicU64,
 }
 
 #[derive(Default)]
 struct Table {
-    /// The latest of each session, also for a while after it has ended.
+    /// The latest transaction of each session, kept for a while after it has ended.
     by_session: HashMap<Vec<u8>, Arc<SessionTransaction>>,
-    /// Those that are open.
+    /// The open transactions.
     by_id: BTreeMap<TransactionId, Arc<SessionTransaction>>,
-    /// The ids of the [`CollectionLock`]s, which the node takes for transactions.
+    /// The ids of the [`CollectionLock`]s, which the node treats as transactions.
     collection_locks: BTreeSet<TransactionId>,
 }
 
@@ -99,7 +99,7 @@ impl Transactions {
         }
     }
 
-    /// How long one may stay open.
+    /// How long a transaction may stay open.
     pub fn lifetime(&self) -> Duration {
         Duration::from_secs(self.lifetime_s.load(Ordering::Relaxed))
     }
@@ -120,17 +120,17 @@ impl Transactions {
         }
     }
 
-    /// Applies to those that are open too.
+    /// Sets the lifetime limit, also for transactions that are already open.
     pub fn set_lifetime(&self, lifetime: Duration) {
         self.lifetime_s.store(lifetime.as_secs(), Ordering::Relaxed);
     }
 
-    /// Those that are open, oldest first.
+    /// The open transactions, oldest first.
     pub fn open(&self) -> Vec<Arc<SessionTransaction>> {
         self.table.lock().by_id.values().cloned().collect()
     }
 
-    /// The latest of a session, if this member still knows it.
+    /// The latest transaction of a session, if it is still in the table.
     fn latest(&self, session: &[u8]) -> Option<Arc<SessionTransaction>> {
         if self.known.load(Ordering::Relaxed) == 0 {
             return None;
@@ -164,12 +164,12 @@ impl Transactions {
         Ok(())
     }
 
-    /// It is open no more; its session remembers it.
+    /// Removes a transaction from the open ones. It remains the latest of its session.
     fn close(&self, transaction: &SessionTransaction) {
         self.table.lock().by_id.remove(&transaction.id);
     }
 
-    /// Forgets it altogether: what became of it stands in the log.
+    /// Removes a transaction from both maps, so that the log determines its outcome.
     fn forget(&self, transaction: &SessionTransaction) {
         let mut table = self.table.lock();
         table.by_id.remove(&transaction.id);
@@ -185,7 +185,7 @@ impl Transactions {
         self.known.store(known, Ordering::Relaxed);
     }
 
-    /// Waits for a transaction's end, at most for `patience`; whether it has ended.
+    /// Waits at most `patience` for a transaction to end. Returns whether it has ended.
     pub async fn await_end(&self, id: TransactionId, patience: Duration) -> bool {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
@@ -212,8 +212,8 @@ impl Transactions {
     }
 }
 
-/// Ends what has been open for too long, and forgets what ended a while ago. Called from time to
-/// time.
+/// Aborts the transactions that exceed their lifetime, and removes those that ended a while ago.
+/// Called periodically.
 pub fn sweep(database: &Database) {
     let transactions = &database.transactions;
     let lifetime = transactions.lifetime();
@@ -238,14 +238,14 @@ pub fn abort_all(database: &Database) {
     }
 }
 
-/// Ends the open transactions of a session: its client is done with it, or somebody wants it gone.
+/// Aborts the open transaction of a session that was ended or killed.
 pub fn end_session(database: &Database, session: &[u8]) {
     if let Some(transaction) = database.transactions.latest(session) {
         abort_quietly(database, &transaction);
     }
 }
 
-/// Ends a transaction one of whose commands was killed, unless it is being committed.
+/// Aborts a transaction after one of its commands was killed, unless it is committing.
 pub fn kill(database: &Database, session: &[u8], number: i64) {
     let latest = database.transactions.latest(session);
     if let Some(transaction) = latest.filter(|latest| latest.number == number) {
@@ -253,7 +253,7 @@ pub fn kill(database: &Database, session: &[u8], number: i64) {
     }
 }
 
-/// A retryable write under a higher number says that the client has given up its transaction.
+/// Aborts the session's open transaction when a retryable write uses a higher number.
 pub fn supersede(database: &Database, session: &[u8], number: i64) {
     if let Some(transaction) = database.transactions.latest(session)
         && transaction.number < number
@@ -262,7 +262,7 @@ pub fn supersede(database: &Database, session: &[u8], number: i64) {
     }
 }
 
-/// Ends one, unless it is being committed: whose fate is the log's.
+/// Aborts a transaction unless it is committing, in which case the log decides its outcome.
 pub fn abort_quietly(database: &Database, transaction: &SessionTransaction) {
     if transaction.abort(no_such(transaction.number), database.runtime.now()) {
         database

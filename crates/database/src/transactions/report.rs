@@ -1,5 +1,4 @@
-//! What operators are told of transactions. `serverStatus`, `/metrics`, `$currentOp` and the log
-//! have it from here; the transactions themselves need none of it.
+//! Monitoring data on transactions for `serverStatus`, `/metrics`, `$currentOp` and the server log.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,7 +13,7 @@ use state_machine::{Transaction, timestamp_of};
 pub enum Outcome {
     /// It took effect.
     Committed,
-    /// It never will.
+    /// It did not take effect, and never will.
     Aborted,
     /// Leadership was lost during the commit; the log decides.
     Unknown,
@@ -27,24 +26,24 @@ pub struct Client {
     pub connection: i64,
     /// Its address.
     pub peer: SocketAddr,
-    /// The name that its application gave.
+    /// The application name from its handshake.
     pub app_name: Option<String>,
 }
 
-/// How far one transaction has come, for those who look on.
+/// The progress of one transaction, for monitoring.
 #[derive(Debug, Default)]
 pub struct Progress {
     read_time: Mutex<Option<Timestamp>>,
     documents: AtomicU64,
     bytes: AtomicU64,
     memory_bytes: AtomicUsize,
-    /// What its statements took, those that have ended.
+    /// The total duration of its finished statements.
     active_micros: AtomicU64,
     client: Mutex<Option<Client>>,
 }
 
 impl Progress {
-    /// A statement has done its work on the transaction.
+    /// Updates the counters after a statement.
     pub(super) fn note_work(&self, transaction: &Transaction) {
         let (documents, bytes) = (transaction.documents(), transaction.bytes());
         *self.read_time.lock() = Some(transaction.view().read_time());
@@ -59,7 +58,8 @@ impl Progress {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    /// A statement on `connection` has ended after so long. `client` describes a new connection.
+    /// Records that a statement on `connection` took `elapsed`. `client` describes a new
+    /// connection.
     pub fn note_statement(
         &self,
         elapsed: Duration,
@@ -79,12 +79,12 @@ impl Progress {
         self.read_time.lock().unwrap_or(timestamp_of(0))
     }
 
-    /// Documents that it has written, as often as it did.
+    /// The number of document writes, including repeated writes of one document.
     pub fn documents(&self) -> u64 {
         self.documents.load(Ordering::Relaxed)
     }
 
-    /// Bytes that it holds in memory for what it has written.
+    /// The size of its buffered writes.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -94,11 +94,12 @@ impl Progress {
         self.client.lock().clone()
     }
 
-    /// How it has spent the time that it is open, if its last command runs for so long.
+    /// Splits the time that it has been `open` into active and inactive time. `running` is the
+    /// duration of its current command.
     pub fn times(&self, open: Duration, running: Duration) -> Times {
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
         let ended = Duration::from_micros(self.active_micros.load(Ordering::Relaxed));
-        // The first command is older than its transaction.
+        // The first command starts before its transaction does.
         let active_micros = micros(ended.saturating_add(running).min(open));
         Times {
             active_micros,
@@ -107,10 +108,10 @@ impl Progress {
     }
 }
 
-/// Whole microseconds, which together are the time that a transaction is open.
+/// The time that a transaction has been open, split into two parts, in microseconds.
 pub struct Times {
-    /// Its commands ran.
+    /// Time spent running its commands.
     pub active_micros: i64,
-    /// It waited for its client.
+    /// Time spent waiting for its client.
     pub inactive_micros: i64,
 }

@@ -19,22 +19,22 @@ use crate::{
     Resource,
 };
 
-/// How far a transaction is. It only goes on from one to a later one.
+/// The stage of a transaction. It only advances.
 #[derive(Debug, Clone)]
 pub enum Stage {
     /// Statements may follow.
     Open,
-    /// Its end is on its way to the log: nothing but the log decides what becomes of it.
+    /// The commit is in progress, and the transaction can no longer be aborted.
     Committing,
-    /// All of it is there.
+    /// All of its writes are applied.
     Committed,
-    /// Nothing of it will ever be there; or, if the failure says so, nobody here knows.
+    /// It was aborted or, if the error says so, its outcome is unknown here.
     Ended(Error),
 }
 
 /// The latest transaction of a session.
 pub struct SessionTransaction {
-    /// Its name in the leader's lock table.
+    /// Its id in the leader's lock table.
     pub id: TransactionId,
     /// The id of its session.
     pub session: Vec<u8>,
@@ -44,7 +44,7 @@ pub struct SessionTransaction {
     pub began: Instant,
     /// The same in milliseconds since 1970.
     pub began_ms: i64,
-    /// What monitoring shows of it.
+    /// Its monitoring data.
     pub progress: Progress,
     /// The user who began it.
     pub owner: Option<Principal>,
@@ -55,24 +55,24 @@ pub struct SessionTransaction {
     stage: watch::Sender<(Stage, Option<Instant>)>,
     /// The log index of its commit, if it has written anything.
     pub(super) commit_index: OnceLock<u64>,
-    /// `None` once it has ended. Held by the statement that runs.
+    /// `None` once it has ended. Locked by the running statement.
     pub(super) work: Mutex<Option<Work>>,
 }
 
 /// The right to move a transaction to a newer snapshot. At most one is issued per transaction.
 pub(super) struct Restart(());
 
-/// What an open transaction has done.
+/// The state of an open transaction.
 pub(super) struct Work {
-    /// The term in which it began, and has to end.
+    /// The term in which it began, and must commit.
     pub term: u64,
     pub transaction: Transaction,
-    /// What it holds, of the memory that sorts and groups have.
+    /// Its share of the query memory pool.
     pub memory: MemoryShare,
 }
 
 impl SessionTransaction {
-    /// What its commands call it.
+    /// The session id and transaction number that identify it in commands.
     pub fn name(&self) -> (Vec<u8>, i64) {
         (self.session.clone(), self.number)
     }
@@ -88,14 +88,14 @@ impl SessionTransaction {
         self.may_restart.store(false, Ordering::SeqCst);
     }
 
-    /// Fixes the snapshot for everyone but the caller, if it was not fixed before.
+    /// Fixes the snapshot. If it was not fixed before, the caller may still restart once.
     pub(super) fn take_restart(&self) -> Option<Restart> {
         self.may_restart
             .swap(false, Ordering::SeqCst)
             .then_some(Restart(()))
     }
 
-    /// When it came to its end, if it has.
+    /// The time at which it ended, if it has.
     pub(super) fn ended_at(&self) -> Option<Instant> {
         self.stage.borrow().1
     }
@@ -107,7 +107,7 @@ impl SessionTransaction {
         ended.map_or(Stage::Ended(no_such(self.number)), |stage| stage.0.clone())
     }
 
-    /// Goes from the open stage to a later one; false if it is not open.
+    /// Advances from the open stage to `next`. Returns false if the transaction is not open.
     fn leave_open(&self, next: Stage, ended_at: Option<Instant>) -> bool {
         self.stage.send_if_modified(|(stage, ended)| {
             let is_open = matches!(stage, Stage::Open);
@@ -119,17 +119,19 @@ impl SessionTransaction {
         })
     }
 
-    /// Ends it with this answer to whatever comes later, unless it has ended or is being committed.
+    /// Aborts an open transaction with `failure` as its outcome. Returns false if it has ended or
+    /// is committing.
     pub(super) fn abort(&self, failure: Error, now: Instant) -> bool {
         let is_aborted = self.leave_open(Stage::Ended(failure), Some(now));
-        // A statement that still runs gives it up itself.
+        // Otherwise the running statement releases the state.
         if is_aborted && let Ok(mut work) = self.work.try_lock() {
             *work = None;
         }
         is_aborted
     }
 
-    /// From here on nobody can abort it; false if somebody has, or has asked for the same before.
+    /// Starts the commit, which rules out an abort. Returns false if the transaction was aborted or
+    /// its commit has already started.
     pub(super) fn begin_commit(&self) -> bool {
         self.leave_open(Stage::Committing, None)
     }
@@ -138,7 +140,7 @@ impl SessionTransaction {
         self.stage.send_replace((stage, Some(now)));
     }
 
-    /// Runs a statement on it, after others that still run.
+    /// Runs a statement, after any that are still running.
     pub(super) async fn with_work<T>(
         &self,
         run: impl AsyncFnOnce(&mut Work) -> Result<T, Error>,
@@ -155,7 +157,7 @@ impl SessionTransaction {
         result
     }
 
-    /// What it sees.
+    /// The transaction's snapshot with its own writes.
     pub async fn view(&self) -> Result<TransactionView, Error> {
         self.with_work(async |work| Ok(work.transaction.view().clone()))
             .await
@@ -172,7 +174,7 @@ impl Work {
         }
     }
 
-    /// Reads a newer state, as if nothing had been done yet.
+    /// Discards the work so far and moves to a newer snapshot.
     pub(super) fn restart(&mut self, _: Restart, snapshot: Snapshot) {
         self.transaction.restart(snapshot);
     }
@@ -194,7 +196,7 @@ pub(super) async fn begin(
 ) -> Result<Arc<SessionTransaction>, Error> {
     let (database, concern) = (context.database, context.read_concern);
     let id = database.transactions.next_id();
-    // Ended again if the client does not wait for it.
+    // Ends the transaction in the node if this function fails or is cancelled.
     let guard = EndUnlessKept {
         database,
         id: Some(id),
@@ -263,7 +265,7 @@ pub(super) async fn start(
     }
 }
 
-/// The newest state, or that of the time which the client asks for.
+/// The newest snapshot, or the one at the requested cluster time.
 fn snapshot(
     database: &Database,
     concern: ReadConcern,

@@ -1,10 +1,10 @@
-//! What the commands of a transaction do: reads of its view, and writes that stay with it.
+//! The statements of a transaction: reads of its view, and writes that are buffered in it.
 //!
 //! A write is evaluated and applied to the transaction's view like any other write, and kept once
-//! the leader has given the documents it changes to the transaction. If somebody else has them, the
-//! transaction is a matter of its client, which runs it again; but while no statement has a result,
-//! the first waits a moment for the other and is planned again on a newer snapshot. A transaction
-//! that holds a lock never waits for another, so there are no deadlocks.
+//! the leader has locked the changed documents for the transaction. On a conflict the transaction
+//! aborts, and its client retries it. But while no statement has a result, the first one briefly
+//! waits for the lock holder and is planned again on a newer snapshot. A transaction that holds a
+//! lock never waits for another, so there are no deadlocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,19 @@ use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
 use crate::{Database, Error, ErrorKind, OperationContext, Resource, write_path};
 
-/// How long a transaction that has lost a document stays away before its client hears of it: until
-/// the winner has ended, or for so long. Else both would only get in each other's way again.
+/// The longest time that a write conflict is withheld from the client while the winning transaction
+/// is still open. An immediate retry would only conflict again.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a first statement waits for one other transaction. Who means to commit is done by then;
-/// who is not may well wait for this very client.
+/// How long a first statement waits for one lock holder. A holder that is about to commit has done
+/// so by then; any other may be waiting for this same client.
 const FIRST_PATIENCE: Duration = Duration::from_millis(500);
-/// How long a first statement gives way to a slow write outside transactions.
+/// How long a first statement yields to a slow write outside transactions.
 const FIRST_YIELD_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often a first statement begins anew behind others.
+/// How often a first statement retries to acquire its locks.
 const FIRST_TRIES_MAX: u32 = 100;
-/// Documents up to which a write is evaluated at once.
+/// A write of up to this many documents is evaluated without a prior hand-off.
 pub(super) const SHORT_DOCUMENTS_MAX: usize = 16;
-/// Memory up to which transactions are not counted.
+/// A transaction that uses at most this much memory is not charged to the pool.
 pub(super) const UNCOUNTED_BYTES: usize = 4 << 10;
 
 /// What a read sees that is a part of the transaction.
@@ -46,7 +46,7 @@ pub async fn view(transaction: &SessionTransaction) -> Result<TransactionView, E
     transaction.view().await
 }
 
-/// Runs a command as a part of the transaction. An empty answer to a write means: plan it again.
+/// Runs a command in the transaction. An empty write reply means that it must be planned again.
 pub async fn execute(
     context: &OperationContext<'_>,
     transaction: &Arc<SessionTransaction>,
@@ -77,12 +77,12 @@ pub async fn execute(
     }
 }
 
-/// What became of a write.
+/// The outcome of a write in a transaction.
 enum Written {
     Kept(Reply),
-    /// The transaction reads a newer state.
+    /// The transaction has restarted on a newer snapshot.
     Restarted,
-    /// Somebody else has written to one of the documents: this one, if it is still open.
+    /// A write conflict, with the lock holder to wait for, if any.
     Lost(Option<TransactionId>),
 }
 
@@ -113,9 +113,9 @@ async fn write(
     let read_index = work.transaction.view().read_index();
     let written = executed.written.clone();
     if written.documents.is_empty() && written.collections.is_empty() {
-        // Nothing that anybody else could have: a collection, or nothing at all.
+        // Nothing needs a lock: the command at most created a collection.
         let reply = executed.reply.clone();
-        // The client hears of it all the same, and a collection must not get lost.
+        // The client still sees the result, so a created collection must be kept.
         work.transaction.keep(executed);
         check_size(database, transaction, work)?;
         return Ok(Written::Kept(reply));
@@ -146,7 +146,7 @@ async fn write(
     }
 }
 
-/// Whether evaluating it takes no longer than moving this thread's other tasks elsewhere.
+/// Whether evaluating the command costs no more than handing off this thread's other tasks.
 fn is_short(command: &Command) -> bool {
     let Command::Write(write) = command else {
         return false;
@@ -163,7 +163,7 @@ fn is_short(command: &Command) -> bool {
     named.sum::<usize>() <= SHORT_DOCUMENTS_MAX
 }
 
-/// Takes the documents as soon as they are free, and reads what they are by then.
+/// Locks the documents as soon as they are free, and restarts on a newer snapshot.
 async fn lock_and_restart(
     database: &Database,
     transaction: &SessionTransaction,
@@ -233,7 +233,7 @@ async fn hold_without_yielding(
     }
 }
 
-/// Numbers of a field that counts up are everybody's: an aborted transaction leaves a gap.
+/// Reserves auto-increment values outside the transaction, so an abort leaves a gap.
 async fn draw_numbers(
     database: &Database,
     work: &mut Work,
@@ -254,7 +254,7 @@ async fn draw_numbers(
     }
 }
 
-/// Outside transactions, asking for a collection that is there already is no error.
+/// Rejects the creation of an existing collection, which is an error only in a transaction.
 fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Error> {
     let Command::CreateCollection { namespace, .. } = command else {
         return Ok(());
@@ -296,7 +296,7 @@ fn check_time_series(transaction: &Transaction, command: &Command) -> Result<(),
     })
 }
 
-/// Indexes can be made on collections that the transaction has made.
+/// A transaction may create indexes only on collections that it has created.
 fn check_indexes(transaction: &Transaction, command: &Command, reply: &Reply) -> Result<(), Error> {
     let Command::CreateIndexes { namespace, .. } = command else {
         return Ok(());

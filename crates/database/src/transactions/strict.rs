@@ -1,10 +1,10 @@
-//! Transactions that are as if they had run one after the other, in the order in which they ended.
+//! Read validation for strictly serializable transactions, which are serialized in commit order.
 //!
-//! What such a transaction has read must still be so when it ends. Single documents the leader compares
-//! by what writers name. For what it has read through, the changes since are looked at here, before and
-//! after each: who enters, leaves or was in such a stretch has changed what was read. Between that look
-//! and the end's place in the log others may write again; after a few looks the transaction has those
-//! collections to itself for a moment.
+//! Everything that such a transaction has read must be unchanged at its commit. The leader
+//! validates point reads against the keys that writers report. Range reads are validated here: a
+//! later change conflicts if its document is in a scanned range before or after it. Other clients
+//! may write again between this validation and the commit's position in the log, so after a few
+//! attempts the transaction briefly locks those collections.
 
 use std::sync::Arc;
 
@@ -19,12 +19,12 @@ use super::{SessionTransaction, write_conflict};
 use crate::read_point::wait_applied_as_leader;
 use crate::{Database, Error, ErrorKind};
 
-/// Bytes of changes looked at in one go.
+/// Bytes of change history that are validated at once.
 const LOOK_BYTES: usize = 1 << 20;
-/// Looks before others have to wait.
+/// Validation attempts before the collections are locked.
 const LOOKS_MAX: u32 = 3;
 
-/// Sees to it that what was read stays so.
+/// The read set of a strict transaction, and the progress of its validation.
 pub(super) struct Reads {
     reads: TransactionReads,
     read_index: u64,
@@ -33,7 +33,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// `None` where the transaction need not be strict.
+    /// `None` if the transaction is not strict.
     pub(super) fn of(transaction: &Transaction) -> Option<Reads> {
         let read_index = transaction.view().read_index();
         Some(Reads {
@@ -52,7 +52,7 @@ impl Reads {
         }
     }
 
-    /// Looks at what has changed up to `log_end`.
+    /// Validates the reads against the changes up to `log_end`.
     pub(super) async fn check_again(
         &mut self,
         database: &Database,
@@ -68,7 +68,7 @@ impl Reads {
             };
             match hold(database, open.id, None, &places).await {
                 HoldOutcome::Held { log_end: held_at } => log_end = held_at,
-                // The next look finds what that one has written.
+                // The next validation covers the holder's writes.
                 HoldOutcome::HeldBy(holder) => {
                     let lifetime = database.transactions.lifetime();
                     database.transactions.await_end(holder, lifetime).await;
@@ -79,7 +79,7 @@ impl Reads {
         wait_applied_as_leader(database, log_end).await?;
         while self.checked < log_end && !self.reads.places.is_empty() {
             let batch = database.node.changes_after(self.checked, LOOK_BYTES);
-            // So much was written that it is not kept any more.
+            // The history no longer reaches back that far.
             let batch = batch.map_err(|_| write_conflict())?;
             for (index, record) in &batch.records {
                 let changed = ChangedEntry::decode(record).map_err(|error| {
@@ -96,7 +96,7 @@ impl Reads {
     }
 }
 
-/// Refuses the transaction if this has changed what it has read.
+/// Fails if `change` affects data that the transaction has read.
 fn check(
     database: &Database,
     transaction: &Transaction,
@@ -116,7 +116,7 @@ fn check(
             [stored(index - 1, id)?, stored(index, id)?]
         }
         ChangeKind::Delete { id, .. } => [stored(index - 1, id.as_raw_bson_ref())?, None],
-        // The leader knows of collections that came, went, or have other rules.
+        // The leader itself detects created, dropped and modified collections.
         _ => [None, None],
     };
     for image in images.into_iter().flatten() {

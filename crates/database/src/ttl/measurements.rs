@@ -18,7 +18,7 @@ use state_machine::{
 use crate::write_path::{propose, unexpected};
 use crate::{Database, Error, containment};
 
-/// Measurements that one command names.
+/// Measurements per command.
 const BATCH_MEASUREMENTS: usize = 1_000;
 
 /// The expiry of one collection during one pass.
@@ -69,7 +69,8 @@ impl Expiry {
         Ok(all)
     }
 
-    /// Deletes a batch and returns how many went; `None` when this pass is over.
+    /// Deletes a batch and returns the number of deleted measurements; `None` when this pass is
+    /// over.
     pub async fn step(&mut self, database: &Database) -> Result<Option<u64>, Error> {
         let candidates = self.next_batch(database).await?;
         if candidates.is_empty() || !self.is_current(database) {

@@ -19,19 +19,19 @@ use crate::Database;
 
 #[derive(Default)]
 pub(crate) struct BlockedWriters {
-    /// The transaction that each waiter last found in its way, by document and waiter. `None`
-    /// for a write that commits have invalidated.
+    /// The transaction that last blocked each waiter, by document and waiter. `None` for a write
+    /// that commits have invalidated.
     holders: Mutex<BTreeMap<(u64, u64), Option<TransactionId>>>,
     changed: Notify,
     issued: AtomicU64,
 }
 
-/// One write's claim to the next turn; given up when it is dropped.
+/// One write's reservation of the next turn; released when it is dropped.
 pub(super) struct Waiter<'a> {
     writers: &'a BlockedWriters,
     id: u64,
     documents: Vec<u64>,
-    /// The holder that had ended when the last wait did.
+    /// The last holder that this waiter saw end.
     ended: Option<TransactionId>,
 }
 
@@ -45,8 +45,8 @@ impl BlockedWriters {
         }
     }
 
-    /// Waits while a write of one of these documents is about to take its turn. False if one still is
-    /// after `timeout`.
+    /// Waits while a write of one of these documents is about to take its turn. Returns false on
+    /// timeout.
     pub(crate) async fn yield_to(
         &self,
         database: &Database,

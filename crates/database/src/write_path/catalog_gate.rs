@@ -1,9 +1,9 @@
 //! Checks a command's expectations on the leader, for a cluster whose formats cannot carry them.
 //!
-//! The applied catalog is what the entry will meet only if no change of the catalog is in flight.
-//! So below feature level 9, such a change and a command with expectations are never proposed at
-//! the same time. Unlike the check in apply, this misses a change that an earlier leader proposed,
-//! one whose client has stopped waiting, and the rename that ends `convertToCapped`.
+//! The entry is applied to the current catalog only if no catalog change is in flight. So below
+//! feature level 9, such a change and a command with expectations are never proposed at the same
+//! time. Unlike the check in apply, this misses a change that an earlier leader proposed, one whose
+//! client has stopped waiting, and the rename that ends `convertToCapped`.
 
 use state_machine::{Command, CommandError, FEATURE_LEVEL_IDENTITIES};
 use tokio::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};

@@ -9,7 +9,7 @@ use state_machine::{Namespace, Watch};
 
 use crate::Database;
 
-/// A watch knows the proposals of this member, so it is complete only within one term.
+/// A watch sees only this member's proposals, so it is complete only within one term.
 #[derive(Default)]
 pub(super) struct ClaimWatch(Mutex<Option<(Term, Arc<Watch>)>>);
 

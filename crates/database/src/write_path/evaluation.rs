@@ -22,9 +22,9 @@ use crate::{Error, ErrorKind, OperationContext, Runtime};
 /// a pause of those writers.
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
-/// Evaluations that are in vain before a write keeps others from causing that again.
+/// Wasted evaluations after which a write holds the gates or reserves its documents.
 const SETBACKS_MAX: u32 = 2;
-/// The least bound on the pending versions: two of the largest documents.
+/// The lower bound of the memory limit on pending versions: two of the largest documents.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
@@ -35,12 +35,13 @@ pub(super) struct Attempts<'a> {
     invalidated: u32,
     /// Evaluations after which a gate was closed.
     denied: u32,
-    /// What the last attempt has read; known if it waits for locks or was invalidated before.
+    /// The documents that the last attempt read; recorded if it waits for locks or was invalidated
+    /// before.
     documents: Vec<u64>,
     reservation: Option<Waiter<'a>>,
 }
 
-/// An entry on its way.
+/// A submitted entry whose outcome is pending.
 pub(super) struct Submitted<'a> {
     pub outcome: Outcome,
     pub outcomes: Outcomes,
@@ -213,7 +214,7 @@ impl<'a> Attempts<'a> {
     }
 }
 
-/// Fails if an evaluation was interrupted: a filter that could not go on has not matched.
+/// Fails if an evaluation was interrupted, because an interrupted filter reports no match.
 pub(crate) fn check_not_cut_short(context: &OperationContext<'_>) -> Result<(), Error> {
     if !context.caller.is_cut_short() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! What a proposal must pass: a claim's pause of its collection, and `fsyncLock`.
+//! The gates that a proposal must pass: a claim's pause of its collection, and `fsyncLock`.
 
 use state_machine::{Command, Namespace};
 use tokio::sync::RwLockReadGuard;

@@ -84,7 +84,7 @@ impl Parts {
             }
             let is_short = results.len() < proposed.statements.len();
             if (failed && ordered) || (is_short && context.transaction.is_some()) {
-                // The planner takes care of the statements that have no result.
+                // The planner handles the statements that have no result.
                 self.remaining.clear();
             } else if is_short && !is_suspended {
                 // Planning them again would repeat their searches at every busy latch.
@@ -107,7 +107,8 @@ impl Parts {
         }
     }
 
-    /// Gives up the later parts. The planner continues a suspended statement, with their candidates too.
+    /// Discards the later parts and appends their candidates to `unreached`, with which the planner
+    /// continues the suspended statement.
     fn return_candidates(&mut self, unreached: &mut Vec<RawBson>) {
         while let Some(Split::Documents(mut part)) = self.remaining.pop() {
             if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =

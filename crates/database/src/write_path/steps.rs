@@ -1,4 +1,4 @@
-//! Drives a [`WritePlanner`]: gives it snapshots, proposes its commands and hands back the replies.
+//! Drives a [`WritePlanner`]: supplies snapshots, proposes its commands and returns the replies.
 
 use std::sync::atomic::Ordering;
 
@@ -10,10 +10,10 @@ use super::parts::Parts;
 use super::unconfirmed::Unconfirmed;
 use crate::{Database, Error, ErrorKind, OperationContext, capped, read_point};
 
-/// MongoDB's number for the error of a statement that the deadline prevented.
+/// MongoDB's error code for a statement that did not run before the deadline.
 const MAX_TIME_EXPIRED: i32 = 50;
 
-/// Runs a plan to its end.
+/// Runs a plan to completion.
 pub async fn run(
     context: &OperationContext<'_>,
     planner: WritePlanner,
@@ -21,7 +21,7 @@ pub async fn run(
     run_after(context, planner, false).await
 }
 
-/// Runs a plan to its end, after others of the same request that may have changed something.
+/// Runs a plan to completion, after earlier plans of the same request that may have written.
 pub async fn run_after(
     context: &OperationContext<'_>,
     mut planner: WritePlanner,
@@ -52,7 +52,7 @@ async fn run_steps(
     capped::reject_in_transaction(context, &mut planner).await?;
     let mut searching = false;
     let at_most_once = context.is_retryable;
-    // Nothing of a transaction lasts before its end.
+    // A transaction's writes are not durable before its commit.
     let lasts = context.transaction.is_none();
     anything_applied &= lasts;
     if anything_applied {
@@ -69,7 +69,7 @@ async fn run_steps(
         {
             transaction.fix_snapshot();
         }
-        // A search that could not go on has not found all that it should.
+        // An interrupted search may have missed matches.
         if searching && context.caller.is_cut_short() {
             return Err(match anything_applied {
                 true => after_a_part(ErrorKind::Interrupted.into(), at_most_once),
@@ -135,8 +135,8 @@ async fn run_steps(
     }
 }
 
-/// A failure that came after a part of the command was applied. To run the command again is safe
-/// only where the session remembers that part: otherwise nothing may invite the driver to it.
+/// Adjusts an error that occurred after part of the command was applied. A retry is safe only if
+/// the session has recorded that part, so otherwise the error is not marked retryable.
 pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
     failure.nothing_written = false;
     if !at_most_once {
@@ -145,7 +145,7 @@ pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
     failure
 }
 
-/// Looking for candidates may take long; naming documents does not.
+/// Runs the planner's next step. Only a search for candidates can be long enough for a hand-off.
 fn next_step(
     database: &Database,
     planner: &mut WritePlanner,

@@ -13,14 +13,14 @@ use crate::testing::{runtime, status};
 use crate::tests_cluster::{options, with_cluster};
 use crate::topology::{Topology, View};
 
-/// Whether nothing has to be waited for.
+/// Whether `settle` returns without waiting.
 async fn is_settled(topology: &Topology, asked_in: &View) -> bool {
     let settling = pin!(topology.settle(asked_in));
     settling.poll(&mut Context::from_waker(Waker::noop())) == Poll::Ready(())
 }
 
-/// A write that a follower refused just before it was elected waited half a second for the new
-/// primary to be deposed.
+/// A write that was rejected just before this member's election must not wait for the new primary
+/// to be deposed.
 #[tokio::test]
 async fn a_refusal_from_before_an_election_is_not_waited_on() {
     let topology = Topology::new("127.0.0.1:1".to_owned(), runtime());
@@ -73,7 +73,7 @@ fn timestamps_do_not_repeat() {
     assert_eq!(pairs, [(5, 1), (5, 2), (5, 3), (6, 1)]);
 }
 
-/// The second chunk of an `updateMany` is turned away: running it again would repeat the first.
+/// The second chunk of an `updateMany` is rejected: a retry would repeat the first.
 #[test]
 fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
     let failure = after_a_part(Resource::Queue.into(), false);

@@ -1,4 +1,4 @@
-//! Searched writes on three members that are stepped by hand.
+//! Writes that search for their documents, on a manually stepped three-member cluster.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -10,7 +10,7 @@ use query::write::{UpdateStatement, WritePlanner};
 use crate::ErrorKind;
 use crate::tests_cluster::{depose, insert, options, with_cluster, write};
 
-/// Adds 10 to `k` in the documents that have this one.
+/// Adds 10 to the field `k` of the documents in which it has this value.
 fn update(k: i32) -> WritePlanner {
     let statement = UpdateStatement {
         filter: rawdoc! { "k": k },

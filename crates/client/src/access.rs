@@ -1,5 +1,4 @@
-//! A cluster as somebody may enter it: where its members are, how connections to them are
-//! encrypted, and who logs in.
+//! The settings for connecting to a cluster: seed hosts, TLS and credentials.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +10,22 @@ use super::address::Login;
 use super::log_in::{Credentials, Learned};
 use super::{ClientError, Connection, ConnectionString, Encryption, Password};
 
-/// A cluster and the way in. Clones share what a login has computed.
+/// Connection settings for a cluster. Clones share the cached SCRAM mechanism and keys.
 #[derive(Clone)]
 pub struct Access {
-    /// `HOST:PORT` of the members that are known beforehand.
+    /// `HOST:PORT` of each seed.
     pub hosts: Vec<String>,
-    /// The replica-set name that every member must bear, when one was asked for.
+    /// The replica set name that every member must report, if one was given.
     pub replica_set: Option<String>,
-    /// How long to look for a primary, and to repeat commands.
+    /// The timeout for finding a primary, and for retrying commands.
     pub patience: Duration,
     credentials: Option<Arc<Credentials>>,
     tls: Option<ClientTls>,
 }
 
 impl Access {
-    /// The way in that a connection string describes; reads the files it names. `password` is called
-    /// if it names a user without one.
+    /// Builds the settings from a connection string, and loads its TLS files. `password` is called
+    /// if the string has a user without a password.
     pub fn new<E: From<TlsError>>(
         uri: &ConnectionString,
         patience: Duration,
@@ -60,12 +59,12 @@ impl Access {
         })
     }
 
-    /// Who logs in, if anybody does.
+    /// The credentials, if authentication is configured.
     pub fn credentials(&self) -> Option<&Arc<Credentials>> {
         self.credentials.as_ref()
     }
 
-    /// The encryption of a new connection to `HOST:PORT`, if there is to be any.
+    /// The TLS session for a new connection to `HOST:PORT`, if TLS is enabled.
     pub fn encryption(&self, address: &str) -> Result<Option<Encryption>, ClientError> {
         let begun = self.tls.as_ref().map(|tls| Encryption::begin(tls, address));
         begun.transpose().map_err(|error| ClientError::Encryption {

@@ -1,9 +1,9 @@
-//! Connection strings: `mongodb://[USER[:PASSWORD]@]HOST:PORT[,HOST:PORT…][/database][?options]`,
-//! read as drivers do ("Connection String Spec" and "Driver Authentication" of
-//! mongodb/specifications). Options that mean nothing here are for drivers and are passed over.
+//! Parses connection strings as drivers do ("Connection String Spec" and "Driver Authentication" of
+//! mongodb/specifications):
+//! `mongodb://[USER[:PASSWORD]@]HOST:PORT[,HOST:PORT…][/database][?options]`. Options that this
+//! client does not use are ignored.
 //!
-//! The text may hold a password. So an error repeats nothing of it but hosts and the names of
-//! options.
+//! The string may contain a password, so errors quote only hosts and option names.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +14,9 @@ use wire_protocol::scram::Mechanism as ScramMechanism;
 use super::password::Password;
 
 const PORT_DEFAULT: u16 = 27017;
-/// The database of users who belong to none.
+/// The default authentication database.
 const SOURCE_DEFAULT: &str = "admin";
-/// Where users are looked up whom something else than a password identifies.
+/// The authentication database of users that do not authenticate with a password.
 const SOURCE_EXTERNAL: &str = "$external";
 /// Pairs of options that control the same setting, and must agree if both are given.
 const OVERLAPPING: [(&str, &str); 3] = [
@@ -25,43 +25,43 @@ const OVERLAPPING: [(&str, &str); 3] = [
     ("tlsInsecure", "tlsAllowInvalidHostnames"),
 ];
 
-/// Where a cluster may be found, and how it lets its users in.
+/// A parsed connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionString {
     /// `HOST:PORT` of each seed.
     pub hosts: Vec<String>,
     /// The database named in the path.
     pub database: Option<String>,
-    /// The replica-set name, when given.
+    /// The replica set name, if given.
     pub replica_set: Option<String>,
-    /// Whom to log in as; nobody: no login.
+    /// The credentials; `None` for no authentication.
     pub login: Option<Login>,
-    /// How connections are encrypted, if they are.
+    /// The TLS options, if TLS is enabled.
     pub tls: Option<ClientOptions>,
 }
 
-/// Whom to log in as, and what proves it.
+/// The user and authentication method of a connection string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Login {
-    /// A password, which may have to be asked for.
+    /// SCRAM authentication. The password may require a prompt.
     Password {
         /// The user name.
         user: String,
         /// The password, if the connection string contains it.
         password: Option<Password>,
-        /// The database that the user belongs to.
+        /// The authentication database.
         source: String,
-        /// The best that the server offers this user, unless given.
+        /// If `None`, the strongest mechanism that the server offers for this user.
         mechanism: Option<ScramMechanism>,
     },
-    /// The certificate of the encrypted connection; the server knows its user's name from it.
+    /// X.509 authentication. The server derives the user name from the client certificate.
     Certificate {
         /// The subject, if the connection string names it.
         user: Option<String>,
     },
 }
 
-/// Why a connection string cannot be used.
+/// An invalid connection string.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum ConnectionStringError {
@@ -110,7 +110,7 @@ impl std::str::FromStr for ConnectionString {
         };
         let hosts = hosts.split(',').map(host).collect::<Result<_, _>>();
         let hosts = hosts.map_err(|error| match user_info.is_none() && tail.contains('@') {
-            // What looks like a host is the beginning of a password.
+            // The invalid host is probably the start of an unescaped password.
             true => ConnectionStringError::UserInfo,
             false => error,
         })?;
@@ -139,7 +139,7 @@ impl std::str::FromStr for ConnectionString {
     }
 }
 
-/// What stands before the `@`.
+/// The user name and password before the `@`.
 struct UserInfo {
     user: String,
     password: Option<Password>,
@@ -167,7 +167,7 @@ impl UserInfo {
     }
 }
 
-/// The options that mean something here.
+/// The options that this client uses.
 #[derive(Default)]
 struct Options {
     replica_set: Option<String>,
@@ -277,7 +277,7 @@ impl Options {
         })
     }
 
-    /// A file means that encryption is wanted, whether `tls` says so or not.
+    /// Any other TLS option implies `tls=true`.
     fn tls(&self) -> Result<Option<ClientOptions>, ConnectionStringError> {
         let named = self.files != ClientOptions::default();
         match self.tls {
@@ -318,7 +318,7 @@ fn mechanism(value: &str) -> Result<Mechanism, ConnectionStringError> {
     }
 }
 
-/// Text without its percent signs, if each of them begins a sound code.
+/// Percent-decodes `text`. `None` if an escape or the resulting UTF-8 is invalid.
 fn decoded(text: &str) -> Option<String> {
     let sound = text.split('%').skip(1).all(|after| {
         let code = after.as_bytes().first_chunk::<2>();
@@ -328,7 +328,7 @@ fn decoded(text: &str) -> Option<String> {
     sound.then(|| decoded.into_owned())
 }
 
-/// What can be shown of a text that may have been meant as a connection string.
+/// Removes the user info and options, which may contain secrets, from an invalid connection string.
 fn without_secrets(text: &str) -> String {
     let after_user = text.rsplit('@').next().unwrap_or_default();
     let shown = after_user.split('?').next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A client of a whole cluster: finds the primary by `hello`, and finds it again when it changes.
+//! A cluster client: discovers the primary with `hello`, and again after a failover.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use super::{Access, ClientError, Connection};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long commands (hashing a large collection, dropping one) answer within this.
+/// Long enough for slow commands, such as hashing or dropping a large collection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// Whether a member leads it knows at once; one that does not say so by then is passed over.
+/// `hello` is fast, so a member that does not reply within this time is skipped.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two rounds of asking every known member who is primary.
+/// The pause between two rounds of primary discovery.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 
 /// The primary lost its leadership while it was replicating the command.
@@ -30,7 +30,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Looks for the primary among the hosts that are known beforehand and the members they name.
+    /// Creates a client that discovers the primary from the seeds and the members that they list.
     pub fn new(access: &Access) -> Self {
         let seeds: BTreeSet<String> = access.hosts.iter().cloned().collect();
         Client {
@@ -44,7 +44,7 @@ impl Client {
         }
     }
 
-    /// Waits for the answer to a command at most this long; then the member counts as lost.
+    /// Sets the reply timeout, after which the member is treated as unreachable.
     pub fn with_reply_timeout(mut self, timeout: Duration) -> Self {
         self.reply_timeout = timeout;
         self
@@ -56,7 +56,7 @@ impl Client {
         self.primary()?.set_reply_timeout(Duration::MAX)
     }
 
-    /// The primary's connection, found anew when there is none.
+    /// The connection to the primary. Runs discovery if there is none.
     pub fn primary(&mut self) -> Result<&mut Connection, ClientError> {
         if self.primary.is_none() {
             self.primary = Some(self.find_primary()?);
@@ -89,7 +89,7 @@ impl Client {
         hosts.find_map(|host| self.access.tls_mismatch(host, HELLO_TIMEOUT))
     }
 
-    /// A connection to the first member that calls itself a secondary, if one does.
+    /// A connection to the first member that reports being a secondary, if any.
     pub fn secondary(&self) -> Result<Option<Connection>, ClientError> {
         let mut waiting: VecDeque<String> = self.known.iter().cloned().collect();
         let mut known = self.known.clone();
@@ -119,8 +119,8 @@ impl Client {
         Ok(None)
     }
 
-    /// Runs a command on the primary, repeating it while members change roles. For reads and
-    /// idempotent commands.
+    /// Runs a command on the primary, with retries during a failover. For reads and idempotent
+    /// commands.
     pub fn run(
         &mut self,
         database: &str,
@@ -162,8 +162,8 @@ impl Client {
         }
     }
 
-    /// Runs a write with an optional batch; the server knows repetitions of it by their session and
-    /// number.
+    /// Runs a retryable write with an optional batch. The server recognizes a retry by its session
+    /// and transaction number.
     pub fn write(
         &mut self,
         database: &str,
@@ -193,7 +193,7 @@ impl Client {
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
                     on_retry(error);
                     self.primary = None;
-                    // A member that reports overload or an election gets a moment.
+                    // Back off briefly after an overload or an election.
                     std::thread::sleep(ROUND_PAUSE);
                 }
                 decided => return decided,
@@ -219,8 +219,7 @@ impl Client {
                     Err(error) if error.is_refusal() => return Err(error),
                     Err(error @ ClientError::Encryption { .. }) => {
                         untrusted += 1;
-                        // One certificate may be out of date; all of them mean that asking again
-                        // changes nothing.
+                        // One certificate may be outdated, but if all fail, a retry cannot help.
                         if untrusted == hosts.len() {
                             return Err(error);
                         }
@@ -246,8 +245,8 @@ impl Client {
         }
     }
 
-    /// Asks one member; its connection if it is the primary. What it says of the others is
-    /// remembered.
+    /// Sends `hello` to one member and records the members that it lists. Returns the connection if
+    /// it is the primary.
     fn ask(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
         let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
         let hello = connection.hello()?;

@@ -1,4 +1,4 @@
-//! One blocking connection to one server: send a command, wait for its reply.
+//! A blocking request-response connection to one server.
 
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -12,16 +12,16 @@ use super::rights::role_for;
 use super::stream::{Encryption, Stream};
 use super::{Access, ClientError, message, reply_error, socket};
 
-/// The code of a refusal for want of a right.
+/// MongoDB's error code for a missing privilege.
 const UNAUTHORIZED: i32 = 13;
 
 const WANTS_TLS: &str =
     "the server closed the connection immediately; it may require TLS (tls=true)";
 
-/// A connection and who has logged in on it.
+/// A connection and its authenticated user.
 pub struct Connection {
     address: String,
-    /// For people; nobody, before [`Connection::log_in`] or without credentials.
+    /// The user's display name; `None` before [`Connection::log_in`] or without credentials.
     user: Option<String>,
     stream: Stream,
     request_id: i32,
@@ -60,30 +60,30 @@ impl Connection {
         Err(network(last))
     }
 
-    /// From now on answers have this long to come; [`Duration::MAX`] sets no limit.
+    /// Sets the reply timeout; [`Duration::MAX`] disables it.
     pub fn set_reply_timeout(&mut self, timeout: Duration) -> Result<(), ClientError> {
         set_timeouts(&self.stream.socket, timeout)
             .map_err(|error| network_error(&self.address, &error))
     }
 
-    /// Who is at the other end.
+    /// The server's address.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Whether nobody on the way can read along: it is encrypted, or does not leave this machine.
+    /// Whether the connection is safe from eavesdropping: it uses TLS or a loopback address.
     pub fn is_private(&self) -> bool {
         let peer = self.stream.socket.peer_addr();
         let stays_here = peer.is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
         self.stream.is_encrypted() || stays_here
     }
 
-    /// The server's own description: role, members, primary.
+    /// Runs `hello`, which returns the server's role, the members and the primary.
     pub fn hello(&mut self) -> Result<RawDocumentBuf, ClientError> {
         self.run("admin", rawdoc! { "hello": 1 })
     }
 
-    /// Logs in, if the way into the cluster asks for it.
+    /// Authenticates, if `access` has credentials.
     pub fn log_in(&mut self, access: &Access) -> Result<(), ClientError> {
         let Some(credentials) = access.credentials() else {
             return Ok(());
@@ -142,7 +142,7 @@ impl Connection {
     }
 
     fn read_reply(&mut self) -> Result<RawDocumentBuf, ClientError> {
-        // A server that wants TLS has no other way to say so.
+        // A server that requires TLS can only close a plaintext connection.
         let hints = self.request_id == 1 && !self.stream.is_encrypted();
         let network = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if hints => {
@@ -180,7 +180,7 @@ fn set_timeouts(socket: &TcpStream, timeout: Duration) -> io::Result<()> {
     socket.set_write_timeout(timeout)
 }
 
-/// What a failure of a socket, or of its encryption, means.
+/// Converts a socket or TLS error.
 pub fn network_error(address: &str, error: &io::Error) -> ClientError {
     let reason = match error.kind() {
         io::ErrorKind::InvalidData => {

@@ -1,15 +1,13 @@
-//! A small client of the wire protocol, for the command line's own use: `status`, `import`,
-//! `check`, `dev`, `bench`.
+//! A small wire protocol client for our command line tools: `status`, `import`, `check`, `dev`,
+//! `bench`.
 //!
-//! Promises: commands go to the primary and follow it when it changes; a write made through
-//! [`Client::write`] carries a session and a transaction number, so that a repetition after a
-//! fail-over has its effect once.
+//! Commands go to the primary and follow it across failovers. A write through [`Client::write`]
+//! carries a session and a transaction number, so a retry after a failover takes effect once.
 //!
-//! Every connection is encrypted and logged in as the connection string says ([`Access`]). No
-//! error holds a password.
+//! Every connection uses the TLS options and credentials of the connection string ([`Access`]). No
+//! error contains a password.
 //!
-//! Does not: pool connections, compress, watch the topology in the background. Users have drivers
-//! for that.
+//! Unlike a driver, it has no connection pool, compression or background topology monitoring.
 #![forbid(unsafe_code)]
 
 mod access;
@@ -38,17 +36,17 @@ pub use stream::Encryption;
 
 use bson::RawDocument;
 
-/// Why a command has no useful answer.
+/// A failed connection attempt or command.
 #[derive(Debug, Clone, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the fields")]
 pub enum ClientError {
     /// Connecting, sending or receiving failed; whether the command had an effect is unknown.
     #[error("{address}: {reason}")]
     Network { address: String, reason: String },
-    /// The server answered with something that is not the wire protocol.
+    /// The server's reply violates the wire protocol.
     #[error("{address} does not speak the MongoDB wire protocol: {reason}")]
     Protocol { address: String, reason: String },
-    /// The server answered that the command failed.
+    /// The server returned an error.
     #[error("{address}: {message} (code {code})")]
     Command {
         address: String,
@@ -58,7 +56,7 @@ pub enum ClientError {
         /// The whole transaction may be run again.
         transient: bool,
     },
-    /// The two sides cannot agree on an encrypted connection; nor will they at the next try.
+    /// TLS failed, and a retry would fail too.
     #[error("TLS connection to {address} failed: {reason}")]
     Encryption { address: String, reason: String },
     /// One side uses TLS and the other does not.
@@ -67,30 +65,30 @@ pub enum ClientError {
         address: String,
         advice: &'static str,
     },
-    /// The server does not let the user in; it will not at the next try either.
+    /// Authentication failed, and a retry would fail too.
     #[error("{address}: authentication failed for {user}: {reason}")]
     LogIn {
         address: String,
         user: String,
         reason: String,
     },
-    /// The server refuses the command to this user, or to anybody who has not logged in.
+    /// The user lacks a privilege, or the command requires authentication.
     #[error("{address}: {message}{}", rights::advice(user.as_deref(), role.as_deref()))]
     Unauthorized {
         address: String,
         user: Option<String>,
-        /// One that would have allowed it.
+        /// A built-in role that would allow the command.
         role: Option<String>,
         message: String,
     },
-    /// The member bears another name than the connection string asks for.
+    /// The member's replica set name differs from the one in the connection string.
     #[error("{address} is a member of replica set {found:?}, not {expected:?}")]
     OtherReplicaSet {
         address: String,
         found: String,
         expected: String,
     },
-    /// No member that takes writes was found in time.
+    /// No writable primary was found in time.
     #[error(
         "no primary found among {hosts} within {seconds} s (last error: {last}); check that \
          a majority of the voters is running"
@@ -118,7 +116,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the cluster refuses this user: no other member will answer differently.
+    /// Whether this is an authentication or authorization error, which every member would return.
     pub fn is_refusal(&self) -> bool {
         matches!(
             self,
@@ -126,7 +124,7 @@ impl ClientError {
         )
     }
 
-    /// Whether the transaction that it happened in may be run again.
+    /// Whether the transaction in which it occurred may be retried.
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Network { .. } => true,
@@ -136,10 +134,10 @@ impl ClientError {
     }
 }
 
-/// Codes that say "not here, not now": drivers choose another server after them.
+/// The "not primary" and "node is recovering" codes, after which drivers select another server.
 const STATE_CHANGE_CODES: [i32; 8] = [10107, 13435, 13436, 189, 91, 11600, 11602, 10058];
 
-/// The error a reply stands for, if it is one: `ok: 0`, or a write-concern error.
+/// The error in a reply, if any: `ok: 0`, or a write concern error.
 fn reply_error(address: &str, reply: &RawDocument) -> Option<ClientError> {
     let failed = !is_ok(reply);
     let source = match failed {
@@ -164,7 +162,7 @@ fn reply_error(address: &str, reply: &RawDocument) -> Option<ClientError> {
     })
 }
 
-/// Whether the reply says `ok: 1`, in whichever numeric type.
+/// Whether the reply has `ok: 1`, as an integer or a double.
 fn is_ok(reply: &RawDocument) -> bool {
     match reply.get("ok") {
         Ok(Some(value)) => {
@@ -174,7 +172,7 @@ fn is_ok(reply: &RawDocument) -> bool {
     }
 }
 
-/// A field as an integer, in whichever numeric type it came.
+/// Reads an integer or double field as an integer.
 pub fn integer(document: &RawDocument, field: &str) -> Option<i64> {
     let value = document.get(field).ok()??;
     value

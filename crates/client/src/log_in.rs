@@ -1,6 +1,5 @@
-//! Logging in to one server: which commands are sent, and what their answers mean ("Driver
-//! Authentication" of mongodb/specifications). Knows no connection: whoever has one sends the
-//! commands, be it blocking or not.
+//! The client side of authentication ("Driver Authentication" of mongodb/specifications). It
+//! performs no I/O: the caller sends the commands, over a blocking or non-blocking connection.
 
 use std::sync::Arc;
 
@@ -19,17 +18,17 @@ const NONCE_BYTES: usize = 24;
 const AUTHENTICATION_FAILED: i32 = 18;
 const COMMAND_NOT_FOUND: i32 = 59;
 
-/// Whom to log in as, with the proof.
+/// A user and its means of authentication.
 pub enum Credentials {
-    /// A password, proven with SCRAM.
+    /// A password, for SCRAM.
     Password {
         /// The user name.
         user: String,
         /// The password.
         password: Password,
-        /// The database that the user belongs to.
+        /// The authentication database.
         source: String,
-        /// What connections have found out; the next ones are spared it.
+        /// Cached by earlier connections, so that later ones skip negotiation and key derivation.
         learned: Mutex<Learned>,
     },
     /// The connection's certificate.
@@ -39,14 +38,14 @@ pub enum Credentials {
     },
 }
 
-/// What one login finds out for the next.
+/// The SCRAM mechanism and keys, cached between logins.
 pub struct Learned {
     mechanism: Option<Mechanism>,
     keys: Option<CachedKeys>,
 }
 
 impl Learned {
-    /// Nothing but the mechanism, where the user has chosen one.
+    /// An empty cache, with the mechanism if the user has chosen one.
     pub(super) fn with(mechanism: Option<Mechanism>) -> Self {
         Learned {
             mechanism,
@@ -56,7 +55,7 @@ impl Learned {
 }
 
 impl Credentials {
-    /// The user, for people.
+    /// The user's display name.
     pub fn name(&self) -> String {
         match self {
             Credentials::Password { user, source, .. } => format!("{user}@{source}"),
@@ -65,7 +64,7 @@ impl Credentials {
         }
     }
 
-    /// The database that the commands of a login go to.
+    /// The database on which the authentication commands run.
     pub fn database(&self) -> &str {
         match self {
             Credentials::Password { source, .. } => source,
@@ -73,7 +72,7 @@ impl Credentials {
         }
     }
 
-    /// What a failed command of a login means.
+    /// Converts the error of an authentication command into a login error, unless it is retryable.
     pub fn refusal(&self, error: ClientError) -> ClientError {
         let ClientError::Command {
             address,
@@ -103,7 +102,7 @@ impl Credentials {
         self.failure(address, reason)
     }
 
-    /// A login that cannot succeed.
+    /// A login error that is not retryable.
     pub fn failure(&self, address: String, reason: String) -> ClientError {
         ClientError::LogIn {
             address,
@@ -113,25 +112,25 @@ impl Credentials {
     }
 }
 
-/// A login under way.
+/// An authentication exchange in progress.
 pub struct LogIn {
     credentials: Arc<Credentials>,
     stage: Stage,
 }
 
-/// What was sent last.
+/// The last message that was sent.
 enum Stage {
-    /// The question which mechanisms the user has.
+    /// A `hello` that asks for the user's mechanisms.
     Offers,
     First(FirstMessage),
     Final(FinalMessage),
-    /// An empty message, for servers that want one.
+    /// An empty message, for servers that ignore `skipEmptyExchange`.
     Empty,
     Certificate,
 }
 
 impl LogIn {
-    /// Begins; returns the first command.
+    /// Starts the exchange and returns its first command.
     pub fn begin(credentials: Arc<Credentials>) -> (LogIn, RawDocumentBuf) {
         let (stage, command) = match &*credentials {
             Credentials::Certificate { user } => {
@@ -160,7 +159,7 @@ impl LogIn {
         (LogIn { credentials, stage }, command)
     }
 
-    /// Takes the answer to the last command; returns the next one, or `None` once logged in.
+    /// Processes the reply to the last command. Returns the next one, or `None` once authenticated.
     pub fn next(&mut self, reply: &RawDocument) -> Result<Option<RawDocumentBuf>, ScramError> {
         let Credentials::Password {
             user,
@@ -233,7 +232,7 @@ fn payload(reply: &RawDocument) -> Result<&[u8], ScramError> {
     }
 }
 
-/// The best mechanism that the server names for the user; it names none for one it does not know.
+/// The strongest mechanism that the server lists for the user. It lists none for an unknown user.
 fn best(hello: &RawDocument) -> Mechanism {
     let offered = hello.get_array("saslSupportedMechs");
     let strong = offered.is_ok_and(|offered| {

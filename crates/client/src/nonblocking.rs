@@ -1,5 +1,5 @@
-//! Connections for tokio tasks that send pre-encoded messages, and their shared knowledge of which
-//! member is primary.
+//! Connections for tokio tasks that send pre-encoded messages, and their shared record of the
+//! current primary.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::stream::WIRE_BYTES;
 use crate::{Access, Client, ClientError, Encryption, message, reply_error};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// No answer for so long: the connection counts as lost.
+/// A connection without a reply for this long is treated as lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Which member is primary; shared by the connections of one thread, so that only one of them asks
-/// after a fail-over.
+/// The current primary. Shared by the connections of one thread, so that only one of them runs
+/// discovery after a failover.
 pub struct Primary {
     access: Access,
     known: Mutex<KnownPrimary>,
@@ -30,7 +30,7 @@ pub struct Primary {
 
 struct KnownPrimary {
     address: String,
-    /// Grows with every new finding.
+    /// Incremented by each discovery.
     generation: u64,
 }
 
@@ -46,7 +46,7 @@ impl Primary {
         })
     }
 
-    /// A connection to the primary, found anew when `lost` is the generation known last.
+    /// Connects to the primary. Runs discovery first if `lost` is the current generation.
     pub async fn connect(&self, lost: Option<u64>) -> Result<Connection, ClientError> {
         let (address, generation) = {
             let mut known = self.known.lock().await;
@@ -77,11 +77,11 @@ impl Primary {
     }
 }
 
-/// A connection that is made anew once it is lost.
+/// A connection to the primary that reconnects after it is lost.
 pub struct Link {
     primary: Rc<Primary>,
     open: Option<Connection>,
-    /// The finding of the primary that the last lost one came from.
+    /// The discovery generation of the last lost connection.
     lost: Option<u64>,
 }
 
@@ -104,7 +104,7 @@ impl Link {
     ) -> Result<(), ClientError> {
         let open = match &mut self.open {
             Some(open) => open,
-            // One that never came to be leaves the generation to find anew as it was.
+            // A failed attempt to connect leaves `lost` unchanged.
             None => self.open.insert(self.primary.connect(self.lost).await?),
         };
         let done = open.call(message).await.map(check).and_then(|checked| {
@@ -123,10 +123,10 @@ impl Link {
     }
 }
 
-/// One connection, with at most one operation under way.
+/// One connection, with at most one operation in flight.
 pub struct Connection {
     address: String,
-    /// The finding of the primary that this connection came from.
+    /// The discovery generation in which this connection was opened.
     generation: u64,
     stream: TcpStream,
     encryption: Option<Box<Encryption>>,
@@ -155,7 +155,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Lets the two sides agree on their encryption, if there is any.
+    /// Performs the TLS handshake, if TLS is enabled.
     async fn introduce(&mut self) -> std::io::Result<()> {
         while self.encryption.as_ref().is_some_and(|it| it.is_beginning()) {
             self.send(&[]).await?;
@@ -182,7 +182,7 @@ impl Connection {
         }
     }
 
-    /// Sends one message; the reply, if it does not say that the command failed.
+    /// Sends one message and returns the reply. A failed command is an error.
     pub async fn call(&mut self, message: &[u8]) -> Result<&RawDocument, ClientError> {
         let exchanged = in_time(REPLY_TIMEOUT, self.round_trip(message))
             .await
@@ -195,7 +195,7 @@ impl Connection {
         }
     }
 
-    /// The reply that came last.
+    /// The last reply.
     fn reply(&self) -> Result<&RawDocument, ClientError> {
         let protocol = |reason| ClientError::Protocol {
             address: self.address.clone(),
@@ -229,7 +229,7 @@ impl Connection {
         }
     }
 
-    /// Appends what comes next to the buffer.
+    /// Reads from the socket and appends the plaintext to the buffer.
     async fn receive(&mut self) -> std::io::Result<()> {
         let count = match &mut self.encryption {
             None => self.stream.read_buf(&mut self.buffer).await?,

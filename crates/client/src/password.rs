@@ -1,16 +1,16 @@
-//! A password while this program has it.
+//! A password type that is redacted in debug output.
 
-/// A password. It has no way into text but [`Password::reveal`].
+/// A password. Its text is available only through [`Password::reveal`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(String);
 
 impl Password {
-    /// Takes a text for a password.
+    /// Wraps a plaintext password.
     pub fn new(text: impl Into<String>) -> Self {
         Password(text.into())
     }
 
-    /// The password itself: for what is sent to a server, or made into a proof for it.
+    /// The plaintext, for sending to a server or computing a SCRAM proof.
     pub fn reveal(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,4 @@
-//! What somebody lacks whom a server refuses a command, in the words of the roles that are built in.
+//! Advice for authorization errors: names the built-in role that the user lacks.
 
 use bson::RawDocument;
 
@@ -26,7 +26,7 @@ const CLUSTER_ROLES: &[(&str, &[&str])] = &[
         &["createUser", "updateUser", "dropUser", "usersInfo"],
     ),
 ];
-/// The same for roles that are held for one database.
+/// The same for roles that are granted on one database.
 const DATABASE_ROLES: &[(&str, &[&str])] = &[
     ("read", &["find", "listCollections"]),
     (
@@ -34,10 +34,11 @@ const DATABASE_ROLES: &[(&str, &[&str])] = &[
         &["insert", "update", "delete", "drop", "createIndexes"],
     ),
 ];
-/// Databases of the server's own, whose collections have rules of theirs.
+/// Internal databases, whose collections have special access rules.
 const OWN_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
-/// The least of the built-in roles that allows a command, as `cstore user add --role` takes it.
+/// The least privileged built-in role that allows a command, in the syntax of
+/// `cstore user add --role`.
 pub(super) fn role_for(command: &RawDocument, database: &str) -> Option<String> {
     let name = command.into_iter().flatten().next()?.0;
     let find = |roles: &'static [(&str, &[&str])]| {
@@ -57,7 +58,7 @@ pub(super) fn role_for(command: &RawDocument, database: &str) -> Option<String> 
     Some(format!("{role}@{database}"))
 }
 
-/// What to do about it.
+/// The advice that is appended to an authorization error.
 pub(super) fn advice(user: Option<&str>, role: Option<&str>) -> String {
     match (user, role) {
         (_, None) => String::new(),

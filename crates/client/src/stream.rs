@@ -1,4 +1,4 @@
-//! The bytes of one connection, encrypted if the connection string says so.
+//! The byte stream of one connection, with TLS if the connection string enables it.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -6,13 +6,13 @@ use std::net::TcpStream;
 use bytes::{Buf, BytesMut};
 use tls::{ClientTls, Session, TlsError};
 
-/// Bytes that are taken from a socket at once: a whole record of TLS.
+/// The size of one socket read: enough for a whole TLS record.
 pub const WIRE_BYTES: usize = 17 << 10;
 
-/// One connection's encryption, apart from its socket, which may block or not.
+/// One connection's TLS session. It performs no I/O, so it works with any kind of socket.
 pub struct Encryption {
     session: Session,
-    /// What has come and was not read yet.
+    /// Decrypted bytes that have not been read yet.
     plain: BytesMut,
 }
 
@@ -26,7 +26,7 @@ impl Encryption {
         })
     }
 
-    /// The other side, for a server in tests.
+    /// The server side, for tests.
     #[cfg(test)]
     pub(super) fn accept(certificates: &tls::Loaded) -> Encryption {
         let accepted = Session::accept(certificates.clients.clone());
@@ -36,39 +36,39 @@ impl Encryption {
         }
     }
 
-    /// Whether the two sides still introduce themselves: what [`Encryption::seal`] makes must be
-    /// sent, and what comes be given to [`Encryption::open`].
+    /// Whether the handshake is in progress. During it, the caller must send the output of
+    /// [`Encryption::seal`] and pass received bytes to [`Encryption::open`].
     pub fn is_beginning(&self) -> bool {
         self.session.is_handshaking()
     }
 
-    /// What to send, in place of `plain`, after whatever the protocol itself has to say.
+    /// Encrypts `plain`. Returns the bytes to send, including any pending TLS messages.
     pub fn seal(&mut self, plain: &[u8]) -> Vec<u8> {
         let mut wire = Vec::new();
         self.session.seal(plain, &mut wire);
         wire
     }
 
-    /// Takes what has come.
+    /// Decrypts received bytes into the plaintext buffer.
     pub fn open(&mut self, mut wire: &[u8]) -> io::Result<()> {
         while !wire.is_empty() && self.session.receive(&mut wire, &mut self.plain)? > 0 {}
         Ok(())
     }
 
-    /// What was said so far.
+    /// The plaintext that has been received and not consumed.
     pub fn plain(&mut self) -> &mut BytesMut {
         &mut self.plain
     }
 }
 
-/// A connection that blocks.
+/// A blocking connection.
 pub(super) struct Stream {
     pub socket: TcpStream,
     encryption: Option<Box<Encryption>>,
 }
 
 impl Stream {
-    /// Encrypts a fresh connection, or leaves it as it is.
+    /// Wraps a new socket, and performs the TLS handshake if `encryption` is given.
     pub fn new(socket: TcpStream, encryption: Option<Encryption>) -> io::Result<Stream> {
         let encryption = encryption.map(Box::new);
         let mut stream = Stream { socket, encryption };
@@ -95,14 +95,14 @@ impl Stream {
         Ok(())
     }
 
-    /// Takes what comes next; 0 is the end.
+    /// Reads once from the socket and decrypts the bytes. Returns 0 at the end of the stream.
     fn receive(&mut self) -> io::Result<usize> {
         let mut wire = [0; WIRE_BYTES];
         let count = self.socket.read(&mut wire)?;
         if let Some(encryption) = &mut self.encryption {
             let opened = encryption.open(&wire[..count]);
             if opened.is_err() {
-                // The other side learns why, if it still listens.
+                // Send the TLS alert, in case the peer is still connected.
                 self.socket.write_all(&encryption.seal(&[])).ok();
             }
             opened?;

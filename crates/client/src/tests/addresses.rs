@@ -1,4 +1,4 @@
-//! Connection strings, and what is kept of them.
+//! Tests of connection string parsing.
 
 use tls::ClientOptions;
 
@@ -64,7 +64,7 @@ fn hosts_database_and_replica_set() {
     }
 }
 
-/// After `source/auth/tests/legacy/connection-string.json` of mongodb/specifications.
+/// Based on `source/auth/tests/legacy/connection-string.json` of mongodb/specifications.
 #[test]
 fn users_are_read_as_drivers_read_them() {
     let sha1 = Some(Mechanism::Sha1);

@@ -1,4 +1,4 @@
-//! A stand-in server that lets one user in, by SCRAM as MongoDB has it, and answers nobody else.
+//! A mock server that requires authentication and has one user, with MongoDB's variant of SCRAM.
 
 use std::sync::Arc;
 
@@ -15,16 +15,16 @@ use super::serve_each;
 const SALT: &[u8] = b"a salt of any length";
 const ITERATIONS: u32 = 4096;
 
-/// What the server knows and does; the user is `app` of the database `admin`.
+/// The mock's configuration. Its user is `app` in the database `admin`.
 #[derive(Clone)]
 pub(crate) struct GuardedServer {
     pub password: &'static str,
     pub mechanism: Mechanism,
-    /// Ends an exchange with an empty message, though the client can do without.
+    /// Whether it ignores `skipEmptyExchange` and expects a final empty message.
     pub wants_empty_exchange: bool,
-    /// What it shows of itself on encrypted connections; without it they are not.
+    /// Its TLS certificates; `None` for plaintext connections.
     pub certificates: Option<Arc<tls::Loaded>>,
-    /// Names of the commands that came, each connection's in its order.
+    /// The names of the received commands, in order per connection.
     pub commands: Arc<Mutex<Vec<String>>>,
 }
 
@@ -39,7 +39,7 @@ impl GuardedServer {
         }
     }
 
-    /// Serves from now on; returns the address.
+    /// Starts the server and returns its address.
     pub fn start(&self) -> String {
         let server = self.clone();
         serve_each(self.certificates.clone(), move || {
@@ -53,8 +53,8 @@ impl GuardedServer {
     }
 }
 
-/// Files of certificates: `ca.pem` signed that of a server at 127.0.0.1 and of the client in
-/// `app.pem`, `other.pem` is somebody else's authority.
+/// Certificate files. `ca.pem` has signed the certificates of a server at 127.0.0.1 and of the
+/// client in `app.pem`; `other.pem` is an unrelated CA.
 pub(crate) struct Certificates {
     directory: tempfile::TempDir,
     pub of_server: Arc<tls::Loaded>,
@@ -92,7 +92,7 @@ struct Session {
     logged_in: bool,
 }
 
-/// What was said so far, as both sides sign it.
+/// The SCRAM messages so far, which both sides sign.
 #[derive(Default)]
 struct Dialogue {
     client_first: String,

@@ -1,4 +1,4 @@
-//! Logins, against a server that lets one user in.
+//! Authentication tests, against a mock server with one user.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::super::{Client, ClientError};
 use super::{Certificates, GuardedServer, access};
 
 fn client(login: &str, address: &str) -> Client {
-    // Were a refusal tried again, a test would wait for so long.
+    // Long enough that a test hangs if an authentication failure is retried.
     let patience = Duration::from_secs(600);
     Client::new(&access(&format!("mongodb://{login}{address}"), patience))
 }
@@ -121,6 +121,6 @@ fn roles_are_named_for_the_database_that_they_are_held_for() {
     assert_eq!(role(&insert, "shop").as_deref(), Some("readWrite@shop"));
     let bypass = rawdoc! { "insert": "c", "bypassDocumentValidation": true };
     assert_eq!(role(&bypass, "shop").as_deref(), Some("dbOwner@shop"));
-    // Nobody writes there by inserts.
+    // No role is suggested for inserts into an internal database.
     assert_eq!(role(&insert, "admin"), None);
 }

@@ -1,4 +1,4 @@
-//! The client against a stand-in server that answers from a script.
+//! Tests of the client against a scripted mock server.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -40,7 +40,7 @@ fn serve_each<A: FnMut(&RawDocument) -> Option<RawDocumentBuf> + Send + 'static>
             let mut answer = new_answer();
             let encryption = certificates.as_deref().map(Encryption::accept);
             std::thread::spawn(move || {
-                // A client that refuses the certificate ends the conversation before it begins.
+                // The handshake fails if the client rejects the certificate.
                 if let Ok(stream) = Stream::new(socket, encryption) {
                     converse(stream, &mut answer);
                 }
@@ -65,7 +65,7 @@ fn converse(mut stream: Stream, answer: &mut dyn FnMut(&RawDocument) -> Option<R
     }
 }
 
-/// The way in that a connection string describes.
+/// The connection settings for a connection string.
 pub(crate) fn access(connection_string: &str, patience: Duration) -> Access {
     let uri: ConnectionString = connection_string.parse().expect("sound");
     let nobody = |user: &str| panic!("no password for {user}");

@@ -39,9 +39,9 @@ pub enum RunError {
 
 /// One client of the system under test.
 pub trait Client: 'static {
-    /// What the [`Recorder`] learns about a successful operation.
+    /// The result of a successful operation, which the [`Recorder`] receives.
     type Output;
-    /// Why an operation failed.
+    /// The error of a failed operation.
     type Error: From<RunError> + Send;
 
     /// Runs one operation, whose latency is measured from `started`.

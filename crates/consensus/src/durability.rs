@@ -1,7 +1,7 @@
-//! What has been handed to the disk, and what of it is known to be there.
+//! Tracks which log writes have been issued and which are durable.
 //!
-//! A persist that is under way may hold entries that were truncated since: when it becomes durable, only
-//! what it held below every later truncation counts.
+//! A pending persist may hold entries that have since been truncated. When it becomes durable, only
+//! its entries below every later truncation count.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::position::{LogIndex, LogPosition, PersistPosition};
 #[derive(Clone, Debug, Hash)]
 struct PendingPersist {
     position: PersistPosition,
-    /// The last index that is durable, and still in the log, once this persist is.
+    /// The durable index once this persist completes, lowered by later truncations.
     last: LogIndex,
     age_ticks: u32,
 }
@@ -40,7 +40,7 @@ impl Durability {
         }
     }
 
-    /// Entries up to here are on disk and in the log.
+    /// The last entry that is durable and has not been truncated.
     pub(crate) fn last(&self) -> LogIndex {
         self.durable_last
     }
@@ -58,12 +58,11 @@ impl Durability {
         self.durable_position >= position
     }
 
-    /// An entry was appended at `index`.
     pub(crate) fn appended(&mut self, index: LogIndex) {
         self.changed_from = Some(self.changed_from.map_or(index, |from| from.min(index)));
     }
 
-    /// Entries from `from` on are no longer what may be on disk.
+    /// Entries at or after `from` no longer count as durable, even when pending persists complete.
     pub(crate) fn truncated(&mut self, from: LogIndex) {
         let keep = from.previous();
         self.durable_last = self.durable_last.min(keep);
@@ -75,19 +74,19 @@ impl Durability {
         }
     }
 
-    /// The whole log is to be replaced.
+    /// Schedules the replacement of the whole log by a snapshot.
     pub(crate) fn reset(&mut self, to: LogPosition) {
         self.truncated(LogIndex(1));
         self.changed_from = None;
         self.reset_to = Some(to);
     }
 
-    /// What is to be written now: the replacement of the log, and the first index to write.
+    /// The changes not yet issued: a log reset, and the first index to write.
     pub(crate) fn pending(&self) -> (Option<LogPosition>, Option<LogIndex>) {
         (self.reset_to, self.changed_from)
     }
 
-    /// A persist is handed out that leaves the log ending at `last`.
+    /// Issues a persist after which the log ends at `last`.
     pub(crate) fn issue(&mut self, last: LogIndex) -> PersistPosition {
         let position = self.next_position();
         self.issued_position = position;
@@ -101,7 +100,8 @@ impl Durability {
         position
     }
 
-    /// The host reports everything up to `position` as durable. Returns for how long the disk had owed the answer.
+    /// Marks persists up to `position` durable. Returns the age of the oldest pending one, in
+    /// ticks.
     pub(crate) fn durable(&mut self, position: PersistPosition) -> u32 {
         assert!(
             position <= self.issued_position,
@@ -127,7 +127,7 @@ impl Durability {
         }
     }
 
-    /// For how long the disk owes an answer.
+    /// The age of the oldest pending persist; 0 if there is none.
     pub(crate) fn waiting_ticks(&self) -> u32 {
         self.issued.front().map_or(0, |issued| issued.age_ticks)
     }

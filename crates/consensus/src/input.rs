@@ -1,4 +1,4 @@
-//! What a replica is told: its configuration, what it finds on disk at the start, and the inputs of `step`.
+//! A replica's inputs: its configuration, its recovered state, and the events passed to `step`.
 
 use crate::membership::{Membership, MembershipChange};
 use crate::messages::Envelope;
@@ -11,8 +11,8 @@ use crate::position::{
 pub struct Config {
     /// This replica.
     pub id: NodeId,
-    /// The source of all its randomness. Must differ from replica to replica and from start to start:
-    /// the numbers of forwarded reads are drawn from it.
+    /// The random seed. Must differ between replicas and between restarts, because the ids of
+    /// forwarded reads are derived from it.
     pub seed: u64,
     /// The shortest election timeout.
     pub election_ticks_min: u32,
@@ -21,27 +21,29 @@ pub struct Config {
     /// Keeps election timeouts and check-quorum from growing with [`Input::RoundTrip`]. Waits for
     /// replies allow for the round trip in either case.
     pub fixed_election_timeout: bool,
-    /// A leader is heard of at least this often.
+    /// The leader's heartbeat interval.
     pub heartbeat_ticks: u32,
-    /// Entries in one append request weigh at most this (a single larger entry goes alone).
+    /// The size limit of one append request; a larger entry is sent alone.
     pub append_bytes_max: usize,
-    /// Append requests under way to one follower.
+    /// The limit on append requests in flight to one follower.
     pub inflight_messages_max: usize,
-    /// Entries under way to one follower weigh at most this, or are in one append request.
+    /// The limit on bytes in flight to one follower; the last append request may exceed it.
     pub inflight_bytes_max: usize,
-    /// Proposals are refused while entries not yet committed weigh more than this.
+    /// Proposals are refused once uncommitted entries reach this size.
     pub uncommitted_bytes_max: usize,
-    /// Applied entries are kept in memory for slow followers up to this weight.
+    /// The size up to which applied entries stay cached for slow followers.
     pub cache_bytes_max: usize,
-    /// Leader leases. `None`, the default: every batch of linearizable reads costs a round of messages. `Some(ticks)`: a leader
-    /// answers reads without one for so long after it sent the heartbeats that a quorum has answered.
+    /// Leader leases. With `None`, the default, every batch of linearizable reads costs a heartbeat
+    /// round. With `Some(ticks)`, the leader serves reads without one for that long after it sent
+    /// heartbeats that a quorum acknowledged.
     ///
-    /// This assumes of the clocks that `ticks` of the leader's never last longer than `election_ticks_min - 1` of any
-    /// voter's; that ticks follow a clock that also runs while the process or the machine is suspended; and that a host
-    /// which fell behind delivers all ticks that it missed, or [`Input::TicksSkipped`], in the same wake-up as the reads
-    /// that it received meanwhile, or before. All replicas must have it alike, as
-    /// voters keep the lease: they do not campaign at once when the leader's connection is reset, and grant no vote within
-    /// `election_ticks_min` of hearing a leader or of their own start.
+    /// This assumes that `ticks` on the leader never last longer than `election_ticks_min - 1` on
+    /// any voter; that the clock keeps running while the process or machine is suspended; and that
+    /// a host that fell behind delivers all missed ticks, or [`Input::TicksSkipped`], no later than
+    /// the wake-up with the reads that arrived meanwhile. All replicas must use the same value,
+    /// because voters enforce the lease: they do not campaign at once when the leader's connection
+    /// is reset, and grant no vote within `election_ticks_min` of hearing from a leader or of their
+    /// own start.
     pub lease_ticks: Option<u32>,
 }
 
@@ -95,18 +97,18 @@ impl Config {
     }
 }
 
-/// What must survive a restart besides the log.
+/// The persistent state besides the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The newest term seen.
     pub term: Term,
-    /// Whom this replica voted for in that term.
+    /// The candidate that this replica voted for in that term.
     pub vote: Option<NodeId>,
-    /// Advisory: committed at least this far when it was written.
+    /// Advisory: a lower bound on the commit index.
     pub commit: LogIndex,
 }
 
-/// What a replica finds on its disk when it starts.
+/// The state recovered from disk at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
     /// Term, vote and the advisory commit index.
@@ -116,14 +118,14 @@ pub struct Recovered {
     pub membership: Membership,
     /// The position just before the first entry still on disk.
     pub log_start: LogPosition,
-    /// How far the state machine has durably applied: `log_start.index <= applied <=` the last entry. A state machine
-    /// that is ahead of the log, or of another term at its index, was swapped in just before a crash: then
-    /// `log_start` is its position and `entries` is empty.
+    /// The durably applied index, between `log_start.index` and the last entry. If the state
+    /// machine is ahead of the log, or has another term at its index, a snapshot was installed just
+    /// before a crash; then `log_start` is its position and `entries` is empty.
     pub applied: LogIndex,
-    /// The terms of entries on disk that need not be in memory, from the one after `log_start` on: where each run of one
-    /// term begins. Either empty, or of all entries up to `applied`.
+    /// The first index and term of each run of entries after `log_start` that are not loaded into
+    /// memory. Either empty, or covers all entries up to `applied`.
     pub terms: Vec<(LogIndex, Term)>,
-    /// All entries after `log_start`, or after `applied` if `terms` tells of those before it, in order.
+    /// All entries after `log_start`, or after `applied` if `terms` is not empty, in order.
     pub entries: Vec<Entry>,
 }
 
@@ -136,10 +138,10 @@ pub struct Proposal {
     pub payload: Payload,
 }
 
-/// A snapshot that arrived whole.
+/// A completely received snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// Who sent it.
+    /// The sender.
     pub leader: NodeId,
     /// The sender's term.
     pub leader_term: Term,
@@ -147,7 +149,7 @@ pub struct SnapshotMeta {
     pub position: LogPosition,
     /// The members as of `position`.
     pub membership: Membership,
-    /// For the hosts.
+    /// Used only by the hosts.
     pub content: SnapshotContent,
 }
 
@@ -156,7 +158,7 @@ pub struct SnapshotMeta {
 pub enum SnapshotContent {
     /// Keys and their values.
     Entries {
-        /// About how many; 0 if unknown.
+        /// The estimated key count; 0 if unknown.
         keys_estimated: u64,
     },
     /// The files of the storage engine.
@@ -166,7 +168,7 @@ pub enum SnapshotContent {
     },
 }
 
-/// Everything that can happen to a replica.
+/// An event for a replica.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A tick of the clock passed.
@@ -175,21 +177,21 @@ pub enum Input {
     Receive(Envelope),
     /// Commands to replicate.
     Propose(Vec<Proposal>),
-    /// A change of the members.
+    /// A membership change.
     ProposeMembership {
         /// Echoed with the result.
         id: ProposalId,
         /// The change.
         change: MembershipChange,
     },
-    /// Reads that want the linearizable read index; on a follower they are forwarded to the leader.
+    /// Linearizable reads that need a read index; a follower forwards them to the leader.
     Read(Vec<ReadTicket>),
     /// Everything up to this persist is on disk.
     Durable(PersistPosition),
     /// The state machine has applied up to here.
     Applied(LogIndex),
-    /// A message of this peer is arriving but not whole yet. A leader that sends something large is heard, or its heartbeats,
-    /// which stand behind it in the connection, would be missed. Promises nothing but that the peer is alive.
+    /// Part of a message from this peer has arrived. Signals only liveness: otherwise a large
+    /// message would delay the heartbeats queued behind it and trigger an election.
     PeerHeard(NodeId),
     /// A sample of the network round trip to a member. The host measures every member regularly,
     /// whatever the roles.
@@ -205,7 +207,7 @@ pub enum Input {
     EntriesFetched {
         /// For which follower.
         to: NodeId,
-        /// Consecutive entries from the asked index on; empty: they are no longer in the log.
+        /// Consecutive entries from the requested index; empty if they were compacted.
         entries: Vec<Entry>,
     },
     /// The answer to [`crate::Effects::send_snapshot`].
@@ -214,28 +216,28 @@ pub enum Input {
         to: NodeId,
         /// The last entry it included.
         position: LogPosition,
-        /// Whether it arrived whole.
+        /// Whether the transfer completed.
         delivered: bool,
     },
-    /// On a follower: a snapshot arrived whole and is durable beside the state machine. If the effects do not say
-    /// `install_snapshot`, it is stale and may be thrown away.
+    /// On a follower: a snapshot is completely received and durably staged. If the effects lack
+    /// `install_snapshot`, it is stale and may be discarded.
     SnapshotStaged(SnapshotMeta),
-    /// Entries up to here are gone from the log on disk.
+    /// Entries up to this position were removed from the log on disk.
     LogCompacted(LogPosition),
     /// Some member still needs the entries after this index. A leader's heartbeats repeat it, so that
     /// a successor has kept those entries too. It has no effect on the protocol.
     LogNeededAfter(LogIndex),
-    /// Hand leadership to this voter, or to the most caught-up one.
+    /// Transfer leadership to this voter, or to the most caught-up one.
     TransferLeadership {
         /// The successor.
         to: Option<NodeId>,
     },
     /// On a leader: send these members a heartbeat now, because the host is waiting for the reply.
     SendHeartbeats(Vec<NodeId>),
-    /// Whether this replica's disk is full. Others are told, and lead rather than this one; it still votes, and leads if
-    /// nobody else can.
+    /// Whether this replica's disk is full. It then reports that to the leader and yields
+    /// leadership to other voters. It still votes, and leads if no other voter can.
     DiskFull(bool),
-    /// More time passed than ticks were delivered for: the host was held up and lets some go. Ends a lease; means nothing
-    /// without leases.
+    /// The host was delayed and dropped ticks. Invalidates the current lease; has no effect without
+    /// leases.
     TicksSkipped,
 }

@@ -1,13 +1,13 @@
-//! What always holds: of a state, and of a step from one state to the next.
+//! Invariants of states and of transitions.
 //!
-//! The check of a step is cheap and runs after every step, in production too. The check of a state looks at
-//! everything and is for tests and simulations.
+//! The transition check is cheap and runs after every step, in production too. The state check is
+//! exhaustive and is for tests and simulations.
 
 use crate::position::{LogIndex, LogPosition, NodeId, PersistPosition, Term};
 use crate::replica::Replica;
 use crate::roles::{Role, RoleName};
 
-/// What a step may change only in certain ways.
+/// The state that the transition check compares.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ObservedState {
     term: Term,
@@ -36,7 +36,7 @@ impl Replica {
         }
     }
 
-    /// Panics if the state contradicts itself.
+    /// Panics if a state invariant is violated.
     pub fn check_invariants(&self) {
         let id = self.config.id;
         self.log.check_invariants();
@@ -105,7 +105,7 @@ impl Replica {
         }
     }
 
-    /// Panics if no step may lead from `before` to the present state.
+    /// Panics if the transition from `before` to the current state is illegal.
     pub(crate) fn check_transition(&self, before: &ObservedState) {
         let id = self.config.id;
         let after = self.observe();

@@ -1,64 +1,76 @@
 //! Raft as a pure function of its inputs.
 //!
-//! A [`Replica`] is told what happened ([`Input`]) and answers with what is to be done ([`Effects`]). It has no clock (time
-//! comes as ticks), no randomness but its seed, no files, sockets or threads, and no error to return: what
-//! the host gets wrong is a panic with a clear message, what a peer gets wrong is ignored.
+//! A [`Replica`] receives events ([`Input`]) and returns the actions to perform ([`Effects`]). It
+//! has no clock (time arrives as ticks), no randomness but its seed, no files, sockets or threads,
+//! and returns no errors: misuse by the host panics, and an invalid message from a peer is ignored.
 //!
-//! # What the host owes
-//! 1. Persists take effect on disk in the order of their positions, and within one in the order of its fields.
+//! # Requirements on the host
+//! 1. Persists reach the disk in position order, and the parts of one persist in field order.
 //!    `send_after_sync` is held until `sync_position` is durable; `send_now` is sent at once.
-//! 2. Messages may be lost, repeated, delayed and reordered, but not altered, and reach only this group of this cluster.
-//! 3. `apply` is applied in order; [`Input::Applied`] tells how far. [`Input::LogCompacted`] never passes what is
-//!    durably applied.
-//! 4. After a failed write or sync the process stops; it does not report [`Input::Durable`], nor try again.
-//! 5. Every [`Fetch`] and every `send_snapshot` is answered, be it with nothing.
-//! 6. Each start has a seed of its own: numbers of forwarded reads are drawn from it.
-//! 7. With leases on, time as [`Config::lease_ticks`] demands it; ticks that are let go are told with [`Input::TicksSkipped`].
-//! 8. A member that leaves stays reachable until its removal is committed and a little longer: it is told so.
+//! 2. Messages may be lost, duplicated, delayed and reordered, but not altered, and reach only this
+//!    group of this cluster.
+//! 3. `apply` is applied in order, and [`Input::Applied`] reports progress. [`Input::LogCompacted`]
+//!    never passes the durably applied index.
+//! 4. After a failed write or sync the process stops; it neither reports [`Input::Durable`] nor
+//!    retries.
+//! 5. Every [`Fetch`] and every `send_snapshot` is answered, even if it fails.
+//! 6. Each start uses a new seed, from which the ids of forwarded reads are derived.
+//! 7. With leases, ticks meet the requirements of [`Config::lease_ticks`], and dropped ticks are
+//!    reported with [`Input::TicksSkipped`].
+//! 8. A removed member stays reachable until shortly after its removal commits, so that it can be
+//!    notified.
 //!
 //! # The protocol
-//! **Elections.** A follower that hears no leader for a random time asks for pre-votes (would you vote for me?), which
-//! bind nobody. With a quorum of them it starts a term, writes its vote, and, once that is durable, asks for votes. A
-//! replica that hears a leader refuses: one that was cut off, or removed, cannot disturb the rest. A leader that hears no
-//! quorum for a longest election timeout steps down, and so does one whose disk owes an answer for four of them.
-//! When the connection of the leader is reset, its followers no longer count themselves as hearing it, and
-//! campaign within two ticks, with quick retries. If the leader lives after all, it and whoever still hears
-//! it refuse, and the next heartbeat ends the matter. Two that campaign at once do not split the vote: the one with the
-//! longer log, or else the higher priority or id, refuses the other its pre-vote.
-//! Timeouts grow with the measured round trips to the leader and the voters ([`Input::RoundTrip`]).
-//! Replicas that saw a silent leader come back, or their own disk take long over a vote, wait longer from then on, within
-//! bounds: on a busy machine every other leader would be as slow.
-//! Voters of a lower priority wait longer, and hand over once a voter of a higher one has been ready for a while.
+//! **Elections.** A follower whose randomized election timeout expires requests pre-votes, which
+//! are not binding. With a quorum of them it starts a term, persists its vote, and requests votes
+//! once that is durable. A replica in contact with a leader refuses, so a partitioned or removed
+//! replica cannot disrupt the cluster. A leader steps down if it hears from no quorum for the
+//! maximum election timeout (check-quorum), or if its disk stalls for four of them. When the
+//! leader's connection is reset, its followers consider it unreachable and campaign within two
+//! ticks, with quick retries. If the leader is alive, it and its connected followers refuse, and
+//! its next heartbeat ends the campaign. Concurrent pre-candidates do not split the vote: the one
+//! with the longer log, or else the higher priority or id, refuses the other's pre-vote. Timeouts
+//! grow with the measured round trips to the leader and the voters ([`Input::RoundTrip`]). They
+//! also grow, within bounds, after a silent leader returns or the local disk is slow, because on a
+//! busy machine a new leader would be equally slow. Voters of lower priority wait longer, and
+//! transfer leadership once a voter of higher priority has been ready for a while.
 //!
-//! **Replication.** The leader appends proposals to its own log and sends them on at the end of the wake-up; its own
-//! disk write overlaps the followers'. A follower is probed until the logs are known to agree, then entries
-//! are pipelined. A rejection names the last position that may agree, so that whole terms are skipped.
-//! An entry is committed when a quorum holds it durably and it is of the leader's own term, and all
-//! before it with it. A replica applies what is committed and durable on its own disk.
+//! **Replication.** The leader appends proposals to its log and sends them at the end of the
+//! wake-up; its disk write overlaps the followers'. A follower is probed until the match index is
+//! known, and then entries are pipelined. A rejection carries the last position that may match, so
+//! that whole terms are skipped. An entry of the leader's term commits when it is durable on a
+//! quorum, and all earlier entries commit with it. A replica applies entries that are committed and
+//! locally durable.
 //!
-//! **Membership.** One change at a time, in force once appended, rolled back when truncated. A leader changes nothing before
-//! it has committed an entry of its term. When more than one voter changes, a joint membership comes first, in which every
-//! quorum is a majority of both halves; whoever leads once it is committed leaves it (Raft §6). A change is refused if a
-//! majority of the voters it leads to was not heard of lately, or a learner it promotes lags. A leader whose
-//! removal is committed hands over and steps down. A voter whose removal is not known to be committed still campaigns.
+//! **Membership.** One change is in progress at a time; it takes effect when appended and is rolled
+//! back when truncated. A leader makes no change before it has committed an entry of its term. A
+//! change of more than one voter goes through joint consensus, in which a quorum is a majority of
+//! both halves; the leader leaves the joint membership once it is committed (Raft §6). A change is
+//! refused if no majority of the new voters is reachable, or if it promotes a lagging learner. A
+//! leader whose removal is committed transfers leadership and steps down. A voter still campaigns
+//! until it knows that its removal is committed.
 //!
-//! **Reads.** The leader confirms its leadership by one round of heartbeats for all reads that gathered, and answers with
-//! the index that was committed when the round began. Followers ask the leader for that index. With leases, off by default,
-//! a leader that a quorum answered lately needs no round; what that rests on is said at [`Config::lease_ticks`].
+//! **Reads.** The leader confirms its leadership with one heartbeat round for all queued reads, and
+//! returns the commit index from the start of the round (ReadIndex). Followers request that index
+//! from the leader. With leases, which are off by default, a leader recently acknowledged by a
+//! quorum needs no round; [`Config::lease_ticks`] lists the assumptions.
 //!
-//! **Snapshots.** A follower that needs entries no longer in the log gets a snapshot, streamed and staged by the hosts. What
-//! it holds is committed, so the follower may take it whoever sent it, unless it has as much itself.
+//! **Snapshots.** A follower that needs compacted entries gets a snapshot, streamed and staged by
+//! the hosts. A snapshot holds only committed state, so the follower may install it from any
+//! sender, unless it already has those entries.
 //!
-//! Every known pitfall of Raft and the tests that name it: `tests/pitfalls.md`. Dialogues: `tests/golden/`. Every interleaving
-//! of small clusters: `tests/exploration.rs`. Many random ones of larger clusters: `tests/random_schedules.rs`.
+//! `tests/pitfalls.md` maps Raft's known pitfalls to tests, and `tests/golden/` holds golden
+//! scripts. `tests/exploration.rs` checks every interleaving of small clusters, and
+//! `tests/random_schedules.rs` random ones of larger clusters.
 //!
 //! # Caveats
-//! - Without leases every linearizable read costs a round of messages, shared by all that wait.
-//! - After a transfer that failed a leader has no lease any more in its term: the request may still be under way.
-//! - A voter that lost its disk must not come back under its old id.
-//! - A removed member is told once, if it is there; after that it is answered like any stranger.
-//! - The first membership of a cluster is not in its log but in [`Recovered`]; one that joins is sent a membership
-//!   that includes it.
+//! - Without leases every linearizable read costs a heartbeat round, shared by all waiting reads.
+//! - A failed transfer disables the leader's lease for the rest of its term, because `TimeoutNow`
+//!   may still be in flight.
+//! - A voter that lost its disk must not rejoin under its old id.
+//! - A removed member is notified once, if reachable; after that it is treated as a non-member.
+//! - A cluster's initial membership is in [`Recovered`], not in its log; a joining replica is sent
+//!   a membership that includes it.
 #![forbid(unsafe_code)]
 
 mod durability;

@@ -1,8 +1,8 @@
-//! What the core remembers of the log: the term of every entry on disk, and the newest entries themselves.
+//! The in-memory log: the term of every entry on disk, and a cache of the newest entries.
 //!
-//! Terms are kept as runs, because a leader writes many entries in its one term. Entries are kept in a
-//! cache that always is a suffix of the log; only entries the state machine has applied are ever evicted, so
-//! what must still be applied is always at hand, and what a slow follower needs is fetched from disk.
+//! Terms are run-length encoded, because a leader writes many entries per term. The cache is always
+//! a suffix of the log. Only applied entries are evicted, so apply never reads from disk; older
+//! entries for a slow follower are fetched from disk.
 
 use std::collections::VecDeque;
 
@@ -30,8 +30,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// `on_disk`: the runs of terms of the entries that are on disk only, and the last of these; without runs there are
-    /// none.
+    /// `terms` are the runs of the entries that are only on disk, and `through` is the last of
+    /// those entries. Empty `terms` mean that there are none.
     pub(crate) fn new(
         start: LogPosition,
         (terms, through): (Vec<(LogIndex, Term)>, LogIndex),
@@ -99,8 +99,8 @@ impl Log {
         self.term_at(index).map(|term| LogPosition { index, term })
     }
 
-    /// The highest index at or below `index` whose term is at most `term`: the best guess at where another log
-    /// that has `term` at `index` may agree with this one. `None`: nothing this log still knows.
+    /// The highest index at or below `index` whose term is at most `term`: the best guess at where
+    /// this log matches one that has `term` at `index`. `None` if that point was compacted.
     pub(crate) fn last_index_with_term_at_most(
         &self,
         index: LogIndex,
@@ -154,7 +154,7 @@ impl Log {
         self.last = self.last.min(from.previous());
     }
 
-    /// Forgets all entries up to `position`, which are gone from the disk.
+    /// Drops all entries up to `position`, which were removed from disk.
     pub(crate) fn compact(&mut self, position: LogPosition) {
         assert_eq!(
             self.term_at(position.index),
@@ -189,7 +189,7 @@ impl Log {
         self.start = position;
     }
 
-    /// The reverse of [`Log::compact`]; `terms` are the runs of the entries that come back.
+    /// The reverse of [`Log::compact`]; `terms` are the runs of the restored entries.
     pub(crate) fn prepend(&mut self, start: LogPosition, terms: &[(LogIndex, Term)]) {
         let joint = self.start;
         assert!(
@@ -215,7 +215,7 @@ impl Log {
         self.cache_bytes = 0;
     }
 
-    /// Evicts applied entries, oldest first, while the cache weighs too much.
+    /// Evicts applied entries, oldest first, while the cache exceeds its limit.
     pub(crate) fn evict(&mut self, applied: LogIndex) {
         while self.cache_bytes > self.cache_bytes_max
             && self
@@ -236,14 +236,14 @@ impl Log {
         self.cache_bytes -= entry.bytes();
     }
 
-    /// The first index whose entry is at hand; one past the last when none is.
+    /// The first cached index; one past the last entry if the cache is empty.
     pub(crate) fn cache_first(&self) -> LogIndex {
         self.cache
             .front()
             .map_or(self.last.next(), |entry| entry.index)
     }
 
-    /// The entries from `from` to `through`, which must be at hand.
+    /// The entries from `from` to `through`, which must be cached.
     pub(crate) fn cached(
         &self,
         from: LogIndex,
@@ -266,7 +266,7 @@ impl Log {
         self.cache.range(range)
     }
 
-    /// Entries from `from` on that together weigh at most `bytes_max`, or the one entry there.
+    /// Entries starting at `from` that total at most `bytes_max`, but at least one.
     pub(crate) fn cached_up_to_bytes(&self, from: LogIndex, bytes_max: usize) -> Vec<Entry> {
         let mut bytes = 0;
         self.cached(from, self.last)

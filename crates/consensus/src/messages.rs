@@ -1,11 +1,11 @@
-//! What replicas say to each other.
+//! The messages between replicas.
 //!
-//! Any message may be lost, repeated, delayed or overtaken by a later one; none may be altered. A message
-//! that makes no sense to its receiver is dropped, never answered with a panic.
+//! Any message may be lost, duplicated, delayed or reordered; none may be altered. An invalid
+//! message is dropped and never causes a panic.
 
 use crate::position::{Entry, LogIndex, LogPosition, NodeId, Term};
 
-/// A message with its way and the term of its sender.
+/// A message with its sender, its receiver and the sender's term.
 ///
 /// Two exceptions to "the term of its sender": a [`Message::PreVoteRequest`] carries the term in which the
 /// sender would campaign, and a [`Message::PreVoteReply`] that grants echoes that term. Neither makes its
@@ -18,14 +18,14 @@ pub struct Envelope {
     pub to: NodeId,
     /// The sender's term (see above for pre-votes).
     pub term: Term,
-    /// What is said.
+    /// The body.
     pub message: Message,
 }
 
-/// What is said.
+/// A Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Message {
-    /// "Would you vote for me?" Binds nobody and changes nothing at the receiver.
+    /// Asks whether the receiver would grant its vote. Not binding, and changes no term or vote.
     PreVoteRequest {
         /// Where the sender's log ends.
         last: LogPosition,
@@ -35,11 +35,11 @@ pub enum Message {
         /// Whether the sender would vote for the receiver.
         granted: bool,
     },
-    /// "Vote for me in this term."
+    /// Requests the receiver's vote in this term.
     VoteRequest {
         /// Where the sender's log ends.
         last: LogPosition,
-        /// The present leader asked for this campaign: it is no disturbance.
+        /// The leader requested this campaign, so voters consider it despite having a leader.
         transfer: bool,
     },
     /// The answer to a vote request; a granted one is durable.
@@ -58,14 +58,14 @@ pub enum Message {
     },
     /// The answer to an append request.
     AppendReply {
-        /// What became of it.
+        /// Whether it was accepted.
         outcome: AppendOutcome,
     },
-    /// "I lead, and you may commit up to here." Never waits for a disk.
+    /// Asserts leadership and advances the commit index. Never waits for a disk.
     Heartbeat {
         /// Committed, and known to match the receiver's log.
         commit: LogIndex,
-        /// The newest round of read confirmation; 0 when there was none yet.
+        /// The number of the newest ReadIndex round; 0 before the first.
         read_round: u64,
         /// See [`crate::Input::LogNeededAfter`]; for the receiver's host.
         needed_after: LogIndex,
@@ -74,28 +74,28 @@ pub enum Message {
     HeartbeatReply {
         /// The round of the heartbeat that is answered.
         read_round: u64,
-        /// The sender's disk is full: it takes hardly any entries, and should not lead.
+        /// The sender's disk is full: it can store few or no entries, and should not lead.
         disk_full: bool,
         /// The sender's applied index, for the host's write concerns; 0 from older versions.
         applied: LogIndex,
     },
-    /// A follower asks the leader up to where it must have applied to serve reads.
+    /// A follower requests the index that it must have applied to serve reads.
     ReadIndexRequest {
-        /// The follower's number for this question; never reused.
+        /// The request id; never reused.
         request: u64,
     },
     /// The answer to a read-index request.
     ReadIndexReply {
-        /// Which question.
+        /// The request id.
         request: u64,
-        /// Serve once this is applied; `None`: refused, ask again.
+        /// Serve once this is applied; `None` if refused, in which case the read may be retried.
         index: Option<LogIndex>,
     },
-    /// The leader asks the receiver to campaign at once: it hands over leadership.
+    /// Transfers leadership: the receiver campaigns at once.
     TimeoutNow,
 }
 
-/// What became of an append request.
+/// The result of an append request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AppendOutcome {
     /// The receiver's log equals the leader's up to here, durably.
@@ -105,7 +105,7 @@ pub enum AppendOutcome {
     },
     /// The receiver has no entry at `previous`, or one of another term.
     Rejected {
-        /// The index of the request's `previous`: tells which request is answered.
+        /// The index of the request's `previous`, which identifies the request.
         previous: LogIndex,
         /// The last position of the receiver's log that may match the leader's.
         conflict: LogPosition,

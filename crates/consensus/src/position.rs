@@ -1,7 +1,7 @@
-//! Identities and places in the log.
+//! Identifiers, log positions and entries.
 //!
-//! Every number that names something has its own type, so that an index is never compared with a term.
-//! Index 0 with term 0 is the place before the first entry ever written.
+//! Each identifier has its own type, so that an index is never compared with a term. Index 0 with
+//! term 0 is the position before the first entry ever written.
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,23 +31,23 @@ number!(
     Term, "t"
 );
 number!(
-    /// A place in the log; the first entry ever written has index 1.
+    /// A log index; the first entry ever written has index 1.
     LogIndex, "i"
 );
 number!(
-    /// One Raft group among the many that a process may host. The core itself never looks at it.
+    /// One of the Raft groups that a process may host. The core does not use it.
     GroupId, "g"
 );
 number!(
-    /// The caller's name for a proposal, echoed with its result.
+    /// The caller's id for a proposal, echoed with its result.
     ProposalId, "p"
 );
 number!(
-    /// The caller's name for a read; unique while the replica lives.
+    /// The caller's id for a read; unique for the lifetime of the replica.
     ReadTicket, "r"
 );
 number!(
-    /// The order number of a [`crate::Persist`]; 0 is what was on disk when the replica started.
+    /// The sequence number of a [`crate::Persist`]; 0 is the state on disk at startup.
     PersistPosition, "w"
 );
 
@@ -58,7 +58,7 @@ impl LogIndex {
         LogIndex(self.0 + 1)
     }
 
-    /// The index before this one; the place before everything stays where it is.
+    /// The index before this one, saturating at 0.
     #[must_use]
     pub fn previous(self) -> LogIndex {
         LogIndex(self.0.saturating_sub(1))
@@ -76,9 +76,9 @@ impl Term {
 /// The index of an entry together with its term: two logs that share a position share everything before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LogPosition {
-    /// Where.
+    /// The entry's index.
     pub index: LogIndex,
-    /// The term of the entry there.
+    /// The entry's term.
     pub term: Term,
 }
 
@@ -109,11 +109,11 @@ pub type Payload = Arc<[u8]>;
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Its place.
+    /// Its log index.
     pub index: LogIndex,
     /// The term of the leader that wrote it first.
     pub term: Term,
-    /// What it holds.
+    /// Its content.
     pub kind: EntryKind,
 }
 
@@ -127,7 +127,7 @@ impl Entry {
         }
     }
 
-    /// What the entry is taken to weigh in limits: its payload plus a constant for the rest.
+    /// The size that counts towards byte limits: the payload plus a fixed overhead.
     #[must_use]
     pub fn bytes(&self) -> usize {
         const OVERHEAD_BYTES: usize = 32;
@@ -140,13 +140,13 @@ impl Entry {
     }
 }
 
-/// What an entry holds.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// Written by each new leader, so that it has something of its own term to commit.
+    /// Appended by each new leader, so that it has an entry of its own term to commit.
     Noop,
     /// A command of the state machine.
     Command(Payload),
-    /// The members from here on.
+    /// A new membership, in effect from this entry on.
     Membership(Membership),
 }

@@ -1,7 +1,7 @@
 //! One replica: its state, the dispatch of inputs, and the end of each wake-up.
 //!
-//! Within a wake-up inputs only change the state. What the change asks for (appends to followers, rounds
-//! of reads, the write to disk, entries to apply) is gathered once at its end.
+//! Within a wake-up, inputs only change the state. The resulting appends, read rounds, disk write
+//! and entries to apply are batched at its end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -24,11 +24,11 @@ use crate::messages::{Envelope, Message};
 use crate::position::{EntryKind, LogIndex, LogPosition, NodeId, Term};
 use crate::roles::{Follower, Role, RoleName};
 
-/// Terms and indexes above this are nobody's: a message that names one is dropped, so that no arithmetic on what
-/// peers say can overflow.
+/// A message with a term or index above this is dropped, so that arithmetic on values from peers
+/// cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
-/// What a leader knows of a follower.
+/// A follower's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
     /// The highest index known to be durable there and equal to the leader's; `None`: not known yet.
@@ -39,7 +39,7 @@ pub struct PeerProgress {
     pub recently_active: bool,
     /// Ticks since it was heard from; `None`: never by this leader.
     pub heard_ticks_ago: Option<u32>,
-    /// It said last that its disk is full.
+    /// Its last heartbeat reply reported a full disk.
     pub disk_full: bool,
 }
 
@@ -50,13 +50,13 @@ pub struct Replica {
     pub(crate) random: Random,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
-    /// The hard state as last handed to the disk.
+    /// The hard state of the last issued persist.
     written: HardState,
     pub(crate) log: Log,
     pub(crate) memberships: MembershipHistory,
     pub(crate) durability: Durability,
     pub(crate) commit: LogIndex,
-    /// Handed out to be applied.
+    /// The last index released for apply.
     pub(crate) released: LogIndex,
     pub(crate) applied: LogIndex,
     pub(crate) role: Role,
@@ -64,20 +64,20 @@ pub struct Replica {
     pub(crate) round_trips: RoundTrips,
     pub(crate) reply_times: ReplyTimes,
     pub(crate) patience: Patience,
-    /// As the host says.
+    /// As reported by the host.
     pub(crate) disk_full: bool,
     /// See [`Input::LogNeededAfter`].
     pub(crate) needed_after: LogIndex,
-    /// With leases on, while this replica does not lead: ticks since it heard a leader, or since it started, whatever its
-    /// role was.
+    /// With leases, on a non-leader: ticks since it heard from a leader or started, regardless of
+    /// role changes.
     pub(crate) leader_heard_ticks: u32,
     /// The next number of a read round or of a forwarded read; never used twice.
     pub(crate) next_read_number: u64,
     pub(crate) out: Effects,
 }
 
-/// Of all that decides what a replica does next, but for the random numbers it has yet to draw, its configuration, and how
-/// long others and its disk take to answer, which only makes it wait longer: for searches that must tell states apart.
+/// For state-space exploration. Covers the state that determines behavior, except for the random
+/// generator, the configuration, and measured latencies, which only lengthen waits.
 impl Hash for Replica {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.term, self.vote, self.written, self.commit).hash(state);
@@ -88,7 +88,7 @@ impl Hash for Replica {
     }
 }
 
-/// What `Effects::status_changed` watches.
+/// The state whose changes set `Effects::status_changed`.
 #[derive(PartialEq, Eq)]
 struct Status {
     role: RoleName,
@@ -99,10 +99,10 @@ struct Status {
 }
 
 impl Replica {
-    /// A replica as it finds itself on its disk.
+    /// Creates a replica from its recovered state.
     ///
     /// # Panics
-    /// If the configuration or what was recovered makes no sense.
+    /// If the configuration or the recovered state is invalid.
     pub fn new(config: Config, recovered: Recovered) -> (Replica, Effects) {
         config.check();
         let Recovered {
@@ -127,7 +127,8 @@ impl Replica {
             "{} recovered a log from {log_start} to {last}, but has applied up to {applied}",
             config.id
         );
-        // A crash may keep a snapshot and lose the term it arrived in. No promise was made in that term.
+        // A crash may keep a snapshot but lose the term it arrived in. No vote was cast in that
+        // term.
         let (term, vote) = if last.term > hard_state.term {
             (last.term, None)
         } else {
@@ -135,13 +136,14 @@ impl Replica {
         };
         let mut random = Random::new(config.seed);
         let alone = memberships.latest().has_quorum(|id| id == config.id);
-        // It may have kept the lease of a leader whose cluster it was then to become alone.
+        // With leases even a sole voter waits: a previous leader's lease may depend on it.
         let timer = if alone && config.lease_ticks.is_none() {
             ElectionTimer::at_once()
         } else {
             ElectionTimer::ordinary(&mut random, TimeoutRange::new(&config, 0, 0))
         };
-        // The upper half is drawn, so that no answer to an earlier life of this replica is taken for a new one.
+        // Start at a random number, so that a reply to a request from before a restart matches no
+        // new request.
         let next_read_number = (random.next() >> 2) | 1;
         let mut replica = Replica {
             term,
@@ -185,12 +187,12 @@ impl Replica {
         self.log.prepend(start, terms);
     }
 
-    /// One input.
+    /// Processes one input.
     pub fn step(&mut self, input: Input) -> Effects {
         self.step_all([input])
     }
 
-    /// All inputs of one wake-up, with one answer to them all.
+    /// Processes all inputs of one wake-up and returns their combined effects.
     pub fn step_all(&mut self, inputs: impl IntoIterator<Item = Input>) -> Effects {
         let before = self.observe();
         let status = self.status();
@@ -273,7 +275,7 @@ impl Replica {
         }
     }
 
-    // ---- messages -----------------------------------------------------------------------------------------
+    // ---- messages ----
 
     fn receive(&mut self, envelope: Envelope) {
         let Envelope {
@@ -314,7 +316,8 @@ impl Replica {
         self.receive_current(from, message);
     }
 
-    /// Somebody is behind: it learns the term. Answers to former terms are ignored.
+    /// Handles a message of an older term. A request is answered with the current term; a reply is
+    /// ignored.
     fn receive_outdated(&mut self, from: NodeId, message: &Message) {
         match message {
             Message::AppendRequest { .. } | Message::Heartbeat { .. } => {
@@ -350,7 +353,7 @@ impl Replica {
         }
     }
 
-    /// A message of the present term.
+    /// Handles a message of the current term.
     fn receive_current(&mut self, from: NodeId, message: Message) {
         match message {
             Message::PreVoteRequest { .. } => {}
@@ -395,7 +398,7 @@ impl Replica {
         self.send_now_in(self.term, to, message);
     }
 
-    /// Sends with a term that is not the own one: only pre-votes do.
+    /// Sends with an explicit term. Only pre-votes use another than the current one.
     pub(crate) fn send_now_in(&mut self, term: Term, to: NodeId, message: Message) {
         self.out.send_now.push(Envelope {
             from: self.config.id,
@@ -415,7 +418,7 @@ impl Replica {
         self.out.send_after_sync.push(envelope);
     }
 
-    // ---- the end of a wake-up -------------------------------------------------------------------------------
+    // ---- the end of a wake-up ----
 
     fn finish(&mut self, before: Option<Status>) -> Effects {
         self.hand_to_disk();
@@ -426,8 +429,8 @@ impl Replica {
     }
 
     fn hand_to_disk(&mut self) {
-        // Only what is on disk already may be called committed there: a torn write could otherwise keep the
-        // claim and lose the entries.
+        // Cap the persisted commit index at the durable index. Otherwise a torn write could keep
+        // the commit index and lose the entries.
         let commit = self
             .commit
             .min(self.durability.last())
@@ -475,9 +478,9 @@ impl Replica {
         }
     }
 
-    // ---- what others may know -------------------------------------------------------------------------------
+    // ---- accessors ----
 
-    /// Whether this leader answers reads without asking others: it alone has a vote, or a lease says that there is no other leader.
+    /// Whether this leader can serve reads without a round: it is the sole voter, or holds a lease.
     pub fn confirms_alone(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -487,13 +490,13 @@ impl Replica {
         latest.has_quorum(|id| id == own) || lease.is_some_and(|lease| lease.holds(own, latest))
     }
 
-    /// Whether this leader is handing leadership over: it takes no proposals meanwhile.
+    /// Whether a leadership transfer is in progress, during which proposals are refused.
     #[must_use]
     pub fn transferring(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.transfer.is_some())
     }
 
-    /// Members that have left and that this leader still sends the entry which says so.
+    /// Removed members to which this leader is still replicating their removal.
     #[must_use]
     pub fn departing(&self) -> BTreeSet<NodeId> {
         let Role::Leader(leader) = &self.role else {
@@ -504,14 +507,14 @@ impl Replica {
         departing.map(|(id, _)| *id).collect()
     }
 
-    /// Whether the committed membership is of a cluster that this replica does not belong to any more.
+    /// Whether this replica's removal is committed.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         let members = &self.committed_membership().members;
         !members.is_empty() && !members.contains_key(&self.config.id)
     }
 
-    /// The part this replica plays.
+    /// The current role.
     #[must_use]
     pub fn role(&self) -> RoleName {
         match &self.role {
@@ -525,19 +528,19 @@ impl Replica {
         }
     }
 
-    /// This replica.
+    /// This replica's id.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// Its term.
+    /// The current term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// Whom it voted for in this term.
+    /// The candidate that it voted for in this term.
     pub fn vote(&self) -> Option<NodeId> {
         self.vote
     }
@@ -552,25 +555,25 @@ impl Replica {
         }
     }
 
-    /// How far is committed.
+    /// The commit index.
     #[must_use]
     pub fn commit(&self) -> LogIndex {
         self.commit
     }
 
-    /// How far the state machine reported to have applied.
+    /// The applied index, as reported by the state machine.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// How far the log is on disk.
+    /// The last locally durable index.
     #[must_use]
     pub fn durable(&self) -> LogIndex {
         self.durability.last()
     }
 
-    /// Where the log ends.
+    /// The position of the last entry.
     #[must_use]
     pub fn last(&self) -> LogPosition {
         self.log.last()
@@ -600,7 +603,7 @@ impl Replica {
         self.memberships.as_of(self.commit).1
     }
 
-    /// On a leader: what it knows of the other members.
+    /// On a leader: the replication progress of the other members.
     #[must_use]
     pub fn progress(&self) -> BTreeMap<NodeId, PeerProgress> {
         let Role::Leader(leader) = &self.role else {
@@ -628,14 +631,14 @@ impl Replica {
     }
 }
 
-/// Whether the numbers in a message can be anybody's.
+/// Whether the term and index of a message are in range.
 fn is_plausible(term: Term, message: &Message) -> bool {
     let index = match message {
         Message::AppendRequest { previous, .. } => previous.index,
         Message::PreVoteRequest { last } | Message::VoteRequest { last, .. } => last.index,
         _ => LogIndex(0),
     };
-    // In term 0 there is nobody to speak of: its only message is a refusal.
+    // The only valid message with term 0 is a refused pre-vote.
     let refusal = matches!(message, Message::PreVoteReply { granted: false });
     (term > Term(0) || refusal) && term.0 <= NUMBER_MAX && index.0 <= NUMBER_MAX
 }

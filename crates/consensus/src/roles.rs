@@ -1,5 +1,4 @@
-//! The state that belongs to a role lives in the role: only a leader has followers' progress, only a candidate
-//! has votes.
+//! Per-role state: only a leader has followers' progress, and only a candidate has votes.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +12,18 @@ use crate::log_replication::progress::Progress;
 use crate::messages::AppendOutcome;
 use crate::position::{LogIndex, NodeId, PersistPosition};
 
-/// The part a replica plays, as told to others.
+/// A replica's role, without its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RoleName {
     /// A voter that follows.
     Follower,
-    /// Asks whether a campaign would succeed.
+    /// Is requesting pre-votes.
     PreCandidate,
-    /// Campaigns.
+    /// Is requesting votes.
     Candidate,
-    /// Leads.
+    /// The leader of its term.
     Leader,
-    /// Follows without counting.
+    /// A follower that does not vote.
     Learner,
 }
 
@@ -40,7 +39,7 @@ pub(crate) enum Role {
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     pub(crate) timer: ElectionTimer,
-    /// Only while there is a leader to ask.
+    /// Empty unless the leader is known.
     pub(crate) reads: ForwardedReads,
 }
 
@@ -48,7 +47,7 @@ pub(crate) struct Follower {
 pub(crate) struct PreCandidate {
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) timer: ElectionTimer,
-    /// A better candidate asks too: this one does not campaign before its timer is due.
+    /// It yielded to a better pre-candidate, and does not campaign before its timer expires.
     pub(crate) stands_back: bool,
     /// The request was repeated, so a refusal may still be followed by a grant.
     pub(crate) repeated: bool,
@@ -58,7 +57,7 @@ pub(crate) struct PreCandidate {
 pub(crate) struct Candidate {
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) timer: ElectionTimer,
-    /// The own vote counts once this is durable.
+    /// Its own vote counts once this persist is durable.
     pub(crate) own_vote_at: PersistPosition,
     /// Voters' rejections of the first append, sent ahead with their votes.
     pub(crate) early_rejections: BTreeMap<NodeId, AppendOutcome>,
@@ -66,21 +65,21 @@ pub(crate) struct Candidate {
 
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Leader {
-    /// Of every other member.
+    /// One entry for every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) reads: ReadRounds,
     pub(crate) transfer: Option<Transfer>,
-    /// Once its own removal is committed.
+    /// Set once its own removal is committed.
     pub(crate) departure: Option<Departure>,
-    /// With a full disk: ticks until a successor is looked for again, after one did not take over.
+    /// With a full disk: ticks until the next transfer attempt, after one timed out.
     pub(crate) handover_pause: u32,
-    /// For how long a better leader has been ready to take over.
+    /// A voter of higher priority, and for how long it has been ready.
     pub(crate) preferred: Option<PreferredLeader>,
-    /// With leases on.
+    /// Set if leases are enabled.
     pub(crate) lease: Option<Lease>,
-    /// The first entry of the own term.
+    /// The first entry of its term.
     pub(crate) term_start: LogIndex,
-    /// The weight of the entries after the commit index.
+    /// The size of the entries after the commit index.
     pub(crate) uncommitted_bytes: usize,
     pub(crate) heartbeat_elapsed: u32,
 }

@@ -20,7 +20,7 @@ fn measure(replica: &mut Replica, peer: NodeId, ticks: u32) {
     let _ = step(replica, Input::RoundTrip { peer, ticks });
 }
 
-/// The messages that this many ticks send.
+/// Advances by `ticks` and returns the messages sent.
 fn tick(replica: &mut Replica, ticks: u32) -> Vec<(NodeId, Message)> {
     let sent = (0..ticks).flat_map(|_| step(replica, Input::Tick).send_now);
     sent.map(|it| (it.to, it.message)).collect()

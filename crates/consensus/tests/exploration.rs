@@ -1,8 +1,9 @@
 //! Bounded exhaustive exploration of small clusters: see `explorer/mod.rs` for what is explored, reduced and checked.
 //!
-//! Small scenarios are explored to the end, the others up to a number of states, nearest first, which `CONSENSUS_STATES=n`
-//! sets (`cargo test --release -p consensus --test main exploration:: -- --nocapture`: some 100,000 a second). The number
-//! explored, and whether that was all there is, is printed.
+//! Small scenarios are explored exhaustively. The others are explored breadth first, up to a number
+//! of states that `CONSENSUS_STATES=n` sets (`cargo test --release -p consensus --test main
+//! exploration:: -- --nocapture` explores about 100,000 a second). Each test prints the number of
+//! states and whether the search was exhaustive.
 
 use std::sync::Arc;
 
@@ -10,9 +11,9 @@ use crate::explorer::node::{Event, Node};
 use crate::explorer::{Budget, Explorer, Scenario, World};
 use consensus::{Member, Membership, MembershipChange, NodeId, RoleName, Term};
 
-/// What a scenario that is too large to be explored to the end explores inside `cargo test`.
+/// The default state limit for scenarios that are too large to exhaust.
 const STATES_MAX: usize = 30_000;
-/// More than the scenarios have that are.
+/// An upper bound on the states of the exhaustive scenarios.
 const STATES_OF_SMALL_SCENARIOS: usize = 500_000;
 
 fn membership(voters: &[u64], learners: &[u64]) -> Membership {
@@ -32,7 +33,7 @@ fn nodes(membership: &Membership) -> Vec<Node> {
     ids.map(|id| Node::new(*id, membership.clone())).collect()
 }
 
-/// A cluster that node 1 leads, with nothing under way.
+/// An idle cluster led by node 1.
 fn led(membership: &Membership) -> World {
     let mut world = World::new(nodes(membership), Budget::default());
     world.settle(0, &Event::Timeout);
@@ -42,14 +43,14 @@ fn led(membership: &Membership) -> World {
     world
 }
 
-/// Explores as much as there is time for.
+/// Explores up to the state limit.
 fn explore(name: &str, world: World, scenario: Scenario) {
     let states_max = std::env::var("CONSENSUS_STATES").ok();
     let states_max = states_max.and_then(|text| text.parse().ok());
     search(name, world, scenario, states_max.unwrap_or(STATES_MAX));
 }
 
-/// Explores every state there is.
+/// Explores every reachable state.
 fn exhaust(name: &str, world: World, scenario: Scenario) {
     let exhausted = search(name, world, scenario, STATES_OF_SMALL_SCENARIOS);
     assert!(exhausted, "{name} has become too large");
@@ -69,7 +70,7 @@ fn search(name: &str, world: World, scenario: Scenario, states_max: usize) -> bo
     found.exhausted
 }
 
-/// Everybody may time out, crash, and have a slow disk.
+/// Any node may time out, crash, or have a slow disk.
 fn anybody() -> Scenario {
     Scenario {
         changes: vec![],
@@ -230,7 +231,7 @@ fn a_proposal_a_change_of_leader_and_a_leader_that_crashes() {
     );
 }
 
-/// The whole of it: more than can be explored to the end here.
+/// All faults combined; too large to explore exhaustively.
 #[test]
 fn two_proposals_a_change_of_leader_a_crash_and_a_partition() {
     let world = led(&three()).with_budget(Budget {
@@ -247,7 +248,7 @@ fn two_proposals_a_change_of_leader_a_crash_and_a_partition() {
 /// Figure 8 of the Raft paper, from the point where it becomes dangerous.
 #[test]
 fn entries_of_older_terms() {
-    // Node 3 led term 3 and has heard of term 4, which node 1 will lead.
+    // Node 3 led term 3 and has seen term 4, which node 1 will lead.
     let disks: [(u64, &[u64]); 3] = [(3, &[1, 2]), (3, &[1]), (4, &[1, 3])];
     let nodes = (1..).zip(disks).map(|(id, (term, log))| {
         let id = NodeId(id);

@@ -1,8 +1,9 @@
 //! Golden scripts: dialogues between replicas, one file each under `tests/golden/`.
 //!
-//! The first line is the claim. Commands follow; what they bring about stands after `---`, each command repeated before
-//! it. After each command everything under way is let happen, except where messages are cut or a disk is
-//! stalled. Accept changes with `CSTORE_ACCEPT=1 cargo test -p consensus --test main golden::` and review the diff.
+//! The first line states the claim, and commands follow. The expected output comes after `---`,
+//! with each command echoed. After each command the cluster runs until it is idle, subject to cut
+//! links and stalled disks. Accept changes with `CSTORE_ACCEPT=1 cargo test -p consensus --test
+//! main golden::` and review the diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -70,7 +71,7 @@ impl<'a> Words<'a> {
 struct Script {
     cluster: Cluster,
     next_proposal: u64,
-    /// Nothing happens by itself: messages are delivered and disks synced by command.
+    /// Messages are delivered and disks synced only by explicit commands.
     manual: bool,
 }
 
@@ -83,7 +84,7 @@ impl Script {
         }
     }
 
-    /// Returns whether everything under way is to happen now.
+    /// Returns whether the cluster should now run until it is idle.
     fn command(&mut self, words: &Words<'_>) -> bool {
         match words.plain(0) {
             "cluster" => {
@@ -96,13 +97,13 @@ impl Script {
                 .cluster
                 .add_host(Host::new(words.node(1), Membership::default())),
             "campaign" => self.campaign(words.node(1)),
-            // A campaign that is not the point of the script.
+            // Setup: an election whose events are not recorded.
             "elect" => {
                 self.campaign(words.node(1));
                 self.cluster.settle();
                 self.cluster.events.clear();
             }
-            // A learner that has caught up, when that is not the point either.
+            // Setup: a caught-up learner whose events are not recorded.
             "learner" => {
                 let joiner = Host::new(words.node(2), Membership::default());
                 self.cluster.add_host(joiner);

@@ -1,4 +1,4 @@
-//! The index of pitfalls names tests and scripts that exist.
+//! Checks that the tests and scripts named in `pitfalls.md` exist.
 
 use std::path::{Path, PathBuf};
 

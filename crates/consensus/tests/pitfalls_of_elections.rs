@@ -428,7 +428,7 @@ fn a_leader_whose_large_message_is_still_arriving_is_not_given_up() {
     }
     assert_eq!(follower.role(), RoleName::Follower);
     assert_eq!(follower.leader(), Some(TWO));
-    // Another peer's bytes say nothing of the leader.
+    // Traffic from another peer does not show that the leader is alive.
     for _ in 0..patience {
         let _ = step(&mut follower, Input::Tick);
         let _ = step(&mut follower, Input::PeerHeard(THREE));

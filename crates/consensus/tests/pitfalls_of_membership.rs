@@ -1,5 +1,5 @@
-//! The classic mistakes of Raft implementations when several members change at once, when a leader leaves, and in who
-//! should lead, each with a test that names it.
+//! The classic mistakes of Raft implementations in joint consensus, leader removal, priorities and
+//! leases, each with a test that names it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -124,7 +124,7 @@ fn a_snapshot_of_a_joint_membership_is_a_joint_membership() {
     let effects = step(&mut follower, Input::SnapshotStaged(meta));
     let _ = sync(&mut follower, &effects);
     assert_eq!(follower.membership(), &halves);
-    // It is committed, so whoever leads next leaves it, once it has committed an entry of its own term.
+    // It is committed, so the next leader leaves it after committing an entry of its own term.
     let won = win(&mut follower, &[TWO, THREE, FOUR]);
     let mut leader = follower;
     let _ = sync(&mut leader, &won);
@@ -293,7 +293,7 @@ fn with_leases_who_heard_a_leader_grants_no_vote_whatever_came_after() {
         needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
-    // A stray answer of a newer term makes it forget its leader, but not its promise.
+    // A stray reply of a newer term clears its leader, but the lease still binds it.
     let _ = receive(&mut voter, THREE, 3, Message::VoteReply { granted: false });
     assert_eq!((voter.leader(), voter.term()), (None, Term(3)));
     let request = Message::VoteRequest {

@@ -144,7 +144,7 @@ fn forwarded_reads_are_asked_again_and_fail_late_or_with_their_leader() {
     let _ = receive(&mut follower, TWO, 1, heartbeat.clone());
     let asked = step(&mut follower, Input::Read(vec![ReadTicket(1)])).send_now;
     assert_eq!(asked.len(), 1);
-    // A far leader needs two round trips for the answer; a near one may not have got the question.
+    // A distant leader needs two round trips to reply; a near one may have missed the request.
     let mut again = Vec::new();
     let mut failed = Vec::new();
     for tick in 0..3_001 {

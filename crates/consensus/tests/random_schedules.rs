@@ -1,6 +1,6 @@
-//! Many random schedules over whole clusters: messages lost, repeated, delayed and overtaken; crashes that lose what
-//! was not synced; membership changes, transfers, snapshots. Safety is checked at every step; then faults
-//! end, and the cluster must make progress.
+//! Randomized cluster tests with lost, duplicated, delayed and reordered messages, crashes that
+//! lose unsynced writes, membership changes, transfers and snapshots. Safety is checked at every
+//! step. Then the faults stop, and the cluster must make progress.
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
 
@@ -15,7 +15,7 @@ use consensus::{
     ReadTicket, Replica, RoleName,
 };
 
-/// Messages under way; when there are more the oldest are lost.
+/// The limit on messages in flight; beyond it the oldest are dropped.
 const NETWORK_MAX: usize = 60;
 
 struct Dice(u64);
@@ -53,8 +53,8 @@ fn small_limits(config: &mut Config) {
     config.cache_bytes_max = 120;
 }
 
-/// Leases rest on the clocks: in these schedules all replicas tick together. A leader that is cut off may be followed long
-/// before it steps down.
+/// Leases depend on clocks, so in these schedules all replicas tick together. A partitioned leader
+/// may be replaced long before it steps down.
 fn leases(config: &mut Config) {
     short_timeouts(config);
     config.election_ticks_max = 25;
@@ -192,7 +192,7 @@ impl Schedule {
             }
         }
         if self.dice.roll(3) == 0 {
-            // One wake-up takes everything that waits for the same replica.
+            // Deliver all messages for this replica in one wake-up.
             let to = self.cluster.network[place].to;
             let cut = self.cluster.cut.clone();
             let (mine, rest) = std::mem::take(&mut self.cluster.network)
@@ -228,7 +228,7 @@ impl Schedule {
         self.cluster.step(target, Input::Propose(proposals));
     }
 
-    /// Most often of somebody who believes to lead, rightly or not.
+    /// Usually reads from a replica that considers itself leader, even a deposed one.
     fn read(&mut self, id: NodeId) {
         let leaders = self.cluster.running();
         let leaders = leaders.filter(|replica| replica.role() == RoleName::Leader);
@@ -345,7 +345,7 @@ impl Schedule {
             }
             5 => self.cluster.cut.clear(),
             6 if self.dice.roll(2) == 0 => {
-                // A leader that is cut off from all others.
+                // Isolate the leader.
                 let alone = self.cluster.leader().unwrap_or(id);
                 for other in ids.into_iter().filter(|other| *other != alone) {
                     self.cluster.cut.insert((alone, other));
@@ -379,7 +379,7 @@ impl Schedule {
         }
     }
 
-    /// Faults end: there must be one leader that commits, and every member must apply it all.
+    /// Stops the faults. A leader must then commit, and every member must apply all entries.
     fn heal(&mut self) {
         self.faults = false;
         self.cluster.cut.clear();
@@ -402,7 +402,7 @@ impl Schedule {
             "no healthy leader 400 ticks after the last fault:\n{}",
             self.picture()
         );
-        // A leader may just be handing over to one of a higher priority.
+        // The leader may be transferring to a voter of higher priority.
         let served = (0..3).any(|_| self.serves());
         assert!(
             served,
@@ -485,7 +485,7 @@ impl Schedule {
     }
 }
 
-/// What the schedules did, so that a test which no longer does much is noticed.
+/// Coverage counters, which detect a test that has become vacuous.
 #[derive(Debug, Default)]
 struct Totals {
     leaders: usize,
@@ -553,7 +553,7 @@ fn random_schedules_are_safe_and_live() {
     }
 }
 
-/// A leader is cut off while somebody keeps asking it for reads; voters restart; the others elect and commit.
+/// A partitioned leader keeps receiving reads while voters restart, elect a new leader and commit.
 #[test]
 fn a_leader_with_a_lease_serves_no_stale_read() {
     let mut served = 0;

@@ -1,4 +1,4 @@
-//! What counts as durable while writes and truncations overtake each other.
+//! Tests of the durable index under interleaved writes and truncations.
 
 use super::*;
 

@@ -1,22 +1,22 @@
-//! Full disks: a member with free disk space leads.
+//! Moves leadership away from a member whose disk is full.
 //!
-//! A member says with every answer to a heartbeat whether its disk is full, and campaigns later
-//! than others while it is. A leader whose disk is full hands over to a voter that has free disk
-//! space and everything that is committed. If there is none it goes on leading, so that reads do;
-//! its host refuses proposals.
+//! Each heartbeat reply reports whether the member's disk is full, and such a member campaigns
+//! later than others. A leader with a full disk transfers leadership to a voter that has free space
+//! and all committed entries. If there is none, it remains leader to serve reads, and its host
+//! refuses proposals.
 //!
-//! Nothing of this is needed for safety: a full disk is a slow one.
+//! Safety does not depend on this: to Raft, a full disk is a slow disk.
 
 use crate::position::NodeId;
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a leader with a full disk goes on after a successor did not take over in time, in
-/// longest election timeouts.
+/// How long a leader with a full disk waits after a transfer timed out, in maximum election
+/// timeouts.
 pub(crate) const HANDOVER_PAUSE_ELECTION_TIMEOUTS: u32 = 10;
 
 impl Replica {
-    /// A member said whether its disk is full.
+    /// Records the disk state from a heartbeat reply.
     pub(crate) fn heard_of_disk(&mut self, from: NodeId, disk_full: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&from)
@@ -38,7 +38,7 @@ impl Replica {
         }
     }
 
-    /// On a leader whose disk is full: whom it hands over to, or is about to.
+    /// On a leader whose disk is full: the voter to transfer leadership to.
     #[must_use]
     pub fn successor_with_disk_space(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
@@ -62,8 +62,7 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
-    /// On a leader: whether, as far as it was told, so many voters have free disk space that what
-    /// is proposed can be committed.
+    /// On a leader: whether a quorum last reported free disk space, so that proposals can commit.
     #[must_use]
     pub fn quorum_has_disk_space(&self) -> bool {
         let Role::Leader(leader) = &self.role else {

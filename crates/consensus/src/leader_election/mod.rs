@@ -1,8 +1,8 @@
-//! Who leads: pre-votes, votes, and the ways into and out of every role (Raft §5.2, §5.4.1; thesis §4.2.3, §9.6).
+//! Leader election: pre-votes, votes and role transitions (Raft §5.2, §5.4.1; thesis §4.2.3, §9.6).
 //!
-//! A replica grants a pre-vote, or looks at the vote request of a newer term, only if it does not hear a
-//! leader itself: a replica that was cut off cannot disturb the others. Two pre-candidates that would elect each
-//! other settle it by their logs and then their ids, so that they do not split the vote.
+//! A replica grants a pre-vote, or considers a vote request of a newer term, only if it has not
+//! recently heard from a leader, so a partitioned replica cannot disrupt the cluster. Two
+//! concurrent pre-candidates break the tie by log, priority and id, which avoids a split vote.
 
 pub(crate) mod full_disk;
 pub(crate) mod patience;
@@ -28,13 +28,14 @@ use crate::roles::{Candidate, Follower, Leader, PreCandidate, Role};
 use timer::ElectionTimer;
 use transfer::Transfer;
 
-/// A disk that owes an answer for this many longest election timeouts is stalled: its replica must not lead.
+/// A disk is stalled once a persist is pending for this many maximum election timeouts. Its replica
+/// must not lead.
 const DISK_STALL_ELECTION_TIMEOUTS: u32 = 4;
 
 impl Replica {
-    // ---- into a role ------------------------------------------------------------------------------------
+    // ---- role transitions ----
 
-    /// Follows `leader`, or nobody yet, in `term`. The vote of the term is kept.
+    /// Becomes a follower in `term`. The vote is kept if the term is unchanged.
     pub(crate) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         let timer = match leader {
             Some(leader) => self.timer_for_leader(leader),
@@ -76,7 +77,7 @@ impl Replica {
             } else {
                 LeadEnd::NoQuorum
             };
-            // Whoever knew a better reason has said it.
+            // Keep a more specific reason if the caller set one.
             self.out.lead_ended.get_or_insert(end);
         }
         if term > self.term {
@@ -124,8 +125,9 @@ impl Replica {
         }
     }
 
-    /// Whether this replica counts, and could serve as leader. Until its removal or demotion is known to be committed it
-    /// still campaigns, without counting itself: its log may be the only one that can win (Raft thesis §4.2.2).
+    /// Whether this replica is a voter and eligible to lead. Until its removal or demotion is known
+    /// to be committed it still campaigns, without counting its own vote, because its log may be
+    /// the only one that can win (Raft thesis §4.2.2).
     pub(crate) fn may_campaign(&self) -> bool {
         let own = self.config.id;
         let latest = self.memberships.latest();
@@ -171,15 +173,16 @@ impl Replica {
         }
     }
 
-    /// Starts a new term and asks for votes. The own vote counts once it is durable; the requests go out
-    /// only then as well, so that nobody's vote rests on entries that a crash may still take away.
+    /// Starts a new term and requests votes. Its own vote counts, and the requests are sent, only
+    /// once that vote is durable, so that no vote is based on entries that a crash could still
+    /// lose.
     pub(crate) fn campaign(&mut self, transfer: bool) {
         assert!(self.may_campaign(), "{} must not campaign", self.config.id);
         let timer = self.timer().unwrap_or_else(ElectionTimer::at_once);
         let timeouts = self.timeouts();
         let mut timer = timer.for_vote(&mut self.random, timeouts);
         if transfer {
-            // No pre-votes have shown how far the others are.
+            // No pre-vote round has measured the voters' reply times.
             timer.extend(self.config.election_ticks_max);
         }
         self.term = self.term.next();
@@ -236,13 +239,13 @@ impl Replica {
         self.append_own(EntryKind::Noop);
     }
 
-    // ---- votes --------------------------------------------------------------------------------------------
+    // ---- votes ----
 
     pub(crate) fn pre_vote_requested(&mut self, from: NodeId, term: Term, last: LogPosition) {
         let own = self.log.last();
         let priority = |id| self.memberships.latest().priority(id);
         let yields = match &self.role {
-            // Both would elect each other: the longer log goes first, then the higher priority, then the higher id.
+            // Tie-break between pre-candidates: by log, then priority, then id.
             Role::PreCandidate(_) if term == self.term.next() => {
                 (last.term, last.index, priority(from), from)
                     > (
@@ -265,7 +268,8 @@ impl Replica {
             if let Some(timer) = self.role.timer_mut() {
                 timer.yield_to_other(&mut self.random, timeouts);
             }
-            // With far members both may have won their pre-votes by the time they hear of each other's campaigns.
+            // With distant members, both could win their pre-votes before either learns of the
+            // other's campaign.
             if let Role::PreCandidate(candidate) = &mut self.role
                 && self.precedence.stand_back()
             {
@@ -325,7 +329,8 @@ impl Replica {
         self.become_follower_with(self.term, None, timer);
     }
 
-    /// The term of the request has been adopted. A learner votes too: it may have been promoted without knowing.
+    /// The request's term is already adopted. A learner votes too: it may not know yet that it was
+    /// promoted.
     pub(crate) fn vote_requested(&mut self, from: NodeId, last: LogPosition) {
         let undecided = self.vote.is_none() && self.leader().is_none();
         let granted =
@@ -347,7 +352,7 @@ impl Replica {
         }
     }
 
-    /// The disk reported progress: the own vote may count now.
+    /// Counts the candidate's own vote once it is durable.
     pub(crate) fn own_vote_may_be_durable(&mut self) {
         let own = self.config.id;
         let timeouts = self.timeouts();
@@ -355,7 +360,7 @@ impl Replica {
             && self.durability.is_durable(candidate.own_vote_at)
             && candidate.votes.insert(own, true).is_none()
         {
-            // Only then do the requests leave, and the wait for their answers begins.
+            // The vote requests are sent only now, so the wait for replies starts here.
             candidate.timer = candidate.timer.for_vote(&mut self.random, timeouts);
             for to in self.other_voters() {
                 self.reply_times.asked(to);
@@ -388,10 +393,10 @@ impl Replica {
         }
     }
 
-    // ---- time and contact ---------------------------------------------------------------------------------
+    // ---- timeouts and liveness ----
 
-    /// Whether a leader was heard within the shortest election timeout. A leader hears itself. With leases on it does
-    /// not matter what happened since: a lease may rest on it.
+    /// Whether this replica is the leader or heard from one within the minimum election timeout.
+    /// With leases this holds despite later role changes, because a lease may depend on it.
     pub(crate) fn hears_leader(&self) -> bool {
         if self.config.lease_ticks.is_some()
             && self.leader_heard_ticks < self.config.election_ticks_min
@@ -408,7 +413,7 @@ impl Replica {
         }
     }
 
-    /// `from` speaks as the leader of the current term. `false`: it cannot be.
+    /// Accepts `from` as the leader of the current term. `false` if the term has another leader.
     pub(crate) fn hear_leader(&mut self, from: NodeId) -> bool {
         let known = self.leader();
         if known == Some(self.config.id) || known.is_some_and(|leader| leader != from) {
@@ -421,7 +426,8 @@ impl Replica {
                 .came_back(follower.timer.elapsed(), &self.config);
             self.restart_timer(from);
         } else {
-            // A non-voter that gave up too early causes no new term that would show its mistake.
+            // A non-voter that timed out too early starts no new term, so `receive_outdated` would
+            // not detect the false timeout.
             if !self.memberships.latest().is_voter(self.config.id) {
                 self.patience.still_leads(from, &self.config);
             }
@@ -452,8 +458,9 @@ impl Replica {
         }
     }
 
-    /// This replica has voted, for itself or another, and its disk still writes: until the vote is there nobody can have
-    /// got it, and another campaign would only begin another term that waits for the same disk.
+    /// Whether this replica's vote, for itself or another, is still being written. The vote cannot
+    /// have been counted yet, and another campaign would only start a term that waits for the same
+    /// disk.
     fn waits_for_own_vote(&self) -> bool {
         let undecided = self.vote.is_some() && self.leader().is_none();
         undecided && self.durability.waiting_ticks() > 0 && !self.disk_is_stalled()
@@ -463,7 +470,8 @@ impl Replica {
         if self.may_campaign() {
             self.pre_campaign();
         } else if let Role::Follower(follower) = &mut self.role {
-            // A learner, or a voter of priority 0 or with a stalled disk: it knows of no leader now, and waits.
+            // A learner, or a voter with priority 0 or a stalled disk, forgets the leader and
+            // waits.
             let silent_ticks = follower.timer.elapsed();
             if follower.leader.is_none() {
                 self.probe_electable_voters(silent_ticks);
@@ -475,7 +483,7 @@ impl Replica {
         }
     }
 
-    /// Counts as a sign of life, like a heartbeat, and as nothing else.
+    /// Records that `peer` is alive, as a heartbeat would, with no other effect.
     pub(crate) fn peer_heard(&mut self, peer: NodeId) {
         match &self.role {
             Role::Leader(_) => self.follower_heard(peer),
@@ -484,7 +492,7 @@ impl Replica {
         }
     }
 
-    /// A leader has a sign of life from `peer`. Only a voter's silence lengthens its timeouts.
+    /// On a leader: records that `peer` is alive. Only a voter's silence lengthens the timeouts.
     pub(crate) fn follower_heard(&mut self, peer: NodeId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&peer)
@@ -497,7 +505,7 @@ impl Replica {
         }
     }
 
-    /// The connection of a peer was reset. If it leads, it is probably gone.
+    /// Handles a reset connection. If the peer is the leader, it has probably crashed.
     pub(crate) fn peer_disconnected(&mut self, peer: NodeId) {
         self.reply_times.disconnected(peer);
         self.follow_disconnect(peer);
@@ -511,7 +519,7 @@ impl Replica {
                     progress.disconnected();
                 }
             }
-            // A lease does not end with a connection.
+            // A lease outlives the connection.
             Role::Follower(_) if self.config.lease_ticks.is_some() => {}
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 let timeouts = self.timeouts();
@@ -525,7 +533,8 @@ impl Replica {
         }
     }
 
-    /// A leader makes sure that it still reaches a quorum, not counting itself while it is being removed, and that its disk still writes.
+    /// Steps down if the leader's disk has stalled or it cannot reach a quorum (check-quorum). A
+    /// leader that is being removed does not count itself.
     pub(crate) fn tick_leadership(&mut self) {
         let stalled = self.disk_is_stalled() && self.others_write_more();
         let Role::Leader(leader) = &self.role else {
@@ -549,8 +558,8 @@ impl Replica {
         }
     }
 
-    /// Another voter has entries on disk that this one is still writing: it would lead better. Where all of them wait for
-    /// the same disk, or for as slow ones, nobody would.
+    /// Whether another voter has persisted entries that this leader is still writing. If all disks
+    /// are equally slow, stepping down would not help.
     fn others_write_more(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;

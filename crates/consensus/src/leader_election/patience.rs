@@ -1,23 +1,22 @@
-//! How slow this replica has seen its surroundings to be: its own disk, and members that were silent
-//! and lived after all.
+//! Adaptive timeouts, based on the observed latency of the local disk and on members that were
+//! silent but alive.
 //!
-//! On a machine that is busy with other things processes stand still for longer than an election
-//! timeout, and syncs take longer than an election may last. A leader that is replaced for that is
-//! replaced by one that is no faster, and a candidate that gives up before its votes can be on disk
-//! only begins another term. So a replica that was wrong waits longer from then on, for half a minute
-//! or so. A broken connection still tells of a death at once.
+//! On a busy machine, processes pause for longer than an election timeout, and syncs take longer
+//! than an election. A new leader would be no faster, and a candidate that times out before its
+//! votes are durable only starts another term. So after a false timeout a replica waits longer, for
+//! about half a minute. A reset connection still triggers a failover at once.
 //!
-//! Nothing here concerns safety: all it does is to make timers longer, and by a bounded time.
+//! Safety does not depend on this: it only lengthens timeouts, by a bounded time.
 
 use crate::input::Config;
 use crate::position::NodeId;
 
-/// Waits grow to this many longest election timeouts at most.
+/// The limit on adapted waits, in maximum election timeouts.
 const LIMIT_ELECTION_TIMEOUTS: u32 = 4;
-/// What was seen counts for half as much after so many longest election timeouts.
+/// The half-life of an observation, in maximum election timeouts.
 const HALF_LIFE_ELECTION_TIMEOUTS: u32 = 100;
 
-/// The longest of some times, in ticks; it fades.
+/// A decaying maximum of durations, in ticks.
 #[derive(Clone, Copy, Debug, Default)]
 struct Longest {
     ticks: u32,
@@ -40,42 +39,42 @@ impl Longest {
     }
 }
 
-/// What a replica has seen, whatever its role.
+/// The observed delays, kept across role changes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Patience {
     silence: Longest,
     disk: Longest,
-    /// The leader that was given up last, and the ticks since it was heard.
+    /// The last leader that this replica stopped following, and the ticks since its last message.
     given_up: Option<(NodeId, u32)>,
 }
 
 impl Patience {
-    /// A member was silent for so long and then heard from.
+    /// Records a member's silence that ended after `silent_ticks`.
     pub(crate) fn came_back(&mut self, silent_ticks: u32, config: &Config) {
-        // Longer than that it was away, not slow.
+        // A longer silence was an outage, not slowness.
         if silent_ticks <= limit(config) {
             self.silence.note(silent_ticks);
         }
     }
 
-    /// The leader is not followed any more, after so long a silence.
+    /// Records that this replica stopped following `leader` after `silent_ticks`.
     pub(crate) fn gave_up(&mut self, leader: NodeId, silent_ticks: u32) {
         self.given_up = Some((leader, silent_ticks));
     }
 
-    /// Its connection was reset: it did not just fall silent.
+    /// A reset connection is a real failure, so it must not count as a false timeout.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         self.given_up.take_if(|(leader, _)| *leader == peer);
     }
 
-    /// A former leader still speaks as one: giving it up was a mistake.
+    /// Records a false timeout if `leader` was presumed dead but is still sending as leader.
     pub(crate) fn still_leads(&mut self, leader: NodeId, config: &Config) {
         if let Some((_, silent_ticks)) = self.given_up.take_if(|(id, _)| *id == leader) {
             self.came_back(silent_ticks, config);
         }
     }
 
-    /// The disk took so long for something.
+    /// Records the latency of a persist.
     pub(crate) fn disk_took(&mut self, ticks: u32, config: &Config) {
         self.disk.note(ticks.min(limit(config)));
     }
@@ -91,13 +90,12 @@ impl Patience {
         self.disk.tick(half_life);
     }
 
-    /// How long a member may be silent at least before it counts as gone: half as long again as one
-    /// that came back.
+    /// The minimum silence before a member is presumed dead: 1.5 times the observed maximum.
     pub(crate) fn silence(&self, config: &Config) -> u32 {
         (self.silence.ticks + self.silence.ticks / 2).min(limit(config))
     }
 
-    /// How long another's disk may take for a vote, if it is like the own one.
+    /// The time to allow a peer to persist its vote, assuming a disk like the local one.
     pub(crate) fn disk(&self) -> u32 {
         self.disk.ticks + self.disk.ticks / 4
     }

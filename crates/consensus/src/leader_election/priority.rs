@@ -1,13 +1,13 @@
-//! Election priority: who should lead, if it can.
+//! Election priorities.
 //!
-//! A voter that others outrank waits longer before it campaigns. A leader that is outranked hands over to a voter that has
-//! been ready for a while. If that does not last, it waits longer each time, so that leadership does not swing to and fro
-//! with a member that comes and goes.
+//! A voter of lower priority waits longer before it campaigns. A leader transfers leadership to a
+//! voter of higher priority that has been ready for a while. The wait doubles with each transfer,
+//! so that leadership does not flap with an unstable member.
 //!
-//! A voter of priority 0 does not campaign, with one exception: when it had to refuse another its vote because the own
-//! log is longer. What it holds may be committed, so nobody else could ever win. It then leads until another has caught up.
-//! A voter that has missed the change of its own priority from 0 never asks for that vote, so after a long time without a
-//! leader the voter of priority 0 asks it instead.
+//! A voter of priority 0 campaigns only after refusing a pre-vote because its own log is longer.
+//! Those entries may be committed, so no other voter could win. It then leads until another has
+//! caught up. A voter that missed the change of its own priority from 0 never requests that
+//! pre-vote, so after a long time without a leader the voter of priority 0 probes it instead.
 
 use std::collections::BTreeSet;
 
@@ -17,36 +17,38 @@ use crate::position::NodeId;
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a better leader must have been ready before it is handed leadership, in longest election timeouts.
+/// How long a preferred voter must be ready before a transfer, in maximum election timeouts.
 const READY_ELECTION_TIMEOUTS: u32 = 10;
-/// How often a voter of priority 0 without a leader probes the electable voters, in longest election timeouts.
+/// How often a leaderless voter of priority 0 probes the electable voters, in maximum election
+/// timeouts.
 const PROBE_ELECTION_TIMEOUTS: u32 = 5;
-/// Each hand-over doubles the wait for the next, up to this many times.
+/// Each transfer doubles the wait for the next, up to this many times.
 const DOUBLINGS_MAX: u32 = 6;
 /// A ready voter lacks at most this many of the committed entries.
 const READY_LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// A voter that would be the better leader.
+/// A ready voter of higher priority than the leader.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct PreferredLeader {
     id: NodeId,
     ready_ticks: u32,
 }
 
-/// What a replica remembers of hand-overs, whatever its role.
+/// Priority state, kept across role changes.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Precedence {
-    /// How many priorities above the own one the voters have.
+    /// The number of distinct voter priorities above this replica's.
     outranked_by: u32,
-    /// The membership this was worked out for.
+    /// The membership version for which `outranked_by` was computed.
     version: Option<u64>,
-    /// Recent hand-overs to voters of a higher priority.
+    /// Recent transfers to voters of higher priority.
     hand_overs: u32,
     /// Ticks since the last of them.
     since_ticks: u32,
-    /// Another voter was refused because its log is shorter, or has granted two probes, and no leader was found since.
+    /// Since the last known leader, another voter was refused for its shorter log, or granted two
+    /// probes.
     needed: bool,
-    /// This replica let a better candidate go first, and no leader was found since: the next time it does not.
+    /// Since the last known leader, this replica has yielded to a better candidate.
     stood_back: bool,
     /// Whether the probe before the last, and the last, were granted.
     granted_probes: [bool; 2],
@@ -62,13 +64,13 @@ impl Precedence {
         self.outranked_by > 0
     }
 
-    /// Another voter was refused a vote that it would have had if its log were as long as the own one.
+    /// Records that a pre-vote was refused only because the requester's log is shorter.
     pub(crate) fn refused_for_log(&mut self) {
         self.needed = true;
     }
 
-    /// A better candidate asks while this one asks itself. Returns whether to let it go first: once only, as it may be
-    /// heard and not hear.
+    /// Whether to yield to a better concurrent pre-candidate. True only once, because that replica
+    /// may be able to send but not receive.
     pub(crate) fn stand_back(&mut self) -> bool {
         !std::mem::replace(&mut self.stood_back, true)
     }
@@ -81,14 +83,14 @@ impl Precedence {
 }
 
 impl Replica {
-    /// The lengths of this replica's timeouts during an election.
+    /// This replica's timeouts during an election.
     pub(crate) fn timeouts(&self) -> TimeoutRange {
         self.timeouts_at_distance(0)
     }
 
-    /// The lengths of its election timeouts under a leader that is `round_trip` ticks away.
+    /// Its election timeouts under a leader that is `round_trip` ticks away.
     pub(crate) fn timeouts_at_distance(&self, round_trip: u32) -> TimeoutRange {
-        // Whoever has free disk space goes first.
+        // A full disk counts as one priority rank lower.
         let behind = self.precedence.outranked_by + u32::from(self.disk_full);
         let answer = (self.voter_round_trip_ticks())
             .saturating_add(self.patience.disk())
@@ -128,7 +130,7 @@ impl Replica {
         }
     }
 
-    /// Works out anew who outranks this replica, if the membership changed.
+    /// Recomputes this replica's rank if the membership changed.
     pub(crate) fn review_precedence(&mut self) {
         let version = self.memberships.version();
         if self.precedence.version == Some(version) {
@@ -194,8 +196,8 @@ impl Replica {
         self.precedence.since_ticks = 0;
     }
 
-    /// The voter of the highest priority above the own one that is up and nearly caught up, if this replica leads, is not
-    /// handing over and no membership change is under way.
+    /// The active, nearly caught-up voter with the highest priority above this leader's. `None`
+    /// during a transfer or a membership change.
     fn ready_superior(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return None;

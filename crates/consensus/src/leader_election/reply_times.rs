@@ -1,4 +1,4 @@
-//! How long the other voters take to reply in the election that is under way, in ticks.
+//! How long the other voters take to reply in the current election, in ticks.
 //!
 //! Unlike a ping's round trip, this includes their syncs: a candidate that gave up before slow
 //! disks can have written their votes would only start another term. A reply is timed from the
@@ -9,31 +9,30 @@ use std::collections::BTreeMap;
 
 use crate::position::NodeId;
 
-/// What has no answer for so long is lost, in longest election timeouts.
+/// An unanswered request counts as lost after this many maximum election timeouts.
 const LOST_ELECTION_TIMEOUTS: u32 = 2;
 
-/// What an election has shown so far.
+/// The reply times of the current election.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplyTimes {
-    /// Ticks since the first question that each member has not answered.
+    /// Ticks since the first unanswered request to each member.
     asked: BTreeMap<NodeId, u32>,
     longest: u32,
 }
 
 impl ReplyTimes {
-    /// A question goes out.
     pub(crate) fn asked(&mut self, peer: NodeId) {
         self.asked.entry(peer).or_insert(0);
     }
 
-    /// An answer came, whatever it says.
+    /// Records a reply, granted or not.
     pub(crate) fn answered(&mut self, peer: NodeId) {
         if let Some(ticks) = self.asked.remove(&peer) {
             self.longest = self.longest.max(ticks);
         }
     }
 
-    /// What was asked went with the connection.
+    /// The request was lost with the connection.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         self.asked.remove(&peer);
     }
@@ -46,12 +45,12 @@ impl ReplyTimes {
         });
     }
 
-    /// The longest so far, and a quarter for answers that take longer.
+    /// The longest reply time so far, plus a margin of a quarter.
     pub(crate) fn longest(&self) -> u32 {
         self.longest + self.longest / 4
     }
 
-    /// The election is over.
+    /// Resets the times when the election ends.
     pub(crate) fn forget(&mut self) {
         *self = ReplyTimes::default();
     }

@@ -90,8 +90,8 @@ impl Replica {
         voters.map(|id| self.round_trips.to(*id)).max().unwrap_or(0)
     }
 
-    /// The shortest election timeout in effect: how long the leader may be silent before this
-    /// replica gives up on it. A replica that follows no leader assumes the farthest voter.
+    /// The minimum election timeout in effect: how long the leader may be silent before this
+    /// replica presumes it dead. A replica that follows no leader assumes the farthest voter.
     #[must_use]
     pub fn election_timeout_ticks(&self) -> u32 {
         let round_trip = match self.leader() {

@@ -11,8 +11,8 @@ use crate::replica::Replica;
 use crate::roles::Role;
 
 impl Replica {
-    /// A voter that misses the leader a moment later than this replica refuses the first request.
-    /// Waiting for that refusal before asking again would cost a round trip.
+    /// A voter whose leader times out slightly later than this replica's refuses the first request.
+    /// Waiting for that refusal before retrying would cost a round trip.
     pub(super) fn repeat_pre_vote(&mut self) {
         let Role::PreCandidate(candidate) = &self.role else {
             return;
@@ -28,8 +28,8 @@ impl Replica {
         }
     }
 
-    /// `refused` has given up on the leader, but its log is shorter than this one. A follower that
-    /// misses the leader too does not wait for the rest of its own timeout.
+    /// `refused` has timed out, but its log is shorter than this one. A follower that has also lost
+    /// contact with the leader campaigns without waiting for its own timeout.
     pub(super) fn campaign_in_place_of(&mut self, refused: NodeId) {
         let Role::Follower(follower) = &self.role else {
             return;

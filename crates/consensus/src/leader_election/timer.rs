@@ -1,10 +1,10 @@
-//! When to campaign.
+//! The election timer.
 //!
-//! Ordinarily after a random time between the shortest and the longest election timeout, and,
-//! should nobody have been won over by then, once more soon after: others may have begun to miss
-//! the leader a tick later. When the leader's connection was reset the replica hurries: it
-//! campaigns within a few ticks and, should that fail because the others have not noticed yet or
-//! campaign themselves, tries again soon, a bounded number of times.
+//! A replica normally campaigns after a random time between the minimum and maximum election
+//! timeout. If it gets no quorum, it retries once soon after, because other voters may time out a
+//! tick later. After a reset of the leader's connection the timer is *hurried*: the replica
+//! campaigns within a few ticks, and retries quickly a bounded number of times, in case the others
+//! have not noticed yet or are campaigning too.
 //!
 //! A replica that waits for answers, or for the outcome of another's campaign, waits longer by the
 //! measured round trip to the voters.
@@ -15,15 +15,14 @@ use splitmix::Random;
 
 use crate::input::Config;
 
-/// How long election timeouts are: those of the configuration, and more for a replica that others
-/// outrank.
+/// The configured election timeouts, lengthened for a replica of lower priority.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TimeoutRange {
     min: u32,
     max: u32,
-    /// How many priorities above the own one there are, up to [`RANKS_MAX`].
+    /// The number of priorities above this replica's, up to [`RANKS_MAX`].
     outranked_by: u32,
-    /// How long the others take to answer.
+    /// The expected reply time of the other voters.
     round_trip: u32,
 }
 
@@ -57,31 +56,30 @@ impl TimeoutRange {
         self.min
     }
 
-    /// How long to wait for answers: the round trip and a time within a range.
+    /// How long to wait for replies: the round trip plus a random time in the range.
     fn answer_ticks(self, (min, max): (u32, u32), random: &mut Random) -> u32 {
         let spread = random.between(min, max).min(self.max);
         spread.saturating_add(self.round_trip)
     }
 }
 
-/// Lower priorities than this many do not wait any longer.
+/// Priority ranks beyond this add no further delay.
 const RANKS_MAX: u32 = 3;
-/// How much longer a hurrying replica waits for each priority above its own.
+/// The extra delay of a hurried timer for each priority above the replica's.
 const HURRIED_RANK_TICKS: u32 = 4;
 
-/// Campaigns that a hurrying replica starts before it falls back to ordinary timeouts.
+/// The number of hurried campaigns before ordinary timeouts apply again.
 const HURRIED_TRIES: u32 = 8;
-/// The spread of the first campaign after a reset connection, so that two followers rarely collide.
+/// The jitter of the first campaign after a reset connection, so that followers rarely collide.
 const SPREAD_TICKS_MAX: u32 = 2;
-/// How soon a hurrying replica tries again after it was refused.
+/// The delay before a hurried retry after a refusal.
 const RETRY_TICKS: (u32, u32) = (1, 4);
-/// How long a replica waits for pre-votes, which need no disk, before it asks again: always if it
-/// hurries, else once.
+/// The wait for pre-votes, which need no sync. Applies to hurried tries, and otherwise once.
 const PRE_VOTE_TICKS: (u32, u32) = (3, 6);
-/// For how long a pre-vote request to distant voters is repeated. Voters miss their leader at most
-/// a heartbeat interval and some jitter apart.
+/// For how long a pre-vote request to distant voters is repeated. Voters lose contact with their
+/// leader at most a heartbeat interval and some jitter apart.
 const REPEAT_TICKS_MAX: u32 = 8;
-/// How long a hurrying replica waits for votes, which need two syncs.
+/// The wait for votes in a hurried campaign. Votes need two syncs.
 const VOTE_TICKS: (u32, u32) = (8, 15);
 
 /// Counts ticks up to the next campaign.
@@ -89,15 +87,15 @@ const VOTE_TICKS: (u32, u32) = (8, 15);
 pub(crate) struct ElectionTimer {
     elapsed: u32,
     timeout: u32,
-    /// Hurried campaigns left; 0 when there is no hurry.
+    /// Hurried campaigns left; 0 for an ordinary timer.
     tries_left: u32,
-    /// Pre-votes were asked for without hurry, and are to be asked for again soon.
+    /// An ordinary pre-vote is in progress and gets one quick retry.
     asks_again: bool,
     /// Another replica was granted a pre-vote since the timer was set.
     yielded: bool,
 }
 
-/// Timers that were set equally long ago count as equal: when each is due is drawn at random.
+/// Ignores the random timeout, so that timers with the same elapsed time hash equally.
 impl Hash for ElectionTimer {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.elapsed, self.tries_left, self.asks_again).hash(state);
@@ -137,7 +135,7 @@ impl ElectionTimer {
         }
     }
 
-    /// The leader's connection was reset. May be due already.
+    /// The timer after a reset of the leader's connection. May be due already.
     pub(crate) fn hurried(random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
         let wait = timeouts.outranked_by * HURRIED_RANK_TICKS;
         ElectionTimer {
@@ -168,7 +166,7 @@ impl ElectionTimer {
         }
     }
 
-    /// A pre-vote begins; it uses up one hurried try.
+    /// The timer for a new pre-vote, which uses up one hurried try.
     pub(crate) fn for_pre_vote(self, random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
         if self.tries_left == 0 && !self.asks_again {
             return ElectionTimer {
@@ -186,17 +184,17 @@ impl ElectionTimer {
         fewer.hurried_or_ordinary(PRE_VOTE_TICKS, random, timeouts)
     }
 
-    /// A campaign begins.
+    /// The timer for a new campaign.
     pub(crate) fn for_vote(self, random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
         self.hurried_or_ordinary(VOTE_TICKS, random, timeouts)
     }
 
-    /// A campaign or a pre-vote was lost.
+    /// The timer after a lost campaign or pre-vote.
     pub(crate) fn for_retry(self, random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
         if self.tries_left == 0 {
             return ElectionTimer::without_leader(random, timeouts);
         }
-        // Nothing is under way that could be answered.
+        // No request is in flight, so there is no round trip to wait for.
         let pause = TimeoutRange {
             round_trip: 0,
             ..timeouts
@@ -209,8 +207,8 @@ impl ElectionTimer {
         self.elapsed.is_power_of_two() && self.elapsed <= round_trip.min(REPEAT_TICKS_MAX)
     }
 
-    /// Leaves time for the campaign of another replica that was just encouraged. The delay is
-    /// bounded, because a replica that cannot hear the answers asks again and again.
+    /// Leaves time for the campaign of a replica that was just granted a pre-vote. The delay is
+    /// bounded, because a replica that cannot receive the replies retries indefinitely.
     pub(crate) fn yield_to_other(&mut self, random: &mut Random, timeouts: TimeoutRange) {
         let wait = timeouts.answer_ticks(PRE_VOTE_TICKS, random);
         self.yielded = true;
@@ -223,7 +221,6 @@ impl ElectionTimer {
         self.yielded
     }
 
-    /// Waits so much longer.
     pub(crate) fn extend(&mut self, ticks: u32) {
         self.timeout = self.timeout.saturating_add(ticks);
     }
@@ -236,7 +233,7 @@ impl ElectionTimer {
         self.elapsed >= self.timeout
     }
 
-    /// Ticks since the timer was set: for a follower, since its leader was heard.
+    /// Ticks since the timer was set; on a follower, since the leader's last message.
     pub(crate) fn elapsed(self) -> u32 {
         self.elapsed
     }

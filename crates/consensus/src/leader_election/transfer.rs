@@ -1,10 +1,10 @@
-//! Handing leadership over (Raft thesis §3.10).
+//! Leadership transfer (Raft thesis §3.10).
 //!
-//! The leader refuses proposals, brings its successor's log up to its own, and then asks it to campaign at once.
-//! If the successor does not make it within an election timeout plus the round trips that this
-//! takes, the leader goes on. A leader whose removal is committed does not: it first waits until
-//! all that it took is committed, so that it can still answer for it, tries one successor after
-//! another, and in the end steps down without one.
+//! The leader refuses proposals, brings its successor's log up to date, and then sends
+//! `TimeoutNow`. If the successor does not take over within an election timeout plus the required
+//! round trips, the leader aborts the transfer. A leader whose removal is committed instead waits
+//! until all its proposals are committed, so that it can report their results, tries one successor
+//! after another, and finally steps down without one.
 
 use crate::effects::LeadEnd;
 use crate::leader_election::full_disk::HANDOVER_PAUSE_ELECTION_TIMEOUTS;
@@ -13,12 +13,12 @@ use crate::position::{LogIndex, NodeId};
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a removed leader looks for a successor, in timeouts of a transfer.
+/// How long a removed leader looks for a successor, in transfer timeouts.
 const DEPARTURE_TRANSFER_TIMEOUTS: u32 = 4;
 /// One round trip completes the successor's log, and a second brings back its vote request.
 const TRANSFER_ROUND_TRIPS: u32 = 2;
 
-/// A transfer under way.
+/// A transfer in progress.
 #[derive(Clone, Copy, Debug, Hash)]
 pub(crate) struct Transfer {
     to: NodeId,
@@ -27,11 +27,11 @@ pub(crate) struct Transfer {
     asked: Option<u32>,
 }
 
-/// What a leader whose removal is committed does with the rest of its time.
+/// The state of a leader whose removal is committed.
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Departure {
     elapsed: u32,
-    /// The successor that did not make it.
+    /// The successor whose transfer timed out.
     avoid: Option<NodeId>,
 }
 
@@ -74,8 +74,8 @@ impl Replica {
         id != self.config.id && latest.voters.contains(&id) && latest.priority(id) > 0
     }
 
-    /// The voter that is best brought up to the end of the log: one that was heard of lately and has all that is
-    /// committed, of the highest priority.
+    /// The best successor, preferring a voter that is recently active, has free disk space and all
+    /// committed entries, and then the highest priority.
     fn best_successor(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -97,7 +97,8 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
-    /// The voter with the longest log, preferring one that was heard of lately: it can win without our help.
+    /// The voter with the longest log, preferably a recently active one. It can win without this
+    /// leader's help.
     fn longest_log(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -180,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// The removal of this leader is committed: it leads only until somebody else does.
+    /// Transfers leadership or steps down, because this leader's removal is committed.
     pub(crate) fn hand_over_for_good(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -195,7 +196,7 @@ impl Replica {
         }
     }
 
-    /// Gives up leadership at once, asking the best successor to campaign.
+    /// Steps down at once, and asks the voter with the longest log to campaign.
     pub(crate) fn abdicate(&mut self, why: LeadEnd) {
         self.out.lead_ended = Some(why);
         if let Some(to) = self.longest_log() {
@@ -204,7 +205,7 @@ impl Replica {
         self.become_follower(self.term, None);
     }
 
-    /// The leader asks this replica to take over.
+    /// Handles `TimeoutNow`: campaigns without a pre-vote if the current leader sent it.
     pub(crate) fn timeout_now(&mut self, from: NodeId) {
         let asked_by_leader =
             matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));

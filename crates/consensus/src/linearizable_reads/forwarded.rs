@@ -1,7 +1,8 @@
-//! Reads of a follower that wait for the leader's answer.
+//! A follower's reads that wait for the leader's read index.
 //!
-//! How long that takes is the network's and the leader's affair: a question that has no answer yet is asked again under its
-//! number, in case it was lost, and every answer to it counts. Only long after that the reads are given back.
+//! The delay depends on the network and the leader. An unanswered request is resent under the same
+//! id in case it was lost, and a reply to any copy counts. The reads fail only after a much longer
+//! timeout.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ struct Question {
     age_ticks: u32,
 }
 
-/// All reads that wait on a follower. One question is asked for all reads of a wake-up.
+/// The reads waiting on a follower. All reads of one wake-up share one request.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ForwardedReads {
     gathering: Vec<ReadTicket>,
@@ -22,7 +23,7 @@ pub(crate) struct ForwardedReads {
 }
 
 impl ForwardedReads {
-    /// Reads that wait.
+    /// The number of waiting reads.
     pub(crate) fn len(&self) -> usize {
         self.waiting
     }
@@ -36,7 +37,7 @@ impl ForwardedReads {
         !self.gathering.is_empty()
     }
 
-    /// All that gathered are asked for with `request`.
+    /// Assigns all queued reads to `request`.
     pub(crate) fn ask(&mut self, request: u64) {
         let question = Question {
             tickets: std::mem::take(&mut self.gathering),
@@ -46,7 +47,7 @@ impl ForwardedReads {
         assert!(reused.is_none(), "request {request} is asked a second time");
     }
 
-    /// The reads that `request` asked for.
+    /// Removes and returns the reads of `request`.
     pub(crate) fn answered(&mut self, request: u64) -> Vec<ReadTicket> {
         let tickets = self
             .asked
@@ -56,14 +57,14 @@ impl ForwardedReads {
         tickets
     }
 
-    /// A tick passed; returns the reads that waited for more than `ticks_max`, and the questions to ask again: each once in
-    /// `again_ticks`.
+    /// Returns the reads that have waited longer than `ticks_max`, and the requests to resend, each
+    /// once every `again_ticks`.
     pub(crate) fn tick(&mut self, ticks_max: u32, again_ticks: u32) -> (Vec<ReadTicket>, Vec<u64>) {
         for question in self.asked.values_mut() {
             question.age_ticks += 1;
         }
         let mut expired = Vec::new();
-        // Questions are numbered in order, so the oldest comes first.
+        // Request ids ascend, so the oldest comes first.
         while let Some(entry) = self
             .asked
             .first_entry()
@@ -77,7 +78,7 @@ impl ForwardedReads {
         (expired, again.map(|(request, _)| *request).collect())
     }
 
-    /// All that wait, in order of arrival.
+    /// All waiting reads, in order of arrival.
     pub(crate) fn into_tickets(self) -> Vec<ReadTicket> {
         let asked = self
             .asked

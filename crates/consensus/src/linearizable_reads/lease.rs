@@ -1,24 +1,25 @@
-//! Leader leases (Raft thesis §6.4.1), off unless the configuration asks for them.
+//! Leader leases (Raft thesis §6.4.1), disabled by default.
 //!
-//! A follower that hears its leader grants nobody a vote for a shortest election timeout. So once a quorum has answered
-//! heartbeats, nobody else can be elected for that long after they were *sent*, and the leader may answer reads by itself.
-//! This rests on the clocks, as [`crate::Config::lease_ticks`] says; everything else that may elect a leader sooner
-//! ends the lease or is not done while leases are on.
+//! A follower grants no vote for the minimum election timeout after hearing from its leader. Once a
+//! quorum has acknowledged heartbeats, no other leader can be elected for that long after they were
+//! *sent*, so the leader may serve reads locally. This relies on the clock assumptions of
+//! [`crate::Config::lease_ticks`]. Anything else that could elect a leader sooner either ends the
+//! lease or is disabled with leases.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::membership::Membership;
 use crate::position::NodeId;
 
-/// What a leader knows of who cannot elect another one yet.
+/// Tracks the followers that cannot yet vote for another leader.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Lease {
     ticks: u32,
     now: u64,
-    /// Heartbeats sent lately: their numbers, ascending, and when each was sent first.
+    /// The number and first send time of each recent heartbeat, ascending.
     sent: VecDeque<(u64, u64)>,
     newest: u64,
-    /// When the latest heartbeat was sent that each follower has answered.
+    /// The send time of the latest heartbeat that each follower has acknowledged.
     answered: BTreeMap<NodeId, u64>,
     /// A successor was asked to campaign: it may be elected at any time from then on.
     ended: bool,
@@ -47,7 +48,7 @@ impl Lease {
         self.answered.retain(|_, at| *at + ticks > now);
     }
 
-    /// A heartbeat with this number goes out, perhaps again.
+    /// Records a heartbeat. A resend keeps the first send time.
     pub(crate) fn sent(&mut self, number: u64) {
         if number > self.newest {
             self.newest = number;
@@ -66,18 +67,18 @@ impl Lease {
         }
     }
 
-    /// More time may have passed than the ticks tell.
+    /// Discards all acknowledgements, because more time may have passed than was counted.
     pub(crate) fn forget(&mut self) {
         self.sent.clear();
         self.answered.clear();
     }
 
-    /// A successor is asked to campaign.
+    /// Disables the lease permanently, when a successor is asked to campaign.
     pub(crate) fn end(&mut self) {
         self.ended = true;
     }
 
-    /// Whether nobody else can have been elected by now.
+    /// Whether the lease is valid: no other leader can have been elected yet.
     pub(crate) fn holds(&self, own: NodeId, membership: &Membership) -> bool {
         let keeps = |id| id == own || self.answered.contains_key(&id);
         !self.ended && membership.has_quorum(keeps)

@@ -1,9 +1,10 @@
-//! Linearizable reads (Raft thesis §6.4): a read may be served once the state machine has applied up to an index that
-//! the leader had committed when, after the read arrived, a quorum confirmed its leadership.
+//! Linearizable reads with ReadIndex (Raft thesis §6.4). The leader records its commit index after
+//! the read arrives and confirms its leadership with a quorum. The read may be served once that
+//! index is applied.
 //!
-//! The leader knows what is committed only after it has committed an entry of its own term; reads wait for that.
-//! Followers ask the leader for the index and serve the read themselves. A read that waits on a replica whose
-//! role or leader changes fails; it may be asked again.
+//! The leader knows the commit index only after committing an entry of its own term; reads wait for
+//! that. Followers request the index from the leader and serve the read themselves. A waiting read
+//! fails if the replica's role or leader changes, and may be retried.
 
 pub(crate) mod forwarded;
 pub(crate) mod lease;
@@ -17,7 +18,8 @@ use rounds::Reader;
 
 /// Reads that may wait on one replica; further ones fail at once.
 pub(crate) const READS_WAITING_MAX: usize = 65_536;
-/// How long a follower's reads wait for a leader that it hears, in longest election timeouts: it may not hear the follower.
+/// The timeout of a forwarded read, in maximum election timeouts. It covers a leader that reaches
+/// the follower but cannot receive from it.
 const READ_ELECTION_TIMEOUTS: u32 = 100;
 /// A forwarded read takes a round trip to the leader, the rest of the leader's current round of
 /// confirmation, and a round of its own.
@@ -90,7 +92,7 @@ impl Replica {
         }
     }
 
-    /// Sends one question for all reads of the wake-up.
+    /// Sends one read index request for all reads of the wake-up.
     pub(crate) fn forward_reads(&mut self) {
         let Role::Follower(follower) = &mut self.role else {
             return;
@@ -104,7 +106,7 @@ impl Replica {
         self.send_now(leader, Message::ReadIndexRequest { request });
     }
 
-    /// Ends the round under way if it is confirmed, and starts the next.
+    /// Completes the current round if it is confirmed, and starts the next.
     pub(crate) fn advance_read_rounds(&mut self) {
         loop {
             let own = self.config.id;
@@ -138,7 +140,7 @@ impl Replica {
         }
     }
 
-    /// The lease, if any, no longer knows how old it is.
+    /// Invalidates the lease, if any, because its age is no longer known.
     pub(crate) fn ticks_skipped(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(lease) = &mut leader.lease
@@ -147,7 +149,7 @@ impl Replica {
         }
     }
 
-    /// With leases on, each heartbeat has a number of its own, so that its answers tell when it was sent.
+    /// With leases, each heartbeat gets a unique number, so that a reply identifies its send time.
     pub(crate) fn number_heartbeat(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && leader.lease.is_some()

@@ -1,8 +1,9 @@
-//! The leader's rounds of read confirmation.
+//! The leader's ReadIndex rounds.
 //!
-//! One round is under way while the next gathers. A round's index is fixed when it starts, so every read in it
-//! arrived before; a quorum that answers a heartbeat sent after that start proves that no
-//! other leader had committed anything by then (Raft thesis §6.4). Round numbers are never reused.
+//! One round is in flight while reads queue for the next. A round's index is fixed at its start,
+//! after all its reads arrived. A quorum that acknowledges a heartbeat sent after that start proves
+//! that no other leader had committed anything by then (Raft thesis §6.4). Round numbers are never
+//! reused.
 //!
 //! The first round of each tick asks every voter. Later ones ask only the voters that confirmed it
 //! first, which saves the others' messages; if one of those fails, the next tick asks the rest.
@@ -12,12 +13,12 @@ use std::collections::BTreeSet;
 use crate::membership::Membership;
 use crate::position::{LogIndex, NodeId, ReadTicket};
 
-/// Who waits for a read index.
+/// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reader {
     /// The host of the leader.
     Local(ReadTicket),
-    /// A follower, with its number for the question.
+    /// A follower, with its request id.
     Remote { from: NodeId, request: u64 },
 }
 
@@ -31,7 +32,7 @@ struct Round {
     is_partial: bool,
 }
 
-/// All reads that wait on a leader.
+/// The reads waiting on a leader.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ReadRounds {
     under_way: Option<Round>,
@@ -42,7 +43,7 @@ pub(crate) struct ReadRounds {
 }
 
 impl ReadRounds {
-    /// Reads that wait.
+    /// The number of waiting reads.
     pub(crate) fn len(&self) -> usize {
         self.gathering.len()
             + self
@@ -60,12 +61,12 @@ impl ReadRounds {
         self.gathering.push(reader);
     }
 
-    /// Whether a round can start once the leader is ready to.
+    /// Whether reads are queued and no round is in flight.
     pub(crate) fn can_start(&self) -> bool {
         self.under_way.is_none() && !self.gathering.is_empty()
     }
 
-    /// Starts a round for all that gathered.
+    /// Starts a round for all queued reads.
     pub(crate) fn start(&mut self, number: u64, index: LogIndex) {
         assert!(
             self.can_start(),
@@ -104,13 +105,14 @@ impl ReadRounds {
         round.is_some_and(|round| std::mem::take(&mut round.is_partial))
     }
 
-    /// A heartbeat goes out with a number of its own, without a round.
+    /// Assigns a new heartbeat number without starting a round.
     pub(crate) fn renumber(&mut self, number: u64) {
         assert!(number > self.newest, "round {number} was used before");
         self.newest = number;
     }
 
-    /// `from` answered a heartbeat with this number: it confirms what began before that was sent.
+    /// Records a heartbeat reply, which confirms a round that started before the heartbeat was
+    /// sent.
     pub(crate) fn confirm(&mut self, from: NodeId, number: u64) {
         let newest = self.newest;
         if let Some(round) = self
@@ -122,12 +124,12 @@ impl ReadRounds {
         }
     }
 
-    /// All that gathered, if no round is needed to answer them.
+    /// Takes the queued reads, to serve them without a round.
     pub(crate) fn take_gathered(&mut self) -> Vec<Reader> {
         std::mem::take(&mut self.gathering)
     }
 
-    /// Ends the round under way if a quorum, counting the leader `own`, confirmed it.
+    /// Completes the current round if a quorum, including the leader `own`, confirmed it.
     pub(crate) fn finish(
         &mut self,
         own: NodeId,
@@ -142,7 +144,7 @@ impl ReadRounds {
         Some((round.index, round.readers))
     }
 
-    /// All that wait, in order of arrival.
+    /// All waiting reads, in order of arrival.
     pub(crate) fn into_readers(self) -> Vec<Reader> {
         let mut readers = self.under_way.map_or_else(Vec::new, |round| round.readers);
         readers.extend(self.gathering);

@@ -1,4 +1,4 @@
-//! Rounds and forwarded reads by themselves.
+//! Unit tests of ReadIndex rounds, forwarded reads and leases.
 
 use super::forwarded::ForwardedReads;
 use super::lease::Lease;

@@ -1,4 +1,4 @@
-//! The log against a plain vector of entries, and the hint for diverged logs.
+//! Tests the log against a vector model, and the conflict hint for diverged logs.
 
 use std::sync::Arc;
 

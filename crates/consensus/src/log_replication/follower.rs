@@ -1,4 +1,4 @@
-//! The follower's side: what it takes from its leader.
+//! The follower's side of replication: appends and heartbeats.
 //!
 //! A late or repeated request never truncates entries that match, and never touches committed ones. A rejected
 //! request changes nothing but the election timer.
@@ -44,7 +44,7 @@ impl Replica {
         self.send_after_sync(from, Message::AppendReply { outcome });
     }
 
-    /// Committed entries are equal in every leader's log: the request is taken to begin after them.
+    /// Skips committed entries, which are identical in every leader's log.
     fn without_committed(
         &self,
         previous: LogPosition,
@@ -61,7 +61,7 @@ impl Replica {
         (committed, entries)
     }
 
-    /// The last position of the own log that may match the leader's, given that `previous` does not.
+    /// The last local position that may match the leader's log, given that `previous` does not.
     pub(crate) fn conflict_hint(&self, previous: LogPosition) -> LogPosition {
         self.log
             .last_index_with_term_at_most(previous.index, previous.term)
@@ -91,7 +91,7 @@ impl Replica {
         self.log.truncate(from);
         self.durability.truncated(from);
         self.memberships.truncate(from);
-        // Acknowledgements of this wake-up that speak of what is gone were never true.
+        // Withdraw this wake-up's acknowledgements of the truncated entries.
         self.out.send_after_sync.retain(|envelope| {
             !matches!(
                 envelope.message,
@@ -101,7 +101,7 @@ impl Replica {
         });
     }
 
-    /// Adds an entry at the end of the log; a membership is in force from here on.
+    /// Appends an entry. A membership entry takes effect immediately.
     pub(crate) fn append_entry(&mut self, entry: Entry) {
         self.durability.appended(entry.index);
         if let EntryKind::Membership(membership) = &entry.kind {

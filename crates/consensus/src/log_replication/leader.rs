@@ -1,7 +1,7 @@
 //! The leader's side: proposals, appends, acknowledgements, the commit rule, heartbeats.
 //!
-//! Proposals of one wake-up accumulate; each follower then gets them in as few requests as their
-//! weight allows. The leader's own copy counts towards a quorum only once it is durable, like anybody's.
+//! The proposals of one wake-up are batched into as few requests per follower as the size limit
+//! allows. Like a follower's, the leader's copy counts towards a quorum only once it is durable.
 
 use crate::effects::{Fetch, ProposalResult};
 use crate::input::Proposal;
@@ -29,14 +29,14 @@ impl Replica {
             return ProposalResult::NotLeader { leader: None };
         }
         let uncommitted = leader.uncommitted_bytes;
-        // One proposal is always let in, however large.
+        // With nothing uncommitted, a proposal of any size is admitted.
         if uncommitted > 0 && uncommitted >= self.config.uncommitted_bytes_max {
             return ProposalResult::Overloaded;
         }
         ProposalResult::Accepted(self.append_own(kind))
     }
 
-    /// Appends an entry of the own term to the own log; it is sent at the end of the wake-up.
+    /// Appends an entry of the leader's term; it is sent at the end of the wake-up.
     pub(crate) fn append_own(&mut self, kind: EntryKind) -> LogPosition {
         let entry = Entry {
             index: self.log.last_index().next(),
@@ -55,7 +55,7 @@ impl Replica {
         position
     }
 
-    /// Sends each follower what it can take.
+    /// Sends appends to each follower, as far as flow control allows.
     pub(crate) fn send_appends(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -106,7 +106,7 @@ impl Replica {
         }
     }
 
-    /// Entries for a slow follower were read from disk.
+    /// Sends a slow follower the entries that were read from disk.
     pub(crate) fn entries_fetched(&mut self, to: NodeId, entries: Vec<Entry>) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -118,7 +118,7 @@ impl Replica {
             return;
         }
         let Some(first) = entries.first() else {
-            // No longer in the log on disk.
+            // The entries were compacted.
             progress.snapshot_requested();
             self.out.send_snapshot.push(to);
             return;
@@ -132,7 +132,7 @@ impl Replica {
             .position_at(first.index.previous())
             .filter(|_| known)
         else {
-            // The log was compacted meanwhile: what comes next is decided afresh.
+            // The log was compacted meanwhile; `send_appends` decides again.
             return;
         };
         let bytes = entries.iter().map(Entry::bytes).sum();
@@ -201,8 +201,8 @@ impl Replica {
         }
     }
 
-    /// The commit rule: what a quorum holds durably is committed, if it is of the leader's own term; what is before
-    /// it, with it (Raft §5.4.2).
+    /// The commit rule: an entry of the leader's term commits once it is durable on a quorum, and
+    /// all earlier entries with it (Raft §5.4.2).
     pub(crate) fn advance_leader_commit(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -261,7 +261,7 @@ impl Replica {
         leader
             .progress
             .retain(|_, progress| !progress.is_gone(commit, config));
-        // A follower that has not heard of the latest commit hears of it within a tick.
+        // Followers learn of a new commit index within a tick.
         let commit = self.commit;
         let to: Vec<NodeId> = leader
             .progress

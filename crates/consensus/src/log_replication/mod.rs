@@ -1,5 +1,4 @@
-//! How the log travels: the leader's side in `leader`, the follower's in `follower`, whole snapshots in `snapshot`
-//! (Raft §5.3, §5.4.2, §7).
+//! Log replication and snapshot installation (Raft §5.3, §5.4.2, §7).
 
 mod follower;
 mod leader;

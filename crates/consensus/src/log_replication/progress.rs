@@ -1,8 +1,8 @@
-//! What a leader knows of one follower, and what it should send it next.
+//! A follower's replication progress and flow control, as tracked by the leader.
 //!
-//! A follower is probed with one request at a time until the leader knows where their logs agree; then
-//! entries are pipelined through a window. Entries that left memory are fetched from disk first, and
-//! a follower that needs entries no longer in the log gets a snapshot.
+//! A follower is probed with one request at a time until the match index is known; then entries are
+//! pipelined through a window. Entries evicted from the cache are fetched from disk first, and a
+//! follower that needs compacted entries gets a snapshot.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use crate::position::{LogIndex, LogPosition};
 /// How long after its delivery a snapshot may take to be installed, in longest election timeouts.
 const INSTALL_ELECTION_TIMEOUTS: u32 = 10;
 
-/// Append requests under way.
+/// Append requests in flight.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Window {
-    /// The last index and the weight of each.
+    /// The last index and size in bytes of each.
     requests: VecDeque<(LogIndex, usize)>,
     bytes: usize,
 }
@@ -39,14 +39,14 @@ impl Window {
     }
 }
 
-/// How the follower is being served.
+/// A follower's replication state.
 #[derive(Clone, Debug, Hash)]
 enum State {
-    /// It is not known where the logs agree: one request at a time.
+    /// The match point is unknown: one request at a time.
     Probe { outstanding: bool },
     /// Entries are sent ahead of their acknowledgements.
     Replicate(Window),
-    /// Entries are being read from disk; with what was under way before, if the logs agree.
+    /// Entries are being read from disk. `window` is kept if the state was `Replicate`.
     Fetching {
         from: LogIndex,
         window: Option<Window>,
@@ -55,7 +55,7 @@ enum State {
     Snapshot { delivered: Option<LogIndex> },
 }
 
-/// What to do next for a follower.
+/// The next replication action for a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Wait,
@@ -66,7 +66,7 @@ pub(crate) enum Next {
     Snapshot,
 }
 
-/// What a leader knows of one follower.
+/// The replication progress of one follower.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Progress {
     match_index: Option<LogIndex>,
@@ -74,9 +74,9 @@ pub(crate) struct Progress {
     state: State,
     /// Ticks since something was sent without any progress being seen.
     waiting_ticks: u32,
-    /// Ticks since it was heard from, or since its first answer could be there.
+    /// Ticks since its last message, or since its first reply could have arrived.
     silent_ticks: u32,
-    /// Ticks until its first answer can be there.
+    /// Ticks until its first reply can arrive.
     answer_ticks: u32,
     /// The ticks to allow for a round trip to it.
     pub(crate) round_trip: u32,
@@ -84,11 +84,12 @@ pub(crate) struct Progress {
     heard: bool,
     /// Its connection was reset, and nothing has arrived from it since.
     connection_lost: bool,
-    /// A member no more since the membership at this index; it is still sent the log up to there, and told that it is committed.
+    /// The index of the membership that removed it. It is still sent the log up to there, and the
+    /// commit index.
     pub(crate) departs_at: Option<LogIndex>,
-    /// The highest commit index the follower was told.
+    /// The highest commit index sent to the follower.
     pub(crate) commit_sent: LogIndex,
-    /// Whether its disk is full, as it said last.
+    /// The disk state from its last heartbeat reply.
     pub(crate) disk_full: Option<bool>,
 }
 
@@ -97,7 +98,7 @@ impl Progress {
         Progress::awaited(next_index, 0)
     }
 
-    /// Of a member whose first answer takes so long.
+    /// Progress for a member whose first reply takes `answer_ticks`.
     pub(crate) fn awaited(next_index: LogIndex, answer_ticks: u32) -> Progress {
         Progress {
             answer_ticks,
@@ -123,7 +124,7 @@ impl Progress {
         self.next_index
     }
 
-    /// A sign of life.
+    /// Records a message from the follower.
     pub(crate) fn heard(&mut self) {
         self.heard = true;
         self.connection_lost = false;
@@ -131,14 +132,14 @@ impl Progress {
         self.answer_ticks = 0;
     }
 
-    /// Whether a longest election timeout has not passed since it was heard from, or since there was first reason to
-    /// expect that: a leader that is not in touch with a quorum steps down.
+    /// Whether it has been silent for less than the maximum election timeout, counted from its last
+    /// message or from when its first reply was due. Used by check-quorum.
     pub(crate) fn is_in_touch(&self, config: &Config) -> bool {
         let extra = config.extra_silence_ticks(self.round_trip);
         self.silent_ticks < config.election_ticks_max.saturating_add(extra)
     }
 
-    /// Ticks since it was heard from, or since its first answer could be there.
+    /// Ticks since its last message, or since its first reply could have arrived.
     pub(crate) fn silent_ticks(&self) -> u32 {
         self.silent_ticks
     }
@@ -158,7 +159,7 @@ impl Progress {
         self.heard.then_some(self.silent_ticks)
     }
 
-    /// Whether a former member may be forgotten: it was told that its removal is committed, or is silent.
+    /// Whether a removed member can be dropped: it was notified of the commit, or is inactive.
     pub(crate) fn is_gone(&self, commit: LogIndex, config: &Config) -> bool {
         self.departs_at.is_some_and(|index| {
             commit >= index && (self.commit_sent >= index || !self.is_recently_active(config))
@@ -185,7 +186,7 @@ impl Progress {
         if wait {
             Next::Wait
         } else if self.next_index < log.first_index() {
-            // A snapshot is costly: not to somebody who may be gone, or leaves.
+            // Snapshots are costly, so inactive and departing members get none.
             if self.is_recently_active(config) && self.departs_at.is_none() {
                 Next::Snapshot
             } else {
@@ -198,7 +199,7 @@ impl Progress {
         }
     }
 
-    /// A request with entries after `previous` up to `last` was sent.
+    /// Records a sent append request that ends at `last`.
     pub(crate) fn sent(&mut self, last: LogIndex, bytes: usize) {
         match &mut self.state {
             State::Probe { outstanding } => {
@@ -230,7 +231,7 @@ impl Progress {
         };
     }
 
-    /// Ends a fetch. `false`: none was under way from that index.
+    /// Completes a fetch. `false` if none was in progress from that index.
     pub(crate) fn fetched(&mut self, from: Option<LogIndex>) -> bool {
         let State::Fetching {
             from: asked,
@@ -265,7 +266,7 @@ impl Progress {
                 delivered: Some(position.index),
             }
         } else {
-            // Waits for a sign of life before it tries again.
+            // Retry only after the follower has replied again.
             State::Probe { outstanding: true }
         };
     }
@@ -300,7 +301,7 @@ impl Progress {
         }
     }
 
-    /// The follower has nothing at `previous`, or another term; `conflict` is where it may agree.
+    /// Handles a log mismatch at `previous`; `conflict` is the last position that may match.
     pub(crate) fn rejected(&mut self, previous: LogIndex, conflict: LogPosition, log: &Log) {
         let stale = match &self.state {
             State::Probe { .. } => previous.next() != self.next_index,
@@ -322,14 +323,14 @@ impl Progress {
         };
         let lowest = self.match_index.map_or(LogIndex(1), LogIndex::next);
         let next_index = guess.min(previous).max(lowest);
-        // A follower that lacks what it acknowledged has lost its disk: no use in asking it at full speed.
+        // A follower that lacks acknowledged entries has lost its disk, so throttle the probes.
         let outstanding = next_index > previous;
         self.next_index = next_index;
         self.state = State::Probe { outstanding };
         self.waiting_ticks = 0;
     }
 
-    /// The connection was reset: what was under way is probably lost.
+    /// Handles a reset connection, which has probably lost the requests in flight.
     pub(crate) fn disconnected(&mut self) {
         self.connection_lost = true;
         if matches!(self.state, State::Snapshot { delivered: None }) {
@@ -350,8 +351,8 @@ impl Progress {
         }
     }
 
-    /// The follower answered a heartbeat, so it lives. Frees what was probably lost. `true`: an empty append at the
-    /// end of the window should ask how far the follower has come.
+    /// Handles a heartbeat reply, and unblocks replication if a request was probably lost. Returns
+    /// `true` if an empty append at the end of the window should probe the follower's progress.
     pub(crate) fn alive(&mut self, config: &Config) -> bool {
         self.heard();
         if self.waiting_ticks < config.heartbeat_ticks.saturating_add(self.round_trip) {

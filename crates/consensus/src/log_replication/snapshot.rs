@@ -1,7 +1,7 @@
-//! Whole snapshots: for followers that need entries no longer in the log.
+//! Snapshot installation and log compaction.
 //!
-//! The host streams and stages them; the core decides whether a staged one is taken. What a snapshot holds is
-//! committed, so it may be taken whoever sent it.
+//! The host streams and stages snapshots; the core decides whether to install a staged one. A
+//! snapshot holds only committed state, so it may be installed from any sender.
 
 use crate::input::SnapshotMeta;
 use crate::messages::{AppendOutcome, Message};
@@ -29,7 +29,7 @@ impl Replica {
         let position = meta.position;
         if position.index > self.commit {
             if self.log.term_at(position.index) == Some(position.term) {
-                // The log has it all: the snapshot only tells that it is committed.
+                // The log already has these entries; the snapshot proves that they are committed.
                 self.advance_commit(position.index);
             } else {
                 self.install(meta);

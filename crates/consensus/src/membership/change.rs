@@ -1,4 +1,4 @@
-//! What each change makes of a membership, and when it is refused. Pure.
+//! Validates membership changes and computes their results, without side effects.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ impl Membership {
     /// The membership after `change`: a joint one if more than one voter changes.
     ///
     /// # Errors
-    /// The reason, when the change makes no sense for this membership.
+    /// If the change is invalid for this membership.
     pub fn changed(&self, change: &MembershipChange) -> Result<Membership, MembershipRefusal> {
         if self.is_joint() {
             return Err(MembershipRefusal::ChangeInProgress);
@@ -71,7 +71,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// What follows a joint membership: the new half alone. Whoever counted only in the old half is no member any more.
+    /// The membership that follows a joint one. Voters that are only in the outgoing half are
+    /// removed.
     #[must_use]
     pub fn left_joint(&self) -> Option<Membership> {
         let outgoing = self.outgoing.as_ref()?;
@@ -147,7 +148,7 @@ impl Membership {
             self.remove(*id)?;
         }
         if before.voters.symmetric_difference(&self.voters).count() > 1 {
-            // Those that leave stay members while their half still counts.
+            // Outgoing voters remain members until the joint membership ends.
             for id in &before.voters {
                 self.members.insert(*id, before.members[id].clone());
             }

@@ -7,7 +7,7 @@ use crate::position::LogIndex;
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct MembershipHistory {
     entries: Vec<(LogIndex, Membership)>,
-    /// Grows with every change, so that a caller sees that something changed.
+    /// Incremented on every change, so that callers can detect one.
     version: u64,
 }
 
@@ -63,7 +63,7 @@ impl MembershipHistory {
         }
     }
 
-    /// The log will never be truncated at or below `index` any more.
+    /// Drops memberships superseded at or before `index`, which truncation can no longer restore.
     pub(crate) fn compact(&mut self, index: LogIndex) {
         let after = self.entries.partition_point(|(from, _)| *from <= index);
         self.entries.drain(..after.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and who counts.
+//! Cluster membership: voters and learners.
 //!
 //! A membership takes effect when its entry is appended, committed or not, and is rolled back when the entry is
 //! truncated (Raft thesis §4.1). A quorum is a majority of `voters`, and of `outgoing` too while a
@@ -20,7 +20,7 @@ pub const VOTERS_MAX: usize = 7;
 /// The largest number of members, voting or not. MongoDB has the same limit.
 pub const MEMBERS_MAX: usize = 50;
 
-/// The election priority of a member that was given none.
+/// The default election priority.
 pub const DEFAULT_PRIORITY: u32 = 1;
 
 /// One member.
@@ -28,8 +28,9 @@ pub const DEFAULT_PRIORITY: u32 = 1;
 pub struct Member {
     /// Opaque to consensus: the host's addresses.
     pub context: Payload,
-    /// Who leads if it can: voters of a higher priority campaign sooner and are handed leadership. One of priority 0 does not
-    /// campaign, unless its log is the only one that can win, and then leads only until another has caught up.
+    /// The election priority. Voters of higher priority campaign sooner, and leadership is
+    /// transferred to them. A voter of priority 0 campaigns only if its log is the only one that
+    /// can win, and then leads only until another has caught up.
     pub priority: u32,
 }
 
@@ -49,18 +50,18 @@ impl Member {
 pub struct Membership {
     /// All members: voters and learners.
     pub members: BTreeMap<NodeId, Member>,
-    /// Those whose majority decides.
+    /// The voters; the incoming half during joint consensus.
     pub voters: BTreeSet<NodeId>,
-    /// While joint: the former voters, whose majority must agree as well.
+    /// During joint consensus: the former voters, whose majority is also required.
     pub outgoing: Option<BTreeSet<NodeId>>,
-    /// The lowest id never given to any member.
+    /// The lowest id never assigned to a member.
     pub next_node_id: u64,
 }
 
-/// A change of the members. All but [`MembershipChange::Reconfigure`] change at most one voter.
+/// A membership change. All but [`MembershipChange::Reconfigure`] change at most one voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipChange {
-    /// A new member that receives the log but does not count.
+    /// Adds a member that receives the log but does not vote.
     AddLearner {
         /// Its id, never used before.
         id: NodeId,
@@ -96,7 +97,7 @@ pub enum MembershipChange {
         /// New members, under ids never used before.
         learners: BTreeMap<NodeId, Member>,
     },
-    /// A member that lost its data leaves, and what took its place comes in as a learner.
+    /// Removes a member that lost its data, and adds its replacement as a learner.
     Replace {
         /// The new learner's id, never used before.
         id: NodeId,
@@ -107,8 +108,8 @@ pub enum MembershipChange {
         /// The member that leaves.
         removes: NodeId,
     },
-    /// Learners become voters and members leave, all at once. When more than one voter changes a joint membership
-    /// comes first, which the leader leaves by itself once it is committed.
+    /// Promotes learners and removes members atomically. If more than one voter changes, a joint
+    /// membership comes first, which the leader leaves automatically once it is committed.
     Reconfigure {
         /// Learners that become voters.
         promote: BTreeSet<NodeId>,
@@ -120,7 +121,7 @@ pub enum MembershipChange {
 /// Why a membership change is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipRefusal {
-    /// The change before it is not committed yet, or a joint membership is still in force: try again.
+    /// The previous change is uncommitted, or a joint membership is still in force; retry.
     ChangeInProgress,
     /// The leader has not yet committed an entry of its own term: try again.
     LeaderNotReady,
@@ -130,9 +131,9 @@ pub enum MembershipRefusal {
     AlreadyMember(NodeId),
     /// The member votes already.
     AlreadyVoter(NodeId),
-    /// The id was given out before; the lowest free one is named.
+    /// The id was assigned before.
     IdAlreadyUsed {
-        /// The id asked for.
+        /// The requested id.
         id: NodeId,
         /// The lowest id never used.
         lowest_free: NodeId,
@@ -143,22 +144,22 @@ pub enum MembershipRefusal {
     TooManyVoters,
     /// The cluster would have more than [`MEMBERS_MAX`] members.
     TooManyMembers,
-    /// The learner is disconnected or silent, so its vote could be needed and never come.
+    /// The learner is disconnected or silent, so promoting it could block a quorum.
     Unreachable(NodeId),
     /// The learner's log is too far behind for it to vote: try again.
     NotCaughtUp(NodeId),
-    /// Too few of those who would decide afterwards were heard of lately.
+    /// Too few voters of the new membership are reachable.
     WouldLoseQuorum {
-        /// Voters of the new membership that were heard of lately, the leader included if it stays.
+        /// Reachable voters of the new membership, including the leader if it stays.
         reachable: usize,
         /// The majority of the new membership.
         needed: usize,
     },
     /// The member is to be promoted and removed at once.
     PromotedAndRemoved(NodeId),
-    /// No voter would have an election priority above 0, so nobody would ever campaign.
+    /// No voter would have an election priority above 0, so no leader could be elected.
     NobodyCampaigns,
-    /// The change names nobody.
+    /// The change is empty.
     NothingToChange,
 }
 
@@ -222,7 +223,7 @@ pub fn bootstrap(id: NodeId, context: Payload) -> Membership {
 }
 
 impl Membership {
-    /// What the membership is taken to weigh in limits.
+    /// The size that counts towards byte limits.
     #[must_use]
     pub fn bytes(&self) -> usize {
         const MEMBER_BYTES: usize = 32;

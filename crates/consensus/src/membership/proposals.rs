@@ -1,4 +1,4 @@
-//! Membership changes on the leader: when one may be proposed, and what follows at once and once it is committed.
+//! Membership changes on the leader: their preconditions, and the actions on append and on commit.
 
 use std::collections::BTreeSet;
 
@@ -29,8 +29,9 @@ impl Replica {
         self.out.proposals.push((id, result));
     }
 
-    /// One change at a time, and none before the leader has committed an entry of its term: otherwise two
-    /// leaders could each commit with majorities that do not meet (the correction to Raft thesis §4.1).
+    /// One change at a time, and none before the leader has committed an entry of its term.
+    /// Otherwise two leaders could commit with disjoint majorities (the correction to Raft thesis
+    /// §4.1).
     fn change_membership(
         &mut self,
         change: &MembershipChange,
@@ -72,7 +73,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Those who would decide must be there to do so: a change whose majority is away could not even be undone.
+    /// A majority of the new voters must be reachable, or the change could not even be reverted.
     fn require_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipRefusal> {
         let reachable = voters.iter().filter(|id| self.reaches(**id)).count();
         let needed = voters.len() / 2 + 1;
@@ -97,7 +98,7 @@ impl Replica {
         position
     }
 
-    /// Progress is kept of the other members, and for a while of those that leave.
+    /// Starts tracking the progress of new members, and marks removed ones as departing.
     fn follow_members(&mut self) {
         let own = self.config.id;
         let next = self.log.last_index().next();
@@ -117,8 +118,9 @@ impl Replica {
         }
     }
 
-    /// Once the membership in force is committed, a joint one is left (Raft §6), and a leader that does not count in it
-    /// hands over for good. A new leader does so for its predecessor, once it has committed an entry of its own term.
+    /// Once the latest membership is committed, leaves joint consensus (Raft §6), or transfers
+    /// leadership if this leader is no longer a voter. A new leader completes its predecessor's
+    /// change after committing an entry of its own term.
     pub(crate) fn follow_committed_membership(&mut self) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -129,7 +131,7 @@ impl Replica {
         let transferring = leader.transfer.is_some();
         let latest = self.memberships.latest();
         if let Some(next) = latest.left_joint() {
-            // A successor that was just asked to take over leaves it instead.
+            // During a transfer, the successor leaves the joint membership instead.
             if !transferring {
                 self.append_membership(next);
             }

@@ -1,11 +1,11 @@
-//! The arithmetic of majorities. In a joint membership both halves must agree.
+//! Quorum calculations. In a joint membership both halves must agree.
 
 use std::collections::BTreeSet;
 
 use crate::membership::Membership;
 use crate::position::{LogIndex, NodeId};
 
-/// How a vote stands.
+/// The tally of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum VoteOutcome {
     /// A quorum is in favour.
@@ -25,31 +25,31 @@ impl Membership {
         std::iter::once(&self.voters).chain(self.outgoing.as_ref())
     }
 
-    /// Whether two halves must agree.
+    /// Whether joint consensus is in effect.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         self.outgoing.is_some()
     }
 
-    /// The election priority of a member; 0 of anybody else.
+    /// The election priority of a member; 0 for a non-member.
     #[must_use]
     pub fn priority(&self, id: NodeId) -> u32 {
         self.members.get(&id).map_or(0, |member| member.priority)
     }
 
-    /// Whether `id` counts, in either half.
+    /// Whether `id` is a voter in either half.
     #[must_use]
     pub fn is_voter(&self, id: NodeId) -> bool {
         self.halves().any(|half| half.contains(&id))
     }
 
-    /// Whether `id` is a member that does not count.
+    /// Whether `id` is a non-voting member.
     #[must_use]
     pub fn is_learner(&self, id: NodeId) -> bool {
         self.members.contains_key(&id) && !self.is_voter(id)
     }
 
-    /// All that count, in either half.
+    /// The voters of both halves.
     #[must_use]
     pub fn all_voters(&self) -> BTreeSet<NodeId> {
         self.halves().flatten().copied().collect()
@@ -76,7 +76,7 @@ impl Membership {
             .unwrap_or_default()
     }
 
-    /// How a vote stands when `vote` tells what each voter answered.
+    /// Tallies an election; `vote` returns each voter's reply, if any.
     pub(crate) fn vote_outcome(&self, vote: impl Fn(NodeId) -> Option<bool>) -> VoteOutcome {
         if self.has_quorum(|id| vote(id) == Some(true)) {
             VoteOutcome::Won

@@ -1,4 +1,4 @@
-//! Quorums against a count by hand, changes and their refusals, and the history.
+//! Tests of quorums, membership changes and their refusals, and the membership history.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What must hold of the cluster as a whole: Figure 3 of the Raft paper, and linearizable reads.
+//! Cluster-wide safety properties: Figure 3 of the Raft paper, and linearizable reads.
 
 use std::collections::BTreeMap;
 
@@ -64,7 +64,7 @@ impl Checker {
         self.committed.get(&index).copied().unwrap_or_default()
     }
 
-    /// Tells of entries that were committed before the test began.
+    /// Registers entries that were committed before the test began.
     pub fn assume_committed(&mut self, entries: &[Entry], through: LogIndex) {
         for entry in entries.iter().filter(|entry| entry.index <= through) {
             self.committed.insert(entry.index, entry.term);
@@ -83,7 +83,7 @@ impl Checker {
             .unwrap_or_else(|| self.first_membership.clone())
     }
 
-    /// Whatever is committed anywhere when a read is asked must be seen by it.
+    /// A read must observe every entry that was committed on any replica when it started.
     pub fn read_asked(&mut self, tickets: &[ReadTicket]) {
         for ticket in tickets {
             self.reads.insert(*ticket, self.committed_through());

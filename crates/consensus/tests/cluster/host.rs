@@ -1,4 +1,4 @@
-//! What surrounds one replica: its disk, its state machine, what waits for a sync.
+//! A simulated host: one replica's disk, state machine and messages that wait for a sync.
 
 use std::collections::VecDeque;
 
@@ -61,8 +61,8 @@ impl Host {
             .map(|entry| entry.term)
     }
 
-    /// What a restart finds. A state machine ahead of the log was swapped in just before the crash: the log
-    /// that the snapshot replaces goes.
+    /// The state after a restart. A state machine ahead of the log means that a snapshot was
+    /// installed just before the crash, so the log is discarded.
     pub fn recover(&mut self) -> Recovered {
         if self.term_on_disk(self.applied_durable.index) != Some(self.applied_durable.term) {
             self.log_start = self.applied_durable;
@@ -73,7 +73,7 @@ impl Host {
         self.synced = PersistPosition(0);
         Recovered {
             hard_state: self.hard_state,
-            // Either will do: what lies between them is in the log.
+            // Both are valid, because the changes between them are in the log.
             membership: if self.starts.is_multiple_of(2) {
                 self.applied_membership.clone()
             } else {
@@ -105,7 +105,7 @@ impl Host {
         self.snapshots_asked.clear();
     }
 
-    /// Takes effects over; returns what may be sent at once.
+    /// Processes effects and returns the messages that may be sent at once.
     pub fn take(&mut self, effects: Effects) -> Vec<Envelope> {
         let mut send = effects.send_now;
         if let Some(persist) = effects.persist {

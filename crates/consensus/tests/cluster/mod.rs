@@ -1,5 +1,5 @@
-//! A cluster of replicas in one thread, for tests only: a network that holds messages, disks that hold writes
-//! until told, and a checker that watches every step. It decides nothing: scripts and schedules do.
+//! A single-threaded test cluster: a network and disks that queue messages and writes, and a
+//! checker that runs after every step. Scripts and schedules decide the order of events.
 #![allow(dead_code, reason = "each test program uses its own part")]
 
 pub mod checker;
@@ -16,7 +16,7 @@ use consensus::{
 };
 use host::Host;
 
-/// A snapshot on its way.
+/// A snapshot in transit.
 #[derive(Clone, Debug)]
 pub struct Shipment {
     pub to: NodeId,
@@ -31,7 +31,7 @@ pub struct Cluster {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     pub checker: Checker,
     pub events: Vec<String>,
-    /// Whether to tell what happens, for scripts.
+    /// Whether to record events, for golden scripts.
     pub tells: bool,
     pub seed: u64,
     pub tune: fn(&mut Config),
@@ -98,7 +98,7 @@ impl Cluster {
         self.perform(id, effects);
     }
 
-    /// Stops a replica. Of the writes under way the first `kept` turn out to be on disk.
+    /// Crashes a replica. The first `kept` pending writes survive.
     pub fn crash(&mut self, id: NodeId, kept: usize) {
         self.hosts.get_mut(&id).expect("a known host").crash(kept);
     }
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers the message at `place`, or loses it on a cut way.
+    /// Delivers the message at `place`, or drops it if the link is cut.
     pub fn deliver(&mut self, place: usize) {
         let envelope = self.network.remove(place);
         if self.cut.contains(&(envelope.from, envelope.to)) || !self.is_up(envelope.to) {
@@ -263,7 +263,7 @@ impl Cluster {
         );
     }
 
-    /// Tells the replica that its log is gone up to `through`, which is applied durably.
+    /// Compacts the replica's log up to `through`, if that is applied.
     pub fn compact(&mut self, id: NodeId, through: consensus::LogIndex) {
         let position = LogPosition {
             index: through,
@@ -289,7 +289,7 @@ impl Cluster {
         }
     }
 
-    /// Lets everything that is under way happen, in the order it was asked for.
+    /// Delivers all messages and completes all I/O, in order, until the cluster is idle.
     pub fn settle(&mut self) {
         let ids: Vec<NodeId> = self.hosts.keys().copied().collect();
         for _ in 0..100_000 {

@@ -1,4 +1,4 @@
-//! How events read in golden scripts.
+//! Formats events for golden scripts.
 
 use consensus::{
     AppendOutcome, Effects, Entry, EntryKind, Envelope, Membership, Message, NodeId,

@@ -1,20 +1,21 @@
-//! A bounded search through every interleaving of a small cluster, with the production core as the only judge of what a
-//! replica does.
+//! A bounded model checker over every interleaving of a small cluster of production replicas.
 //!
-//! **What is explored.** Any node may at any time take any message ever sent, or crash, time out, lose its connection,
-//! or be proposed to, each as often and at those places that the scenario allows. Messages stay where they are: one that is never taken was
-//! lost, one that is taken twice was repeated, one that is taken late was delayed or overtaken, and a partition is what it
-//! withholds. After every step of a node any number of its writes under way may reach the disk; a crash loses the others.
+//! **What is explored.** At any time a node may receive any message ever sent, crash, time out,
+//! lose its connection or get a proposal, within the scenario's limits. Messages are never removed,
+//! which models loss (never received), duplication (received twice), reordering (received late) and
+//! partitions. After each step, any number of the node's pending writes may reach the disk; a crash
+//! loses the others.
 //!
-//! **Reductions.** A write that reaches the disk between two steps of its node might as well have done so right after the
-//! first: what it released stays under way as long as it likes. So syncs are not interleaved with the steps of others. A
-//! crash is followed by a restart at once, as a node that is down is one that takes nothing. States are told apart by their
-//! hash, without what is drawn at random: when a timer is due is decided by the search. Answers of a term below the one on their
-//! receiver's disk are forgotten: they have no effect any more. What one node makes of one
-//! event is worked out once, however many states of the others it occurs in.
+//! **Reductions.** A write that completes between two steps of its node is equivalent to one that
+//! completes right after the first, because the messages that it releases can be delayed
+//! arbitrarily. So syncs are not interleaved with other nodes' steps. A crashed node restarts at
+//! once, because being down is equivalent to receiving nothing. States are compared by a hash that
+//! excludes random values; the search decides when timers fire. Replies of a term below the
+//! receiver's durable term are dropped, as they have no effect. The outcomes of each node state and
+//! event are memoized.
 //!
-//! **What is checked** in every state: election safety, log matching, leader completeness, state machine safety, and that no
-//! commit index goes back; the core's own invariants in every step.
+//! **What is checked** in every state: election safety, log matching, leader completeness, state
+//! machine safety and monotonic commit indexes; and the core's own invariants in every step.
 
 pub mod node;
 
@@ -25,7 +26,7 @@ use std::sync::Arc;
 use consensus::{LogIndex, MembershipChange, NodeId, RoleName, Term};
 use node::{Event, Letter, Node, Outcome, hash_of};
 
-/// How often what may happen.
+/// How often each kind of event may occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
     pub proposals: u8,
@@ -36,11 +37,11 @@ pub struct Budget {
     pub lost_touches: u8,
     pub resets: u8,
     pub crashes: u8,
-    /// How many events leave their node with something that has not reached its disk.
+    /// How many events may leave their node with unsynced writes.
     pub lags: u8,
 }
 
-/// To whom it may happen, by place; and which changes of the members may be proposed.
+/// The nodes, by position, that each fault may hit, and the membership changes to propose.
 #[derive(Clone, Default)]
 pub struct Scenario {
     pub changes: Vec<MembershipChange>,
@@ -52,7 +53,7 @@ pub struct Scenario {
     pub cut: Option<(usize, usize)>,
 }
 
-/// What no single state shows: who led, and what was committed in which term.
+/// History variables: the leader of each term, and the committed entries.
 #[derive(Clone, Debug, Default, Hash)]
 struct History {
     leaders: BTreeMap<Term, NodeId>,
@@ -81,7 +82,7 @@ struct Origin {
 pub struct Found {
     pub states: usize,
     pub depth: usize,
-    /// Whether there was nothing left to explore.
+    /// Whether every reachable state was explored.
     pub exhausted: bool,
 }
 
@@ -102,8 +103,8 @@ impl World {
         hash_of(&(nodes, sent, self.sent.len(), &self.history, self.left))
     }
 
-    /// Lets one event happen, everything written reach the disk, and all messages be taken in order, until nothing is left;
-    /// then all are gone. Brings a scenario to its beginning.
+    /// Sets up a scenario: runs one event, then syncs all writes and delivers all messages in order
+    /// until the cluster is idle. These messages are not kept.
     pub fn settle(&mut self, place: usize, event: &Event) {
         let mut events = VecDeque::from([(place, event.clone())]);
         while let Some((place, event)) = events.pop_front() {
@@ -133,7 +134,7 @@ impl World {
         &self.nodes[place].replica
     }
 
-    /// What may happen to the node at `place`, and what is left of the budget then.
+    /// The enabled events of the node at `place`, each with the remaining budget.
     fn events(&self, place: usize, scenario: &Scenario) -> Vec<(Event, Budget)> {
         let node = &self.nodes[place];
         let id = node.replica.id();
@@ -213,7 +214,7 @@ impl World {
         })
     }
 
-    /// The safety properties of Figure 3 of the Raft paper, as far as the node at `place` is concerned.
+    /// Checks the safety properties of Figure 3 of the Raft paper for the node at `place`.
     fn check(&mut self, place: usize) {
         let node = Arc::clone(&self.nodes[place]);
         let replica = &node.replica;
@@ -279,10 +280,10 @@ fn check_matching(one: &consensus::Replica, other: &consensus::Replica) {
     }
 }
 
-/// The search itself.
+/// The breadth-first search.
 pub struct Explorer {
     scenario: Scenario,
-    /// What a node makes of an event, by their hashes.
+    /// Memoized outcomes, by the hashes of node and event.
     known: BTreeMap<(u64, u64), Arc<Vec<Outcome>>>,
     seen: BTreeSet<u64>,
     origins: Vec<Option<Origin>>,
@@ -298,7 +299,7 @@ impl Explorer {
         }
     }
 
-    /// Explores breadth first, up to `states_max` states, and says how a property was broken, if one was.
+    /// Explores up to `states_max` states. Prints a trace and panics if a property is violated.
     pub fn explore(&mut self, first: World, states_max: usize) -> Found {
         self.seen.insert(first.hash());
         self.origins.push(None);
@@ -408,7 +409,7 @@ impl Explorer {
         }
     }
 
-    /// The way to a broken state.
+    /// Prints the trace that leads to a violation.
     fn tell(&self, last: &Origin) {
         let mut way = vec![last.clone()];
         let mut at = last.from;

@@ -1,5 +1,5 @@
-//! One replica with its disk, as a value: every input leads to a new value, and to a few when it is left open how much of
-//! what was written reaches the disk at once.
+//! One replica and its disk as an immutable value. An event yields one successor for each number of
+//! pending writes that may reach the disk.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -26,7 +26,7 @@ pub struct Letter {
     pub hash: u64,
 }
 
-/// What happens to one node.
+/// An event on one node.
 #[derive(Clone, Debug)]
 pub enum Event {
     Deliver(Arc<Letter>),
@@ -34,15 +34,15 @@ pub enum Event {
     Change(consensus::MembershipChange),
     /// Ticks until it campaigns, or gives up a campaign.
     Timeout,
-    /// Ticks until it no longer counts as hearing its leader, but does not campaign.
+    /// Ticks until its leader no longer counts as recently heard, but does not campaign.
     Quiet,
-    /// One tick of a leader: heartbeats go out.
+    /// One tick of a leader, which sends heartbeats.
     Heartbeat,
-    /// Ticks of a leader until it steps down; what it sends meanwhile is lost.
+    /// Ticks a leader until it steps down; its messages are lost meanwhile.
     LoseTouch,
     /// The connection to its leader is reset.
     Reset,
-    /// It stops, and starts again with what is on its disk and the first writes of those under way.
+    /// Crashes and restarts; the first `kept` pending writes survive.
     Crash {
         kept: usize,
     },
@@ -72,7 +72,7 @@ fn config(id: NodeId, starts: u64) -> Config {
         election_ticks_min: ELECTION_TICKS_MIN,
         election_ticks_max: ELECTION_TICKS_MAX,
         heartbeat_ticks: 1,
-        // One entry to a message: none hides behind another.
+        // One entry per message, so that each can be lost separately.
         append_bytes_max: 1,
         ..Config::new(id, id.0 * 1_000 + starts)
     }
@@ -128,7 +128,8 @@ impl Node {
         self.hard_state.term
     }
 
-    /// Whether a message may still have an effect here, now or after a crash: answers of a former term have none.
+    /// Whether a message may still have an effect, now or after a crash. Replies of an older term
+    /// have none.
     pub fn may_heed(&self, envelope: &Envelope) -> bool {
         let own = self.hard_state.term;
         match envelope.message {
@@ -146,7 +147,7 @@ impl Node {
         self.writes.len()
     }
 
-    /// All that may become of this node by `event`: nothing of what it has written since reaches the disk, or some, or all.
+    /// All outcomes of `event`: one for each prefix of the pending writes that reaches the disk.
     pub fn after(&self, event: &Event) -> Vec<Outcome> {
         let mut node = self.clone();
         let mut sent = node.happen(event);
@@ -196,7 +197,7 @@ impl Node {
         }
     }
 
-    /// Until it asks for pre-votes or, alone, campaigns.
+    /// Ticks until it requests pre-votes or, as the sole voter, campaigns.
     fn time_out(&mut self) -> Vec<Envelope> {
         let mut sent = Vec::new();
         for _ in 0..2 * ELECTION_TICKS_MAX {
@@ -240,7 +241,7 @@ impl Node {
         sent
     }
 
-    /// The oldest write reaches the disk; returns what may be sent then.
+    /// Syncs the oldest write and returns the messages that this releases.
     fn sync(&mut self) -> Option<Vec<Envelope>> {
         let persist = self.writes.pop_front()?;
         let position = persist.position;

@@ -1,4 +1,4 @@
-//! One replica at a time: hand-made inputs, and helpers to bring it into a role.
+//! Helpers that feed inputs to a single replica and bring it into a role.
 #![allow(dead_code, reason = "each test program uses its own part")]
 
 use std::sync::Arc;

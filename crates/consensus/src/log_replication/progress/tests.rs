@@ -1,4 +1,4 @@
-//! One follower's states, as its leader walks through them.
+//! Tests of the transitions between a follower's replication states.
 
 use std::sync::Arc;
 

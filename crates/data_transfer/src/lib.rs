@@ -21,7 +21,7 @@ use std::path::Path;
 pub use dump_format::{Pattern, Selection};
 pub use supported::Supported;
 
-/// Why a transfer failed.
+/// A failed transfer.
 #[derive(Debug, thiserror::Error)]
 pub enum TransferError {
     /// A command failed.
@@ -40,7 +40,7 @@ pub enum TransferError {
     File {
         /// The file's name, for display.
         path: String,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
     /// Writing the output failed, for example because a pipe was closed.
@@ -60,7 +60,8 @@ impl TransferError {
     }
 }
 
-/// Supplies the cluster. Called at most once and only when needed, since it may ask for a password.
+/// Supplies the connection settings. Called at most once and only when needed, since it may prompt
+/// for a password.
 pub type Connect<'a> = &'a dyn Fn() -> Result<client::Access, TransferError>;
 
 fn read_text(path: &Path) -> Result<String, TransferError> {

@@ -1,5 +1,5 @@
-//! The progress of everything that may take longer than a moment: how far it is, how fast it goes and
-//! how long it will still take. On a terminal only.
+//! Progress bars for long operations, with position, rate and remaining time. They are drawn only
+//! on a terminal.
 
 use std::io::{self, Read};
 use std::time::Duration;
@@ -8,28 +8,28 @@ use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
 
-/// What is counted.
+/// The unit of a progress bar.
 #[derive(Clone, Copy)]
 pub enum Unit {
     /// Bytes.
     Bytes,
-    /// Whatever the message says: entries, documents, members.
+    /// Items that the message names, such as entries, documents or members.
     Pieces,
-    /// Nothing but time.
+    /// Elapsed time only.
     Time,
 }
 
-/// Draws on stderr, and nothing where that is no terminal. Clones are one bar.
+/// A progress bar on stderr, hidden if that is not a terminal. Clones share one bar.
 #[derive(Clone)]
 pub struct TransferProgress(ProgressBar);
 
 impl TransferProgress {
-    /// Over `total` bytes, which may be an estimate; a spinner when it is unknown.
+    /// A bar of `total` bytes, which may be an estimate; a spinner if it is unknown.
     pub fn new(total: Option<u64>, quiet: bool) -> Self {
         Self::of(Unit::Bytes, total, quiet)
     }
 
-    /// Over `total` of a unit.
+    /// A bar of `total` units.
     pub fn of(unit: Unit, total: Option<u64>, quiet: bool) -> Self {
         let bar = match total {
             Some(total) => ProgressBar::new(total),
@@ -44,23 +44,23 @@ impl TransferProgress {
         TransferProgress(bar)
     }
 
-    /// One that draws nothing.
+    /// A bar that is never drawn.
     pub fn hidden() -> Self {
         TransferProgress(ProgressBar::hidden())
     }
 
-    /// Whether nobody sees it.
+    /// Whether the bar is hidden.
     pub fn is_hidden(&self) -> bool {
         self.0.is_hidden()
     }
 
-    /// So far.
+    /// Sets the bytes and documents done so far.
     pub fn at(&self, bytes: u64, documents: u64) {
         self.0.set_position(bytes);
         self.say(&format!("{} documents", HumanCount(documents)));
     }
 
-    /// So far, of a total that was an estimate.
+    /// Sets the position, and raises the estimated total if it is exceeded.
     pub fn at_least(&self, done: u64) {
         if self.0.length().is_some_and(|total| total < done) {
             self.0.set_length(done);
@@ -68,13 +68,13 @@ impl TransferProgress {
         self.0.set_position(done);
     }
 
-    /// So far, of a total that may have changed.
+    /// Sets the position and the total.
     pub fn at_of(&self, done: u64, total: u64) {
         self.0.set_length(total);
         self.0.set_position(done);
     }
 
-    /// So far, in one of several phases. Each has its own rate and estimate.
+    /// Sets the progress of the phase `name`. Each phase has its own rate and estimate.
     pub fn in_phase(&self, name: &str, unit: Unit, done: u64, total: u64) {
         if self.0.message() != name {
             self.say(name);
@@ -84,27 +84,27 @@ impl TransferProgress {
         self.at_of(done, total);
     }
 
-    /// Goes on with another unit.
+    /// Switches to another unit.
     pub fn count(&self, unit: Unit) {
         self.0.set_style(style(unit, true));
     }
 
-    /// So much more.
+    /// Advances the position by `amount`.
     pub fn add(&self, amount: u64) {
         self.0.inc(amount);
     }
 
-    /// What is being done.
+    /// Sets the message.
     pub fn say(&self, what: &str) {
         self.0.set_message(what.to_owned());
     }
 
-    /// Does something that writes to the terminal itself.
+    /// Hides the bar while `work` writes to the terminal.
     pub fn aside<T>(&self, work: impl FnOnce() -> T) -> T {
         self.0.suspend(work)
     }
 
-    /// Takes the bar away.
+    /// Clears the bar from the terminal.
     pub fn finish(&self) {
         self.0.finish_and_clear();
     }
@@ -125,7 +125,7 @@ fn style(unit: Unit, has_total: bool) -> ProgressStyle {
     ProgressStyle::with_template(template).expect("a fixed template")
 }
 
-/// A reader that moves the bar.
+/// A reader that advances a progress bar.
 pub(super) struct CountingReader<R> {
     inner: R,
     progress: TransferProgress,

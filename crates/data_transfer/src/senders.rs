@@ -1,5 +1,5 @@
-//! Threads that send batches of writes, each on its own connection; a bounded queue between them and
-//! whoever reads the documents.
+//! Threads that send batches of writes, each on its own connection, fed by the reader through a
+//! bounded queue.
 //!
 //! A collection keeps its documents in the order in which they arrive, so the batches of one
 //! destination are sent one after another unless it allows more. Destinations proceed in parallel.
@@ -15,28 +15,28 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::TransferError;
 
-/// Batches that wait per connection; the reader waits when they are full.
+/// Queued batches per connection. The reader blocks when the queue is full.
 const WAITING_PER_CONNECTION: usize = 2;
 const FAILURES_KEPT: usize = 5;
 
-/// What became of documents that were sent.
+/// The results of the writes that were sent.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Totals {
-    /// Documents inserted, found and changed, or deleted.
+    /// Documents inserted, matched or deleted.
     pub written: u64,
     pub failed: u64,
-    /// The first few refusals, in the server's words.
+    /// The server's messages for the first few rejected documents.
     pub failures: Vec<String>,
 }
 
-/// Where batches go.
+/// The target collection and write command of a sequence of batches.
 pub(super) struct Destination {
     database: String,
-    /// Without its statements.
+    /// The command without its statements.
     command: RawDocumentBuf,
-    /// What the command calls them.
+    /// The name of the document sequence that carries the statements.
     sequence: &'static str,
-    /// The first refusal ends everything.
+    /// Whether the first rejected document stops the sending thread.
     stops: bool,
     totals: Mutex<Totals>,
     /// How many of its batches may be in flight. Only 1 preserves their order.
@@ -66,13 +66,13 @@ impl Destination {
         })
     }
 
-    /// What has become of the batches so far.
+    /// The results of the batches so far.
     pub fn totals(&self) -> Totals {
         self.totals.lock().clone()
     }
 }
 
-/// Writes that go out in one command.
+/// The statements of one command.
 struct Batch {
     to: Arc<Destination>,
     statements: Vec<RawDocumentBuf>,
@@ -106,11 +106,11 @@ impl Drop for Batch {
     }
 }
 
-/// The sending side.
+/// The pool of sending threads.
 pub(super) struct Senders {
     queue: Option<SyncSender<Batch>>,
     threads: Vec<JoinHandle<Result<(), TransferError>>>,
-    /// Why a thread has given up; the queue then closes once all have.
+    /// The first error of a thread. The queue closes once all threads have exited.
     failure: Arc<Mutex<Option<TransferError>>>,
 }
 
@@ -155,7 +155,7 @@ impl Senders {
             .map_err(|_| TransferError::Failed("all connections have failed".to_owned()))
     }
 
-    /// Waits until everything queued is in.
+    /// Waits until all queued batches have been sent and acknowledged.
     pub fn finish(mut self) -> Result<(), TransferError> {
         self.queue = None;
         let mut outcome = Ok(());
@@ -189,7 +189,7 @@ fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), 
     }
 }
 
-/// Counts what one reply says.
+/// Extracts the totals from one reply.
 pub(super) fn judge(reply: &RawDocument) -> Totals {
     let mut totals = Totals {
         written: integer(reply, "n")

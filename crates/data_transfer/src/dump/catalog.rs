@@ -1,4 +1,4 @@
-//! What there is to dump: collections and views with their options and indexes.
+//! Lists the collections and views to dump, with their options and indexes.
 
 use bson::{Bson, Document, RawDocumentBuf, rawdoc};
 use client::{ClientError, integer};
@@ -15,14 +15,14 @@ const NAMESPACE_NOT_FOUND: i32 = 26;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Collection {
     pub database: String,
-    /// What the dump calls it.
+    /// Its name in the dump.
     pub name: String,
-    /// None for what `--dumpDbUsersAndRoles` adds.
+    /// `None` for the collections that `--dumpDbUsersAndRoles` adds.
     pub metadata: Option<Metadata>,
     pub source: Option<Source>,
 }
 
-/// Where its documents are read; views have none.
+/// The source of a collection's documents. Views have none.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Source {
     pub database: String,
@@ -30,7 +30,7 @@ pub(super) struct Source {
     pub filter: Option<RawDocumentBuf>,
 }
 
-/// Everything that the flags ask for, in order.
+/// The collections and views that the flags select, sorted by name.
 pub(super) fn read(
     member: &mut Member,
     args: &DumpOptions,
@@ -86,12 +86,12 @@ fn databases(member: &mut Member, only: Option<&str>) -> Result<Vec<String>, Tra
     let names = listed
         .iter()
         .filter_map(|row| row.as_document()?.get_str("name").ok());
-    // What belongs to one member, or to a cluster itself.
+    // These hold the internal state of a member or a cluster.
     let names = names.filter(|name| !matches!(*name, "local" | "config"));
     Ok(names.map(str::to_owned).collect())
 }
 
-/// Whether a collection is the server's own affair.
+/// Whether a collection is internal to the server, and so is not dumped.
 fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
     match database {
         ADMIN => name == "system.keys",
@@ -100,7 +100,7 @@ fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
     }
 }
 
-/// Users, roles or their version, of one database.
+/// The users, roles or auth schema version of one database.
 fn access_of(database: &str, name: &str) -> Collection {
     Collection {
         database: database.to_owned(),
@@ -114,7 +114,7 @@ fn access_of(database: &str, name: &str) -> Collection {
     }
 }
 
-/// Options and indexes of a row of `listCollections`; `None` if it is gone by now.
+/// The options and indexes for a row of `listCollections`; `None` if it has been dropped since.
 fn metadata(
     member: &mut Member,
     database: &str,
@@ -165,7 +165,7 @@ fn metadata(
     Ok(Some(metadata))
 }
 
-/// Bytes of a collection's documents, about; 0 if nobody knows.
+/// The approximate size of a collection's documents in bytes; 0 if it is unknown.
 pub(super) fn bytes(member: &mut Member, source: &Source) -> u64 {
     let command = rawdoc! { "collStats": &*source.collection };
     let stats = member.run(&source.database, command).ok();

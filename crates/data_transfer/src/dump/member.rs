@@ -1,4 +1,4 @@
-//! The member that a dump is read from: one and the same for all of it.
+//! The connection to the single member from which a whole dump is read.
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, Timestamp, rawdoc};
@@ -10,17 +10,17 @@ use crate::export::ReadPreference;
 use std::time::Duration;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member that has no batch by then is lost.
+/// A member that returns no batch within this time is treated as unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to it, which closes its open cursors when it is dropped: they have no timeout, and
-/// each keeps the member from reclaiming old versions.
+/// A connection to the member. It closes its open cursors when it is dropped: they have no timeout,
+/// and each keeps the member from reclaiming old versions.
 pub(super) struct Member {
     connection: Connection,
     open_cursors: Vec<Cursor>,
 }
 
-/// An open cursor, or one that was read to its end.
+/// An open or exhausted cursor.
 #[derive(Clone)]
 pub(super) struct Cursor {
     id: i64,
@@ -28,14 +28,14 @@ pub(super) struct Cursor {
     collection: String,
 }
 
-/// A reply with documents in it.
+/// A reply with one batch of a cursor.
 pub(super) struct Batch {
     reply: RawDocumentBuf,
     field: &'static str,
 }
 
 impl Batch {
-    /// Calls `take` with the bytes of each document; how many there are.
+    /// Calls `take` with each document, and returns their number.
     pub fn each(&self, mut take: impl FnMut(&bson::RawDocument)) -> Result<u64, TransferError> {
         let missing = |_| TransferError::Reply("the server".to_owned(), self.field);
         let cursor = self.reply.get_document("cursor").map_err(missing)?;
@@ -51,7 +51,7 @@ impl Batch {
         Ok(count)
     }
 
-    /// The time that a snapshot read names.
+    /// The cluster time of a snapshot read.
     pub fn at_cluster_time(&self) -> Option<Timestamp> {
         let cursor = self.reply.get_document("cursor").ok()?;
         cursor.get_timestamp("atClusterTime").ok()
@@ -151,7 +151,7 @@ impl Member {
         Ok(Some(Batch { reply, field }))
     }
 
-    /// Everything that a command finds.
+    /// Runs a command and reads its cursor to the end.
     pub fn all(
         &mut self,
         database: &str,

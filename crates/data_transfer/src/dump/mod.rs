@@ -1,8 +1,9 @@
-//! Dumps databases in the form that MongoDB's tools read, for moving out, or to another cluster.
+//! Dumps databases in the format that MongoDB's tools read, for migration to MongoDB or another
+//! cluster.
 //!
-//! All documents are read as of one moment, from one member: a cursor that is opened first and read
-//! last keeps that state readable. What collections and indexes there are is asked before and after
-//! that moment, until both answers are the same.
+//! All documents are read from one snapshot on one member; a cursor that stays open pins that
+//! snapshot. The catalog is read before and after the snapshot is taken, and this is repeated until
+//! both reads agree.
 
 mod catalog;
 mod member;
@@ -23,12 +24,12 @@ use member::Member;
 pub use options::DumpOptions;
 use output::{Origin, Output};
 
-/// How often the catalog is read again because it has changed meanwhile.
+/// The limit on attempts to take a snapshot while the catalog keeps changing.
 const ATTEMPTS_MAX: usize = 20;
 
-/// The state that is dumped.
+/// The snapshot that is dumped.
 struct Moment {
-    /// None where nothing was ever written.
+    /// `None` if there is no collection to read.
     time: Option<Timestamp>,
 }
 
@@ -90,7 +91,7 @@ pub fn run(args: &DumpOptions, connect: Connect<'_>) -> Result<Dumped, TransferE
     })
 }
 
-/// What there is, and the state in which it is exactly that.
+/// Returns the selected collections, and a snapshot whose catalog matches them.
 fn as_of_one_moment(
     member: &mut Member,
     args: &DumpOptions,
@@ -111,7 +112,7 @@ fn as_of_one_moment(
     ))
 }
 
-/// Keeps the current state readable until `member` is dropped.
+/// Pins the current snapshot until `member` is dropped.
 fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
     let Some(source) = collections.iter().find_map(|it| it.source.as_ref()) else {
         return Ok(Moment { time: None });
@@ -128,12 +129,12 @@ fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, Trans
     })
 }
 
-/// A dump under way.
+/// A dump in progress.
 struct Dump<'a> {
     access: &'a Access,
     address: &'a str,
     collections: &'a [Collection],
-    /// Their places, the largest first: they take longest.
+    /// Indexes into `collections`, largest first because those take longest.
     order: Vec<usize>,
     time: Option<Timestamp>,
     output: Output,
@@ -175,7 +176,7 @@ impl<'a> Dump<'a> {
         }
     }
 
-    /// Reads and writes everything, several collections at a time.
+    /// Copies all collections, up to `jobs` of them in parallel.
     fn copy(&self, jobs: usize) -> Result<(), TransferError> {
         // mongorestore looks for users, roles and their version only at the start of an archive.
         let (first, rest): (Vec<usize>, Vec<usize>) = self.order.iter().partition(|place| {
@@ -231,7 +232,7 @@ impl<'a> Dump<'a> {
                 .map_err(broke_off)?;
         }
         match (&self.output, &collection.source) {
-            // A view has no file there.
+            // A view has no documents file.
             (Output::Folder(_), None) => Ok(()),
             (output, _) => output.end(place),
         }

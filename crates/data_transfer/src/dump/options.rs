@@ -1,4 +1,4 @@
-//! The flags of `dump`: the program's own, and mongodump's by their names there.
+//! The flags of `dump`, with aliases for mongodump's names.
 
 use std::path::PathBuf;
 
@@ -105,7 +105,7 @@ pub struct DumpOptions {
 }
 
 impl DumpOptions {
-    /// The database that is asked for, if not all are.
+    /// The selected database; `None` for all.
     pub(crate) fn database(&self) -> Result<Option<String>, TransferError> {
         let database = self.db.clone();
         let needs_one = self.collection.is_some()
@@ -119,7 +119,7 @@ impl DumpOptions {
         }
     }
 
-    /// Whether a collection is left out by its name.
+    /// Whether the flags exclude a collection by name.
     pub(crate) fn leaves_out(&self, collection: &str) -> bool {
         let prefixes = &self.exclude_collections_with_prefix;
         self.collection

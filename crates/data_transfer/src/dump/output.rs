@@ -1,5 +1,5 @@
-//! Where a dump goes: a folder, an archive, or the documents of one collection on standard output. What
-//! has a name gets it when all is written and on the disk.
+//! The output of a dump: a directory, an archive, or one collection's documents on standard output.
+//! A file or directory gets its final name only when it is complete and synced.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,17 +19,17 @@ use crate::dump_format::{
 };
 use crate::export;
 
-/// What packing costs and saves: as fast as the documents come.
+/// A gzip level that keeps up with the incoming documents.
 const LEVEL: Compression = Compression::new(3);
 
-/// Takes documents of several collections at a time.
+/// Accepts the documents of several collections concurrently.
 pub(super) enum Output {
     Folder(Folder),
     Archive(Box<Archive>),
     Standard,
 }
 
-/// Which server the documents come from, as the dump says it.
+/// The source server, as recorded in the dump.
 pub(super) struct Origin {
     pub server_version: String,
 }
@@ -60,7 +60,7 @@ impl Output {
         }
     }
 
-    /// The next documents of the collection at `place`.
+    /// Appends documents to the collection at index `place`.
     pub fn documents(&self, place: usize, documents: &[u8]) -> Result<(), TransferError> {
         match self {
             Output::Folder(folder) => folder.documents(place, documents),
@@ -74,7 +74,7 @@ impl Output {
         }
     }
 
-    /// All documents of the collection at `place` have come.
+    /// Finishes the collection at index `place`.
     pub fn end(&self, place: usize) -> Result<(), TransferError> {
         match self {
             Output::Folder(folder) => folder.end(place),
@@ -83,7 +83,7 @@ impl Output {
         }
     }
 
-    /// Everything has come.
+    /// Finishes the dump.
     pub fn finish(self) -> Result<(), TransferError> {
         match self {
             Output::Folder(folder) => folder.finish(),
@@ -93,20 +93,20 @@ impl Output {
     }
 }
 
-/// Packed by itself: what gzip has packed may be put together.
+/// Compresses `bytes` as one gzip member. Members can be concatenated.
 fn packed(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), LEVEL);
     packer.write_all(bytes)?;
     packer.finish()
 }
 
-/// A folder that has another name until it is whole.
+/// An output directory, which has a temporary name until it is complete.
 pub(super) struct Folder {
     temporary: TempDir,
     path: PathBuf,
     gzip: bool,
-    /// Of the collections, in their order. Opened for each batch: there may be more than a process may have
-    /// open.
+    /// The documents file of each collection. Each is opened per batch, because their number may
+    /// exceed the open-files limit.
     files: Vec<PathBuf>,
 }
 
@@ -152,7 +152,7 @@ impl Folder {
             folder.whole(&within.join(PRELUDE), prelude.to_string().as_bytes())?;
         }
         if args.oplog {
-            // Packed or not, it has this name, as with mongodump.
+            // As with mongodump, the name has no `.gz` suffix even if it is compressed.
             let path = folder.temporary.path().join(format!("{OPLOG}{DOCUMENTS}"));
             folder.write(&path, &[])?;
         }
@@ -165,7 +165,7 @@ impl Folder {
         fs::create_dir_all(&directory).map_err(|error| named(&directory, &error))?;
         let name = match collection.metadata {
             Some(_) => escaped(&collection.name),
-            // `$admin.system.users` and the like, which mongorestore looks for as they are.
+            // mongorestore expects names such as `$admin.system.users` unescaped.
             None => collection.name.clone(),
         };
         if let Some(metadata) = &collection.metadata {
@@ -225,7 +225,7 @@ impl Folder {
         let sync = || {
             let mut file = File::options().append(true).open(path)?;
             if self.gzip && file.metadata()?.len() == 0 {
-                // Readers want a packed nothing.
+                // An empty file is not a valid gzip stream.
                 file.write_all(&packed(&[])?)?;
             }
             file.sync_all()
@@ -238,7 +238,7 @@ impl Folder {
         let mut written = self.temporary;
         let failed = |error: io::Error| named(&path, &error);
         sync_tree(written.path()).map_err(failed)?;
-        // An empty one may be there.
+        // The target may exist as an empty directory.
         fs::remove_dir(&path).ok();
         fs::rename(written.path(), &path).map_err(failed)?;
         written.disable_cleanup(true);
@@ -252,7 +252,7 @@ impl Folder {
     }
 }
 
-/// Makes files and their names durable: a dump that has lost one looks whole.
+/// Syncs files and directory entries: a dump that has lost a file would look complete.
 fn sync_tree(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
@@ -262,7 +262,7 @@ fn sync_tree(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// An archive, written piece by piece.
+/// An archive that is written block by block.
 pub(super) struct Archive {
     writer: Mutex<ArchiveWriter>,
     out: Mutex<export::Output>,

@@ -1,4 +1,4 @@
-//! The archive: everything of a dump in one stream.
+//! The archive format: a whole dump in one stream.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -9,24 +9,24 @@ use crc::{CRC_64_XZ, Crc, Table};
 
 use super::documents::{Damage, Documents};
 
-/// What an archive begins with.
+/// The magic number at the start of an archive.
 pub(crate) const MAGIC: u32 = 0x8199_e26d;
-/// Stands behind the metadata and behind each piece of a collection.
+/// Follows the header and each block of a collection.
 const TERMINATOR: u32 = u32::MAX;
 const FORMAT_VERSION: &str = "0.1";
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
-/// Over all documents of a collection, as its end has it.
+/// The checksum of all documents of a collection, which its end marker stores.
 type Checksum = crc::Digest<'static, u64, Table<16>>;
 
-/// What the head of an archive says of a collection.
+/// One collection's entry in the archive header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchiveEntry {
     /// Empty for the oplog.
     pub database: String,
     pub collection: String,
-    /// The text of the metadata's file; none for the oplog.
+    /// The contents of the metadata file; empty for the oplog.
     pub metadata: String,
     pub kind: String,
 }
@@ -54,16 +54,16 @@ impl ArchiveEntry {
     }
 }
 
-/// What comes next in an archive.
+/// The next item of an archive.
 #[derive(Debug)]
 pub(crate) enum ArchiveItem {
-    /// Of the collection that the reader names as its current one.
+    /// A document of the reader's current collection.
     Document(RawDocumentBuf),
-    /// All of the current collection has come, and it is whole.
+    /// The current collection is complete, and its checksum matches.
     End,
 }
 
-/// Reads an archive from its beginning to its end.
+/// Reads an archive sequentially.
 pub(crate) struct ArchiveReader<R> {
     input: Documents<R>,
     pub entries: Vec<ArchiveEntry>,
@@ -73,7 +73,7 @@ pub(crate) struct ArchiveReader<R> {
 }
 
 impl<R: Read> ArchiveReader<R> {
-    /// Reads the head.
+    /// Reads the archive header.
     pub fn new(input: R) -> Result<ArchiveReader<R>, Damage> {
         let mut input = Documents::new(input);
         if input.length()? != Some(MAGIC) {
@@ -81,7 +81,7 @@ impl<R: Read> ArchiveReader<R> {
         }
         input.passed();
         let mut entries = Vec::new();
-        // The first document tells of the tool and the server.
+        // The first document describes the tool and the server.
         let mut is_first = true;
         loop {
             match input.length()? {
@@ -106,7 +106,7 @@ impl<R: Read> ArchiveReader<R> {
         })
     }
 
-    /// Database and collection of what came last.
+    /// The database and collection of the last item.
     pub fn current(&self) -> (&str, &str) {
         match &self.current {
             Some((database, collection)) => (database, collection),
@@ -114,7 +114,7 @@ impl<R: Read> ArchiveReader<R> {
         }
     }
 
-    /// What comes next; `None` when everything has come.
+    /// The next item; `None` at the end of the archive.
     pub fn next(&mut self) -> Result<Option<ArchiveItem>, Damage> {
         loop {
             match (self.input.length()?, &self.current) {
@@ -143,7 +143,7 @@ impl<R: Read> ArchiveReader<R> {
         }
     }
 
-    /// Reads what stands before a piece; whether it ends its collection.
+    /// Processes a block header. Returns whether it is its collection's end marker.
     fn begin(&mut self, head: &RawDocument) -> Result<bool, Damage> {
         let entry = ArchiveEntry::parse(head);
         let entry = entry.map_err(|_| {
@@ -174,7 +174,7 @@ impl<R: Read> ArchiveReader<R> {
     }
 }
 
-/// Writes an archive: pieces of its collections in any order.
+/// Writes an archive, in which the blocks of different collections may be interleaved.
 pub(crate) struct ArchiveWriter {
     entries: Vec<ArchiveEntry>,
     checksums: Vec<Checksum>,
@@ -188,7 +188,7 @@ impl ArchiveWriter {
         }
     }
 
-    /// What it begins with. `jobs` collections may come side by side.
+    /// The archive header. Up to `jobs` collections may be interleaved.
     pub fn head(&self, server_version: &str, tool_version: &str, jobs: usize) -> Vec<u8> {
         let mut head = MAGIC.to_le_bytes().to_vec();
         let about = rawdoc! {
@@ -205,7 +205,7 @@ impl ArchiveWriter {
         head
     }
 
-    /// Some documents of the collection at `place`.
+    /// Writes a block of documents of the collection at index `place`.
     pub fn piece(
         &mut self,
         place: usize,
@@ -218,7 +218,7 @@ impl ArchiveWriter {
         out.write_all(&TERMINATOR.to_le_bytes())
     }
 
-    /// All documents of the collection at `place` are written.
+    /// Writes the end marker of the collection at index `place`.
     pub fn end(&mut self, place: usize, out: &mut impl Write) -> io::Result<()> {
         let checksum = std::mem::replace(&mut self.checksums[place], CRC.digest());
         self.name(place, Some(checksum.finalize()), out)?;

@@ -1,13 +1,12 @@
-//! Which collections are meant and what they are called afterwards, in the words of `mongorestore`:
-//! `*` stands for any text, `$name$` for any text that the new name repeats, `\` before one of these
-//! for itself.
+//! Namespace patterns that select and rename collections, in `mongorestore`'s syntax: `*` matches
+//! any text, `$name$` captures text for the new name, and `\` escapes the next character.
 
-/// A full name, `DB.COLL`, with parts that may be anything.
+/// A `DB.COLL` pattern with wildcards and variables.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pattern {
-    /// What stands before, between and behind the open parts.
+    /// The literal text before, between and after the wildcards and variables.
     texts: Vec<String>,
-    /// The open parts' names; `None` for `*`.
+    /// The name of each variable; `None` for `*`.
     open: Vec<Option<String>>,
 }
 
@@ -52,7 +51,7 @@ impl std::str::FromStr for Pattern {
 }
 
 impl Pattern {
-    /// What the open parts stand for in a name, if it is one of these.
+    /// The text that each wildcard and variable captures, if `name` matches.
     fn matched<'n>(&self, name: &'n str) -> Option<Vec<&'n str>> {
         let (first, others) = self.texts.split_first().expect("never empty");
         let mut rest = name.strip_prefix(first.as_str())?;
@@ -80,10 +79,10 @@ impl Pattern {
     }
 }
 
-/// The collections that are to be used.
+/// A filter on collections.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// All of them, if there is none.
+    /// An empty list includes all collections.
     pub included: Vec<Pattern>,
     /// Takes precedence over `included`.
     pub excluded: Vec<Pattern>,
@@ -97,12 +96,12 @@ impl Selection {
     }
 }
 
-/// New names for collections.
+/// Rules that rename collections.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renaming(Vec<(Pattern, Pattern)>);
 
 impl Renaming {
-    /// From each of one list to its counterpart in the other.
+    /// Pairs each pattern of `from` with the one at the same position in `to`.
     pub fn new(from: &[Pattern], to: &[Pattern]) -> Result<Renaming, String> {
         if from.len() != to.len() {
             return Err(format!(
@@ -126,7 +125,7 @@ impl Renaming {
         ))
     }
 
-    /// The new name, by the first pair that fits.
+    /// The new name according to the first matching pair.
     pub fn of(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|(from, to)| {
             let parts = from.matched(name)?;

@@ -1,17 +1,17 @@
-//! BSON documents that stand one after the other.
+//! Reads a sequence of concatenated BSON documents.
 
 use std::io::{self, Read};
 
 use bson::RawDocumentBuf;
 
-/// A document may have 16 MiB, and an entry of an oplog a little more.
+/// The document limit of 16 MiB, plus the overhead of an oplog entry.
 const DOCUMENT_BYTES_MAX: usize = (16 << 20) + (16 << 10);
-/// Length and end of a document without fields.
+/// The size of an empty document.
 const DOCUMENT_BYTES_MIN: usize = 5;
-/// What a server stores has 100 levels; an entry of an oplog has some around that.
+/// Stored documents nest up to 100 levels, and an oplog entry adds some.
 const NESTING_MAX: usize = 180;
 
-/// Why what stands in a file cannot be used, with the place.
+/// An unreadable, truncated or corrupt dump file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Damage {
     #[error("{0}")]
@@ -25,7 +25,7 @@ pub(crate) enum Damage {
     Damaged { at: u64, reason: String },
 }
 
-/// Reads documents, and knows where it is.
+/// Reads documents and tracks the byte offset.
 pub(crate) struct Documents<R> {
     input: R,
     /// Bytes read so far.
@@ -45,7 +45,7 @@ impl<R: Read> Documents<R> {
         }
     }
 
-    /// The first four bytes of what comes next, as a number; `None` at the end.
+    /// Reads a four-byte length prefix or marker; `None` at the end.
     pub(super) fn length(&mut self) -> Result<Option<u32>, Damage> {
         let mut prefix = [0; 4];
         let mut filled = 0;
@@ -64,7 +64,7 @@ impl<R: Read> Documents<R> {
         Ok(Some(u32::from_le_bytes(prefix)))
     }
 
-    /// The document of this length, whose first four bytes were read.
+    /// Reads the rest of a document whose length prefix has been read.
     pub(super) fn document(&mut self, length: u32) -> Result<RawDocumentBuf, Damage> {
         let size = length as usize;
         if !(DOCUMENT_BYTES_MIN..=DOCUMENT_BYTES_MAX).contains(&size) {
@@ -95,7 +95,7 @@ impl<R: Read> Documents<R> {
         Ok(document)
     }
 
-    /// Four bytes that are no document were used.
+    /// Advances the offset past a four-byte marker.
     pub(super) fn passed(&mut self) {
         self.at += 4;
     }

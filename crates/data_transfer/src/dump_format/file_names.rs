@@ -1,6 +1,6 @@
-//! Names of collections as names of files: what is no letter, digit, `-`, `_`, `.` or `~` is written
-//! `%2F`, a blank `+`, as in the query of a URL. Names that are too long for a file are cut, with a hash
-//! of the whole behind; their metadata has the name.
+//! Maps collection names to file names. As in a URL query, characters other than letters, digits,
+//! `-`, `_`, `.` and `~` are percent-encoded, and a space becomes `+`. A name that is too long is
+//! truncated and gets a hash suffix; its metadata file has the full name.
 
 use std::borrow::Cow;
 
@@ -15,12 +15,12 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~')
     .remove(b' ');
-/// With the longest ending, `.metadata.json.gz`, this makes 255 bytes.
+/// With the longest suffix, `.metadata.json.gz`, this makes 255 bytes.
 const NAME_BYTES_MAX: usize = 238;
-/// What is left of a longer name, before `%24` and 27 letters of its hash.
+/// The kept prefix of a longer name, which `%24` and a 27-character hash follow.
 const CUT_BYTES: usize = 208;
 
-/// The file's name without its ending.
+/// The file name without its extension.
 pub(crate) fn escaped(collection: &str) -> String {
     let name = utf8_percent_encode(collection, ESCAPED).to_string();
     let name = name.replace(' ', "+");
@@ -31,7 +31,7 @@ pub(crate) fn escaped(collection: &str) -> String {
     format!("{}%24{hash}", &name[..CUT_BYTES])
 }
 
-/// The collection's name; the file's own if it cannot be one of these.
+/// The collection name, or the file name itself if it does not decode to UTF-8.
 pub(crate) fn unescaped(file_name: &str) -> Cow<'_, str> {
     let with_blanks = file_name.replace('+', " ");
     match percent_decode_str(&with_blanks).decode_utf8() {
@@ -40,7 +40,7 @@ pub(crate) fn unescaped(file_name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Why a database cannot have this name. A dump names folders with it.
+/// The error for an invalid database name. A dump uses these names for directories.
 pub(crate) fn database_fault(database: &str) -> Option<String> {
     let checked = state_machine::catalog::validate_database_name(database);
     checked.err().map(|fault| fault.to_string())

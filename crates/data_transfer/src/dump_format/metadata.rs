@@ -1,16 +1,16 @@
-//! What `COLL.metadata.json` says of a collection or a view.
+//! `COLL.metadata.json`: the description of a collection or view.
 
 use bson::{Bson, Document, doc};
 use serde::Deserialize;
 
 use crate::import::Json;
 
-/// Options that no server but this one knows: kept beside the others, where `mongorestore` passes over
-/// them.
+/// The options that only this server knows. They are stored outside `options`, where `mongorestore`
+/// ignores them.
 const OWN_OPTIONS: &str = state_machine::OWN_OPTIONS;
 
-/// The options of a time series, which are kept aside in the same way under [`OWN_TIME_SERIES`]:
-/// `mongorestore` would take the measurements for buckets and reject them all.
+/// The options of a time series, which are stored in the same way under [`OWN_TIME_SERIES`]:
+/// `mongorestore` would treat the measurements as buckets and reject them all.
 const TIME_SERIES_OPTIONS: [&str; 2] = ["expireAfterSeconds", "timeseries"];
 const OWN_TIME_SERIES: &str = "cstoreTimeSeries";
 
@@ -31,8 +31,8 @@ impl Metadata {
         self.kind == "view" || self.options.contains_key("viewOn")
     }
 
-    /// Takes the version of their rules out of collations: another server has others, and refuses
-    /// these.
+    /// Removes the version from collations, because a server with another version would reject
+    /// them.
     pub fn forget_versions(&mut self) {
         let indexes = self.indexes.iter_mut();
         for described in indexes.chain([&mut self.options]) {
@@ -42,7 +42,7 @@ impl Metadata {
         }
     }
 
-    /// The file's text: canonical Extended JSON, in the order in which `mongodump` has the fields.
+    /// Encodes the file as canonical Extended JSON, with `mongodump`'s field order.
     pub fn to_json(&self) -> String {
         let mut options = self.options.clone();
         let own = options.remove(OWN_OPTIONS);
@@ -76,7 +76,8 @@ impl Metadata {
             .to_string()
     }
 
-    /// Reads the file's text, also of older versions; `collection` is what the file is called.
+    /// Parses the file, including older formats. `collection` is the name derived from the file
+    /// name.
     pub fn parse(text: &str, collection: &str) -> Result<Metadata, String> {
         let mut reader = serde_json::Deserializer::from_str(text);
         let document = match Json::deserialize(&mut reader).and_then(|read| {
@@ -112,7 +113,7 @@ impl Metadata {
                 (OWN_OPTIONS, own) => {
                     metadata.options.insert(OWN_OPTIONS, own);
                 }
-                // An object without fields, in older versions.
+                // Older versions write null instead of an empty value.
                 ("options" | "indexes", Bson::Null) => {}
                 ("options" | "indexes", _) => {
                     return Err(format!("{name:?} has an unrecognized format"));
@@ -120,7 +121,7 @@ impl Metadata {
                 _ => {}
             }
         }
-        // The command that made it, in dumps of old versions.
+        // Old dumps include the name of the `create` command in the options.
         metadata.options.remove("create");
         metadata.forget_versions();
         Ok(metadata)

@@ -7,10 +7,10 @@ use client::{Access, Client, Connection, integer};
 use super::options::ReadPreference;
 use crate::TransferError;
 
-/// Where documents come from.
+/// A cursor on one member.
 pub(super) struct Source {
     member: Member,
-    /// The open cursor; 0 once everything has come.
+    /// The cursor id; 0 once it is exhausted.
     cursor: i64,
 }
 
@@ -41,7 +41,7 @@ impl Source {
         Ok(Source { member, cursor: 0 })
     }
 
-    /// Runs a command that opens a cursor; its first documents, none if there are none at all.
+    /// Runs a command that opens a cursor, and returns its first batch.
     pub fn find(
         &mut self,
         database: &str,
@@ -54,7 +54,7 @@ impl Source {
         self.batch(&reply, "firstBatch")
     }
 
-    /// How many documents a collection has; none if nobody knows at once, as of a view.
+    /// The number of documents in a collection; `None` if `collStats` has none, as for a view.
     pub fn count(&mut self, database: &str, collection: &str) -> Option<u64> {
         let command = rawdoc! { "collStats": collection };
         let reply = match &mut self.member {
@@ -64,7 +64,7 @@ impl Source {
         u64::try_from(integer(&reply, "count")?).ok()
     }
 
-    /// The next documents; none at the end.
+    /// The next batch; empty at the end.
     pub fn more(
         &mut self,
         database: &str,

@@ -1,4 +1,4 @@
-//! Documents as text.
+//! Formats documents as JSON, CSV or TSV.
 
 use std::io::{self, Write};
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::options::{ExportOptions, Format, JsonFormat};
 use crate::formula;
 
-/// Writes one document after the other.
+/// Writes documents in one output format.
 pub(super) enum Writer {
     Json {
         canonical: bool,
@@ -62,7 +62,7 @@ impl Writer {
         }
     }
 
-    /// What stands above the documents.
+    /// Writes the opening bracket or the header line, if there is one.
     pub fn begin(&mut self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Writer::Json { array: true, .. } => out.write_all(b"["),
@@ -128,7 +128,7 @@ impl Writer {
         }
     }
 
-    /// What stands below them.
+    /// Writes the closing bracket, if there is one.
     pub fn end(&self, out: &mut impl Write) -> io::Result<()> {
         match self {
             Writer::Json { array: true, .. } => out.write_all(b"]\n"),
@@ -137,7 +137,7 @@ impl Writer {
     }
 }
 
-/// The value at a path, whose parts are names or positions in arrays.
+/// The value at a dotted path of field names and array indexes.
 fn at<'a>(value: &'a Bson, path: &str) -> Option<&'a Bson> {
     let (first, rest) = match path.split_once('.') {
         Some((first, rest)) => (first, Some(rest)),
@@ -154,8 +154,7 @@ fn at<'a>(value: &'a Bson, path: &str) -> Option<&'a Bson> {
     }
 }
 
-/// Relaxed Extended JSON. The library's own writes every time beyond the year 9999 as the end of
-/// that year.
+/// Relaxed Extended JSON. The library's conversion would clamp dates after the year 9999.
 fn relaxed(value: Bson) -> Value {
     match value {
         Bson::Document(document) => {
@@ -171,18 +170,18 @@ fn relaxed(value: Bson) -> Value {
     }
 }
 
-/// A time as RFC 3339 has it, which knows the years from 0 to 9999.
+/// A date in RFC 3339 format, which covers only the years 0 to 9999.
 fn calendar_text(time: DateTime) -> Option<String> {
     const KNOWN: std::ops::RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
     let known = KNOWN.contains(&time.timestamp_millis());
     known.then(|| time.try_to_rfc3339_string().ok()).flatten()
 }
 
-/// A value as a cell: text as it is, and in Extended JSON what has no shorter form.
+/// Formats a cell: strings verbatim, and values without a shorter form as Extended JSON.
 fn cell(value: &Bson, formulas: &mut Formulas) -> String {
     match value {
         Bson::String(text) | Bson::Symbol(text) => formulas.cell(text),
-        // With its point or exponent, which says that it is no integer.
+        // Always has a point or an exponent, so that it is not imported as an integer.
         Bson::Double(number) => format!("{number:?}"),
         Bson::Int32(number) => number.to_string(),
         Bson::Int64(number) => number.to_string(),
@@ -209,7 +208,7 @@ fn line(
         }
         let special =
             |character: char| character == delimiter || matches!(character, '"' | '\n' | '\r');
-        // Blanks at the start would not count.
+        // Unquoted leading whitespace would be dropped on import.
         if cell.starts_with([' ', '\t']) || cell.contains(special) {
             text.push('"');
             text.push_str(&cell.replace('"', "\"\""));
@@ -218,7 +217,7 @@ fn line(
             text.push_str(&cell);
         }
     }
-    // A line with nothing in it would be taken for the end of the table.
+    // An all-empty line would be skipped on import.
     if text.chars().all(|character| character == delimiter) {
         text.insert_str(0, "\"\"");
     }

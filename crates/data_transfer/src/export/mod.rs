@@ -1,8 +1,7 @@
-//! Exports what a query finds, as JSON or as a table, in a form that `import` reads back.
+//! Exports a query's results as JSON, CSV or TSV, in a form that `import` reads back.
 //!
-//! The documents come through a cursor, a batch at a time, as they were at one moment. The file
-//! gets its name when all of it is written and on the disk: an export that fails leaves what was
-//! there before.
+//! The documents are read in batches from one snapshot. The output file gets its final name only
+//! when it is complete and synced, so a failed export leaves an existing file unchanged.
 
 mod cursor;
 mod format;
@@ -91,7 +90,7 @@ pub fn run(
     Ok(count)
 }
 
-/// The query as a command.
+/// Builds the `find` command.
 fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, TransferError> {
     let mut command = rawdoc! { "find": &*args.collection };
     let query = match &args.query_file {
@@ -128,9 +127,9 @@ fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, Trans
     Ok(command)
 }
 
-/// What the server is to send of each document.
+/// The projection for the selected fields.
 fn projection(fields: &[String], format: Format) -> Document {
-    // The server has no way to name one member of an array: tables take it out of the whole field.
+    // A projection cannot select an array index, so CSV and TSV fetch the whole top-level field.
     let sent = |field: &String| match format {
         Format::Json => field.clone(),
         Format::Csv | Format::Tsv => field.split('.').next().unwrap_or(field).to_owned(),
@@ -138,7 +137,7 @@ fn projection(fields: &[String], format: Format) -> Document {
     let sent: Vec<String> = fields.iter().map(sent).collect();
     let mut projection = Document::new();
     for field in &sent {
-        // A field within another that is sent whole would contradict it.
+        // Projecting both a field and its ancestor would be a path collision.
         let inside = |outer: &String| {
             field
                 .strip_prefix(outer)
@@ -154,7 +153,7 @@ fn projection(fields: &[String], format: Format) -> Document {
     projection
 }
 
-/// An object in Extended JSON.
+/// Parses an Extended JSON object. `flag` names it in errors.
 pub(crate) fn object(text: &str, flag: &str) -> Result<RawDocumentBuf, TransferError> {
     match serde_json::from_str::<Json>(text) {
         Ok(Json(bson::Bson::Document(document))) => raw(&document, flag),

@@ -1,4 +1,4 @@
-//! The flags of `export`: the program's own, and mongoexport's by their names there.
+//! The flags of `export`, with aliases for mongoexport's names.
 
 use std::path::PathBuf;
 
@@ -129,7 +129,7 @@ pub(crate) enum ReadPreference {
 }
 
 impl ExportOptions {
-    /// The fields that are asked for.
+    /// The selected fields.
     pub(crate) fn field_names(&self) -> Result<Vec<String>, TransferError> {
         let names: Vec<String> = match &self.field_file {
             Some(path) => {

@@ -1,4 +1,5 @@
-//! The file that is written: under a name of its own beside the final one, until it is whole.
+//! The output file. It is written under a temporary name in the same directory until it is
+//! complete.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, Stdout, Write};
@@ -9,7 +10,7 @@ use tempfile::NamedTempFile;
 
 use crate::TransferError;
 
-/// Where an export goes.
+/// The destination of an export.
 pub(crate) enum Output {
     Standard(BufWriter<Stdout>),
     /// A pipe or a device, which has no contents to replace.
@@ -18,13 +19,13 @@ pub(crate) enum Output {
 }
 
 impl Output {
-    /// None, or `-`, is standard output.
+    /// `None` or `-` selects standard output.
     pub fn create(path: Option<&Path>) -> Result<Output, TransferError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             return Ok(Output::Standard(BufWriter::new(io::stdout())));
         };
         let failed = |error: io::Error| TransferError::file(path, error);
-        // A link goes on leading where it led.
+        // Replace the target of a symbolic link, not the link.
         let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         if let Ok(existing) = fs::metadata(&target)
             && !existing.is_file()
@@ -38,7 +39,7 @@ impl Output {
         };
         let file = tempfile::Builder::new()
             .prefix(".export-")
-            // As any new file; the process's mask takes its part away.
+            // The default mode of a new file, which the umask restricts.
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(directory)
             .map_err(failed)?;
@@ -49,7 +50,7 @@ impl Output {
         matches!(self, Output::Standard(_))
     }
 
-    /// Everything is written: the file gets its name.
+    /// Flushes the output. A file is synced and renamed to its final name.
     pub fn finish(self) -> Result<(), TransferError> {
         let (file, path) = match self {
             Output::Standard(mut out) => return out.flush().map_err(TransferError::Output),

@@ -1,5 +1,5 @@
-//! What is written is read back: everything from canonical JSON, and from the other forms all but
-//! what they say they lose.
+//! Round-trip tests: canonical JSON preserves everything, and the other formats all but their
+//! documented losses.
 
 use bson::oid::ObjectId;
 use bson::raw::CString;
@@ -35,13 +35,13 @@ fn text(documents: &[Document], flags: &[&str]) -> String {
     String::from_utf8(out).expect("text")
 }
 
-/// Any text, except that strings within regular expressions and names end at a zero byte.
+/// Any text without NUL bytes, which regular expressions and field names cannot contain.
 fn words() -> impl Strategy<Value = String> {
     "[^\0]{0,8}"
 }
 
 fn name() -> impl Strategy<Value = String> {
-    // An object whose names begin so is a value of the type they name.
+    // A leading `$` would make the object an Extended JSON type wrapper.
     "[^\0$][^\0]{0,5}"
 }
 
@@ -146,7 +146,7 @@ proptest! {
     }
 }
 
-/// With every 64-bit integer that fits as one of 32 bits.
+/// Converts every 64-bit integer that fits to 32 bits.
 fn narrowed(value: Bson) -> Bson {
     let all = |document: Document| {
         document

@@ -67,8 +67,7 @@ pub(super) fn is_index(name: &str) -> bool {
             && name.bytes().all(|it| it.is_ascii_digit()))
 }
 
-/// Names that are positions must begin at 0 and go on without a gap, with no other names beside
-/// them.
+/// Checks that array indexes start at 0, have no gaps and are not mixed with field names.
 fn check_indexes(paths: &BTreeSet<&[String]>) -> Result<(), String> {
     let mut siblings = std::collections::BTreeMap::<&[String], BTreeSet<&str>>::new();
     for path in paths {

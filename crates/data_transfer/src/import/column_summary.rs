@@ -20,7 +20,7 @@ const COMMA_GROUPS: &[Look] = &[Look::CommaGroupsAndPoint, Look::CommaGroups];
 #[derive(Clone, Debug, Default)]
 pub(super) struct ColumnSummary(Vec<(Look, String)>);
 
-/// What a whole table shows about its decimal separator.
+/// The evidence of a whole table about its decimal separator.
 #[derive(Clone, Copy)]
 pub(super) enum Separator {
     Point,

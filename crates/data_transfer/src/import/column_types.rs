@@ -1,5 +1,4 @@
-//! Types that the user gives to columns, in mongoimport's words: `age.int32()`,
-//! `born.date(2006-01-02)`.
+//! User-specified column types, in mongoimport's syntax: `age.int32()`, `born.date(2006-01-02)`.
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson};
@@ -10,7 +9,7 @@ use super::inference::{Notation, comma_notation, infer};
 /// The type of a column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ColumnType {
-    /// As each value reads.
+    /// Inferred from each value.
     Auto,
     Text,
     Boolean,
@@ -22,7 +21,7 @@ pub(super) enum ColumnType {
     Binary(BinaryText),
 }
 
-/// How bytes are written as text.
+/// The text encoding of binary values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BinaryText {
     Base64,
@@ -30,7 +29,7 @@ pub(super) enum BinaryText {
     Hexadecimal,
 }
 
-/// A column's name and type, out of `name.type(argument)`; a name alone has the type `auto`.
+/// Parses `name.type(argument)`. A plain name has the type `auto`.
 pub(super) fn parse(specification: &str) -> Result<(String, ColumnType), String> {
     let Some(inner) = specification.strip_suffix(')') else {
         return Ok((specification.to_owned(), ColumnType::Auto));
@@ -54,7 +53,7 @@ pub(super) fn parse(specification: &str) -> Result<(String, ColumnType), String>
     Ok((specification.to_owned(), ColumnType::Auto))
 }
 
-/// Cuts a list of columns at its commas, but for those within parentheses and behind a backslash.
+/// Splits a column list at commas that are neither in parentheses nor escaped.
 pub(super) fn split(columns: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let (mut depth, mut escaped) = (0_usize, false);
@@ -114,11 +113,11 @@ fn column_type(name: &str, argument: &str) -> Result<ColumnType, String> {
 }
 
 impl ColumnType {
-    /// The value that a text stands for; nothing if it is not of this type.
+    /// Parses `text` as this type; `None` if it is invalid.
     pub fn read(&self, text: &str, notation: Notation) -> Option<Bson> {
         let trimmed = text.trim();
         let pointed = match notation.decimal_comma {
-            // Inference takes a plus sign for a phone number, but here the type is given.
+            // Inference treats a leading plus as a phone number, but here the type is given.
             true => comma_notation(trimmed.strip_prefix('+').unwrap_or(trimmed))
                 .map_or_else(|| trimmed.replace(',', "."), |it| it.1),
             false => trimmed.to_owned(),
@@ -143,7 +142,7 @@ impl ColumnType {
         }
     }
 
-    /// What the user calls it.
+    /// The type's name in error messages.
     pub fn name(&self) -> &'static str {
         match self {
             ColumnType::Auto => "value",
@@ -178,7 +177,7 @@ impl BinaryText {
     }
 }
 
-/// Bytes out of digits that stand for `width` bits each; what is left over at the end is padding.
+/// Decodes digits of `width` bits each. Leftover bits at the end are padding.
 fn bits(text: &str, width: u32, digit: impl Fn(u8) -> Option<u8>) -> Option<Vec<u8>> {
     let (mut held, mut count, mut bytes) = (0_u32, 0, Vec::new());
     for byte in text.bytes() {

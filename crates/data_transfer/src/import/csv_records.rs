@@ -1,7 +1,6 @@
-//! Cuts comma-separated text into records and cells, as RFC 4180 describes them, with any line
-//! ends. Blanks before a value do not count, as in MongoDB's tools. What that leaves open is not
-//! guessed: a quote that is never closed, or stands where none can, is an error that says where.
-//! (Libraries read on over both, and the rest of the file lands in one cell.)
+//! Splits CSV text into records and cells, following RFC 4180, with any line endings. Whitespace
+//! before a value is ignored, as in MongoDB's tools. An unterminated or misplaced quote is an error
+//! with its position. (CSV libraries accept both, and the rest of the file ends up in one cell.)
 
 use std::io::{self, BufRead};
 
@@ -13,7 +12,7 @@ const RECORD_BYTES_MAX: usize = 33 << 20;
 /// The most values in one line, and the most path components in all column names together.
 pub(super) const COLUMNS_MAX: usize = 1_000_000;
 
-/// How a file separates and quotes.
+/// The delimiter and quoting rules of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Dialect {
     /// An ASCII character.
@@ -21,19 +20,18 @@ pub(super) struct Dialect {
     pub quotes: Quotes,
 }
 
-/// What a quote means.
+/// The treatment of quote characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quotes {
     /// It begins or ends a value, or is doubled within one.
     Strict,
-    /// The same at the start of a value, and an ordinary character inside one that does not begin
-    /// with it: text with tabs.
+    /// The same at the start of a value, but an ordinary character in an unquoted value. For TSV.
     AtStart,
-    /// Nothing.
+    /// It is an ordinary character.
     Ordinary,
 }
 
-/// One line's cells; used again for the next.
+/// The cells of one record. The buffer is reused for the next.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     bytes: Vec<u8>,
@@ -55,7 +53,8 @@ impl Record {
         self.ends.len()
     }
 
-    /// Whether there is nothing in it, as in the lines that spreadsheets write below a table.
+    /// Whether all cells are empty and unquoted, as in the lines that spreadsheets write below a
+    /// table.
     pub fn is_blank(&self) -> bool {
         self.bytes.is_empty() && !self.any_quoted
     }
@@ -77,7 +76,7 @@ pub(super) struct Records<'a, R> {
 }
 
 impl<'a, R: BufRead> Records<'a, R> {
-    /// `at` is where the input stands.
+    /// `at` is the current position of the input.
     pub fn new(input: &'a mut R, dialect: Dialect, at: Position) -> Self {
         Records {
             input,
@@ -155,7 +154,7 @@ enum State {
     Quoted,
     /// After a quote inside quotes: the end of the value, or the first of two.
     Quote,
-    /// Behind the closing quote.
+    /// After the closing quote.
     Closed,
 }
 
@@ -167,7 +166,7 @@ struct Cutter {
 }
 
 impl Cutter {
-    /// Takes one byte; true when it ends the record.
+    /// Consumes one byte. Returns true if it ends the record.
     fn take(&mut self, byte: u8, at: Position, record: &mut Record) -> Result<bool, SourceError> {
         let blank = matches!(byte, b' ' | b'\t');
         match (self.state, byte) {

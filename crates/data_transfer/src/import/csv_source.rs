@@ -1,5 +1,5 @@
-//! Documents out of a table in text. The first reading finds out what separates the values, checks
-//! the names and looks at every value; the second has the types that were decided then.
+//! Reads documents from CSV or TSV. The first pass detects the delimiter, checks the column names
+//! and examines every value; the second uses the types that the first one chose.
 
 use std::io::BufRead;
 
@@ -23,13 +23,13 @@ struct Column {
     sight: ColumnSummary,
 }
 
-/// How a table is read.
+/// The reader's state across both passes.
 pub(super) struct CsvSource<'a> {
     args: &'a ImportOptions,
     tabs: bool,
-    /// Names out of `--fields` or `--field-file`.
+    /// The names from `--fields` or `--field-file`.
     fields: Vec<String>,
-    /// As the first reading left them.
+    /// The result of the first pass.
     columns: Option<Vec<Column>>,
     notation: Notation,
     /// The first line with an escaped formula.
@@ -37,7 +37,7 @@ pub(super) struct CsvSource<'a> {
 }
 
 impl<'a> CsvSource<'a> {
-    /// `tabs` separate the values unless a delimiter is given.
+    /// With `tabs`, the default delimiter is a tab.
     pub fn new(args: &'a ImportOptions, tabs: bool) -> Result<CsvSource<'a>, SourceError> {
         let fields = args.field_names().map_err(SourceError::Input)?;
         Ok(CsvSource {
@@ -50,8 +50,7 @@ impl<'a> CsvSource<'a> {
         })
     }
 
-    /// Reads to the end, handing over each document. Returns what the user should know about the
-    /// file.
+    /// Passes each document to `take`, and returns warnings for the user.
     pub fn read(
         &mut self,
         input: &mut impl BufRead,
@@ -89,7 +88,7 @@ impl<'a> CsvSource<'a> {
         Ok(notices)
     }
 
-    /// Sets the notation and the types for the second reading, and returns notices for the user.
+    /// Sets the notation and the types for the second pass, and returns notices for the user.
     fn decide(&mut self, columns: &mut [Column], delimiter: u8) -> Vec<String> {
         let mut notices = Vec::new();
         let separator = match self.args.decimal_comma {
@@ -128,8 +127,8 @@ impl<'a> CsvSource<'a> {
         text.unwrap_or(cell)
     }
 
-    /// What separates and quotes, and where the table begins: a line `sep=;` above it is for Excel,
-    /// and for us.
+    /// Determines the dialect and the position of the table's start. Honors Excel's `sep=;` line
+    /// above the table.
     fn dialect(
         &self,
         input: &mut impl BufRead,
@@ -179,7 +178,7 @@ impl<'a> CsvSource<'a> {
         Ok((Dialect { delimiter, quotes }, at))
     }
 
-    /// Columns with these names, which must not exclude one another.
+    /// Builds the columns, and rejects conflicting names.
     fn named(&self, names: &[String], line: u64) -> Result<Vec<Column>, SourceError> {
         let typed = names.iter().map(|name| match self.args.columns_have_types {
             true => column_types::parse(name).map_err(SourceError::Input),
@@ -330,7 +329,7 @@ fn set(document: &mut Document, path: &[String], value: Bson) {
     }
 }
 
-/// Turns inner documents whose names are positions into arrays.
+/// Converts subdocuments whose field names are all array indexes to arrays.
 fn with_arrays(document: &mut Document) {
     for (_, value) in document.iter_mut() {
         if let Bson::Document(inner) = value {

@@ -1,6 +1,5 @@
-//! Layouts of dates, as three communities write them: by example (`2006-01-02 15:04`, Go's, which
-//! mongoimport took over), by letters that Microsoft chose (`yyyy-MM-dd HH:mm`), or Oracle
-//! (`YYYY-MM-DD HH24:MI`).
+//! Date layouts in three syntaxes: Go's, which mongoimport uses (`2006-01-02 15:04`), Microsoft's
+//! (`yyyy-MM-dd HH:mm`) and Oracle's (`YYYY-MM-DD HH24:MI`).
 
 use bson::DateTime;
 use jiff::civil;
@@ -8,12 +7,12 @@ use jiff::fmt::strtime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 
-/// A layout that a text can be read by.
+/// A date layout, translated to a `strptime` format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DateLayout(String);
 
-/// How a layout writes a part of a date, and `strptime`'s word for it. The first that fits is
-/// taken: longer ones come first.
+/// Layout tokens and their `strptime` directives. The first match wins, so longer tokens come
+/// first.
 type Words = &'static [(&'static str, &'static str)];
 
 const GO: Words = &[
@@ -101,8 +100,7 @@ impl DateLayout {
         translated(layout, ORACLE, "YYYY-MM-DD HH24:MI:SS")
     }
 
-    /// The time that a text names; in UTC unless it says a zone, and at midnight unless it says an
-    /// hour.
+    /// Parses a date. The zone defaults to UTC, and the time to midnight.
     pub fn read(&self, text: &str) -> Option<DateTime> {
         let parts = strtime::parse(&self.0, text).ok()?;
         let offset = parts.offset().unwrap_or(Offset::UTC);
@@ -110,15 +108,15 @@ impl DateLayout {
     }
 }
 
-/// The instant of a text in ISO 8601, which must name its offset from UTC, with or without a colon.
+/// Parses an ISO 8601 date, which must have a UTC offset, with or without a colon.
 pub(super) fn iso_8601(text: &str) -> Option<DateTime> {
     let parts = Pieces::parse(text).ok()?;
     let local = parts.date().to_datetime(parts.time()?);
     instant(local, parts.to_numeric_offset()?)
 }
 
-/// Counted from the calendar: the library's own instants end a day before the year 9999 does, and
-/// the last second of that year is what many a table has for "never".
+/// Uses civil time arithmetic, because the library's timestamps end a day before the year 9999
+/// does, and many tables use the last second of that year for "never".
 fn instant(local: civil::DateTime, offset: Offset) -> Option<DateTime> {
     let epoch = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
     let elapsed = local.duration_since(epoch).as_millis();

@@ -1,5 +1,5 @@
-//! Finds out what separates the values of a file from its first lines. Spreadsheets write
-//! semicolons wherever the comma is the decimal sign.
+//! Detects the delimiter of a file from its first lines. Spreadsheets write semicolons where the
+//! comma is the decimal separator.
 
 use super::SourceError;
 use super::csv_records::{Dialect, Quotes, Record, Records};
@@ -7,7 +7,7 @@ use super::inference::Notation;
 use super::position::Position;
 
 const USUAL: &[u8] = b",;\t";
-/// Looked for where none of the usual ones occurs.
+/// Tried only if none of the usual delimiters occurs.
 const RARE: &[u8] = b"|";
 const RECORDS_LOOKED_AT: usize = 20;
 /// Enough to reach the table below a long preamble.
@@ -15,9 +15,8 @@ const RECORDS_FOR_TITLES: usize = 200;
 /// A shorter `start` is the whole file: the first buffer holds at least 16 Ki characters.
 const CUT_BYTES_MIN: usize = 8 << 10;
 
-/// The delimiter that cuts the first line, and the following ones alike. `start` is the start of
-/// the text, `columns` how many there must be, if that is known. Errors when several characters
-/// would do.
+/// Returns the delimiter that splits the first lines consistently. `start` is the beginning of the
+/// text, and `columns` the expected number of columns, if known. Fails if the choice is ambiguous.
 pub(super) fn find(
     start: &[u8],
     columns: Option<usize>,

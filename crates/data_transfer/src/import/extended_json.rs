@@ -1,7 +1,7 @@
-//! MongoDB's Extended JSON: objects whose fields name a type become a value of it. Reads version 2,
-//! canonical and relaxed, and what the tools wrote before it: `{"$binary": "AQID", "$type": "00"}`,
-//! `{"$date": "2017-09-02T08:07:00.069+0000"}`, `{"$regex": "^a", "$options": "i"}`, numbers where
-//! strings are asked for.
+//! Parses MongoDB's Extended JSON, in which wrapper objects denote BSON types. Accepts version 2,
+//! canonical and relaxed, and the legacy forms: `{"$binary": "AQID", "$type": "00"}`, `{"$date":
+//! "2017-09-02T08:07:00.069+0000"}`, `{"$regex": "^a", "$options": "i"}`, and numbers in place of
+//! strings.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 
 use super::date_layout::iso_8601;
 
-/// A JSON value, as the BSON value it stands for. Errors of its types bear the place in the text.
+/// A JSON value converted to BSON. Errors in type wrappers include their position in the text.
 pub(crate) struct Json(pub Bson);
 
 impl<'de> Deserialize<'de> for Json {
@@ -89,8 +89,8 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 }
 
-/// The value of the type that an object's fields name, its own values being such already; else the
-/// object.
+/// Converts a type wrapper to its value, and returns any other object unchanged. The object's own
+/// values are already converted.
 fn typed(document: Document) -> Result<Bson, String> {
     if document.len() > 2 || !document.keys().all(|name| name.starts_with('$')) {
         return Ok(Bson::Document(document));
@@ -137,7 +137,7 @@ fn typed(document: Document) -> Result<Bson, String> {
         ["$regularExpression"] => value("$regularExpression")
             .as_document()
             .and_then(|inner| regular_expression(inner.get("pattern")?, inner.get("options"))),
-        // Of an old file, or an operator of a query: both mean the same.
+        // A legacy regular expression or a query operator; both mean the same.
         ["$regex"] | ["$options", "$regex"] => match value("$regex") {
             Bson::String(_) => regular_expression(value("$regex"), document.get("$options")),
             _ => return Ok(Bson::Document(document)),
@@ -183,7 +183,7 @@ fn integer(value: &Bson) -> Option<i64> {
 
 fn double(value: &Bson) -> Option<f64> {
     match value {
-        // Rust's own words are "inf" and "nan" in any case.
+        // Rust's parser accepts "Infinity", "inf" and "NaN" in any case.
         Bson::String(text) => text.parse().ok(),
         Bson::Int32(number) => Some(f64::from(*number)),
         Bson::Int64(number) => Some(*number as f64),
@@ -194,7 +194,7 @@ fn double(value: &Bson) -> Option<f64> {
 
 fn binary(base64: &Bson, subtype: &Bson) -> Option<Bson> {
     let subtype = match subtype {
-        // Subtypes above 127 were once written with the sign's bits in front: "ffffff80".
+        // Old tools sign-extended subtypes above 127: "ffffff80".
         Bson::String(text) => u32::from_str_radix(text, 16).ok()?,
         number => u32::try_from(integer(number)?).ok()?,
     };
@@ -233,7 +233,7 @@ fn regular_expression(pattern: &Bson, options: Option<&Bson>) -> Option<Bson> {
         None => "",
         Some(options) => options.as_str()?,
     };
-    // BSON has them in the alphabet's order.
+    // BSON stores the options in alphabetical order.
     let mut options: Vec<char> = options.chars().collect();
     options.sort_unstable();
     let pattern = CString::try_from(pattern.as_str()?).ok()?;
@@ -241,7 +241,7 @@ fn regular_expression(pattern: &Bson, options: Option<&Bson>) -> Option<Bson> {
     Some(Bson::RegularExpression(Regex { pattern, options }))
 }
 
-/// The library makes these out of their canonical form alone.
+/// The library can construct a DBPointer only from its canonical Extended JSON.
 fn pointer(inner: &Document) -> Option<Bson> {
     let (namespace, id) = (
         inner.get_str("$ref").ok()?,

@@ -1,11 +1,11 @@
 //! Infers the type of one value of a table.
 //!
-//! A value becomes a number only where that keeps all it says: `08001`, `+49 30` and the 20 digits
-//! of a card are codes.
+//! A value becomes a number only if that loses no information: `08001`, `+49 30` and a 20-digit
+//! card number are codes.
 
 use bson::Bson;
 
-/// What one value looks like.
+/// The syntactic class of one value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Look {
     Boolean,
@@ -22,7 +22,7 @@ pub(super) enum Look {
     Scientific,
     /// Digits that a number would lose.
     Code,
-    /// `2,5`: a number where the comma is the decimal sign.
+    /// `2,5`: a number where the comma is the decimal separator.
     DecimalComma,
     /// `1,200,000`, which a list can also look like. Never read as a number.
     CommaGroups,
@@ -37,7 +37,7 @@ pub(super) struct Notation {
     pub decimal_comma: bool,
 }
 
-/// The type a text reads as, and its value so.
+/// Classifies `text` and converts it to the inferred type.
 pub(super) fn infer(text: &str, notation: Notation) -> (Look, Bson) {
     let kept = |look| (look, Bson::String(text.to_owned()));
     let trimmed = text.trim_end();
@@ -110,7 +110,7 @@ pub(super) fn comma_notation(text: &str) -> Option<(Look, String)> {
     Some((look, plain))
 }
 
-/// `-12`, `.5`, `1.2e-05`; nothing for other texts.
+/// Parses a number such as `-12`, `.5` or `1.2e-05`; `None` for other text.
 fn number(text: &str) -> Option<(Look, Bson)> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {

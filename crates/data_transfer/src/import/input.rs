@@ -1,5 +1,5 @@
-//! The file to import, which is read twice: once to see whether all of it can be, once to send it.
-//! What cannot be read again, standard input or a pipe, is kept in a temporary file meanwhile.
+//! The input file, which is read twice: once to validate it and once to send it. Standard input and
+//! pipes cannot be rewound, so they are buffered in a temporary file.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
@@ -11,14 +11,14 @@ use super::text::Text;
 use crate::TransferError;
 use crate::progress::{CountingReader, TransferProgress};
 
-/// An open file whose start can be returned to.
+/// An open file that can be rewound.
 pub(super) struct Input {
     file: File,
     pub length: u64,
 }
 
 impl Input {
-    /// Opens a file; none, or `-`, is standard input.
+    /// Opens a file; `None` or `-` selects standard input.
     pub fn open(path: Option<&Path>) -> Result<Input, TransferError> {
         let path = path.filter(|path| *path != Path::new("-"));
         let name = name(path);
@@ -58,7 +58,7 @@ impl Input {
         })
     }
 
-    /// Its text from the start.
+    /// Rewinds the file and returns a reader of its decoded text.
     pub fn text(
         &self,
         encoding: Option<&'static Encoding>,
@@ -70,7 +70,7 @@ impl Input {
     }
 }
 
-/// What messages call the file.
+/// The file's name in messages.
 pub(super) fn name(path: Option<&Path>) -> String {
     match path {
         Some(path) if path != Path::new("-") => path.display().to_string(),

@@ -1,5 +1,5 @@
-//! Documents out of JSON text, one at a time: any number of objects after one another (JSON lines,
-//! or pretty-printed), or one array, which is never held whole.
+//! Streams documents from JSON text: a sequence of objects (JSON Lines or pretty-printed), or one
+//! array, which is never held in memory as a whole.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,7 +12,7 @@ use super::extended_json::Json;
 use super::position::Position;
 use super::{SourceError, Take};
 
-/// Reads to the end, handing over each document. Returns what the user should know about the file.
+/// Passes each document to `take`, and returns warnings for the user.
 pub(super) fn read(input: &mut impl BufRead, take: Take<'_>) -> Result<Vec<String>, SourceError> {
     let is_array = first_byte(input)? == Some(b'[');
     let watch = RefCell::new(Watch::new());
@@ -60,7 +60,7 @@ fn read_array(input: impl Read, take: TakeJson<'_>) -> Result<(), SourceError> {
         .map_err(|error| malformed(&error))
 }
 
-/// Hands each element over as soon as it is parsed; the first failure ends the parsing.
+/// Passes each array element on as soon as it is parsed. The first failure stops the parser.
 struct Elements<'a, 'b> {
     take: TakeJson<'a>,
     failure: &'b mut Option<SourceError>,
@@ -84,7 +84,7 @@ impl<'de> Visitor<'de> for Elements<'_, '_> {
     }
 }
 
-/// The library's reason, with the place in front.
+/// Reformats a parser error, with its position first.
 fn malformed(error: &serde_json::Error) -> SourceError {
     let (line, column, text) = (error.line(), error.column(), error.to_string());
     let reason = text.strip_suffix(&format!(" at line {line} column {column}"));
@@ -106,20 +106,19 @@ fn malformed(error: &serde_json::Error) -> SourceError {
     })
 }
 
-/// The first byte that counts; everything stays in the input.
+/// Peeks at the first non-whitespace byte.
 fn first_byte(input: &mut impl BufRead) -> Result<Option<u8>, SourceError> {
     Ok(input.fill_buf()?.trim_ascii_start().first().copied())
 }
 
-/// Follows the text beside the parser, which hands over an integer beyond 64 bits as a double and
-/// does not say so.
+/// Scans the text alongside the parser, which silently converts integers beyond 64 bits to doubles.
 struct Watch {
     at: Position,
     in_string: bool,
     escaped: bool,
     /// The number that is being read.
     number: Vec<u8>,
-    /// The first integer that no longer is one, and its line.
+    /// The first integer beyond 64 bits, and its line.
     beyond: Option<(String, u64)>,
 }
 
@@ -167,13 +166,13 @@ impl Watch {
 /// Whether a number is an integer of more than 64 bits.
 fn is_beyond(number: &[u8]) -> bool {
     let digits = number.strip_prefix(b"-").unwrap_or(number);
-    // The least such integer has 19 digits.
+    // The smallest such integer has 19 digits.
     digits.len() >= 19
         && digits.iter().all(u8::is_ascii_digit)
         && std::str::from_utf8(number).is_ok_and(|text| text.parse::<i64>().is_err())
 }
 
-/// A reader whose bytes the watch sees.
+/// A reader that also feeds its bytes to a `Watch`.
 struct WatchedReader<'a, R> {
     input: R,
     watch: &'a RefCell<Watch>,

@@ -1,11 +1,10 @@
-//! Imports JSON or tables in text, as people, spreadsheets and scripts save them, into a
-//! collection.
+//! Imports JSON, CSV or TSV into a collection.
 //!
-//! A file is read twice. The first time nothing is sent: whatever cannot be read ends the import
-//! with its line, column and cause, before a collection is dropped or a document written. The
-//! second time one thread parses and another sends batches, in file order unless the user asks for
-//! several connections. A batch is repeated after a failover and has its effect once. Documents the
-//! server rejects are counted and the first few shown; the others go in.
+//! The input is read twice. The first pass only validates it: a parse error aborts the import with
+//! its line, column and cause, before a collection is dropped or a document written. In the second
+//! pass one thread parses and another sends batches, in file order unless the user asks for several
+//! connections. A batch is retried after a failover and takes effect once. Documents that the
+//! server rejects are counted and the first few are shown; the others are written.
 
 mod column_names;
 mod column_summary;
@@ -55,13 +54,13 @@ use statements::{Statement, Statements};
 const BATCH_BYTES_MAX: usize = 4 << 20;
 const NAMESPACE_NOT_FOUND: i32 = 26;
 
-/// Takes one document after the other from a file.
+/// The callback that receives each document of a file.
 type Take<'a> = &'a mut dyn FnMut(Document) -> Result<(), SourceError>;
 
-/// Why reading ended early.
+/// An error that stops the reading of the input.
 #[derive(Debug)]
 pub(crate) enum SourceError {
-    /// The input is not what its format promises.
+    /// The input is unreadable or invalid for its format.
     Input(String),
     /// A batch could not be sent.
     Sending(TransferError),
@@ -78,7 +77,7 @@ impl From<io::Error> for SourceError {
 pub struct Imported {
     /// Documents inserted, updated or deleted.
     pub documents: u64,
-    /// What happened to them, such as `imported into shop.orders`.
+    /// The action for the summary, such as `imported into shop.orders`.
     pub outcome: String,
     /// Time spent writing.
     pub seconds: f64,
@@ -86,7 +85,7 @@ pub struct Imported {
     pub rejected: u64,
     /// The errors of the first rejected documents.
     pub errors: Vec<String>,
-    /// Why the rest of the input was not sent.
+    /// The error that kept the rest of the input from being sent.
     pub interruption: Option<TransferError>,
 }
 
@@ -155,12 +154,12 @@ pub fn run(
     })
 }
 
-/// The input with its format: reads its documents as often as asked.
+/// The input and its format. Its documents can be read repeatedly.
 struct File<'a> {
     args: &'a ImportOptions,
     input: &'a Input,
     progress: &'a TransferProgress,
-    /// For tables; JSON needs nothing remembered.
+    /// Set for CSV and TSV; JSON keeps no state between passes.
     table: Option<CsvSource<'a>>,
 }
 
@@ -174,7 +173,7 @@ impl<'a> File<'a> {
         let mut text = input.text(args.encoding, &hidden)?;
         let start = text.fill_buf()?;
         if args.drop && start.trim_ascii().is_empty() {
-            // As a failed export leaves it.
+            // A failed export can leave an empty file.
             let reason = "the input is empty; the collection was not dropped";
             return Err(SourceError::Input(reason.to_owned()));
         }
@@ -194,7 +193,7 @@ impl<'a> File<'a> {
         })
     }
 
-    /// Hands over every document; returns what the user should know about the file.
+    /// Passes each document to `take`, and returns warnings for the user.
     fn read(&mut self, take: Take<'_>) -> Result<Vec<String>, SourceError> {
         let mut text = self.input.text(self.args.encoding, self.progress)?;
         match &mut self.table {
@@ -205,7 +204,7 @@ impl<'a> File<'a> {
     }
 }
 
-/// By the file's name and the flags; else JSON if the text's first character can only begin JSON.
+/// Detects the format from the file extension, then from the flags and the first character.
 fn format_of(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
     let ending = args.file().and_then(Path::extension);
     let ending = ending
@@ -228,7 +227,7 @@ fn format_of(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> 
     }
 }
 
-/// Whether a document can be stored anywhere.
+/// Checks that a document is valid for storage in any collection.
 fn check(document: &Document) -> Result<(), SourceError> {
     let invalid = |reason: String| SourceError::Input(format!("invalid document: {reason}"));
     let raw = RawDocumentBuf::try_from(document).map_err(|error| invalid(error.to_string()))?;
@@ -250,7 +249,7 @@ fn drop_collection(
     }
 }
 
-/// Errors of the input name the file.
+/// Adds the file name to input errors.
 fn named<T>(read: Result<T, SourceError>, file: Option<&Path>) -> Result<T, TransferError> {
     read.map_err(|error| match error {
         SourceError::Input(reason) => TransferError::File {
@@ -267,7 +266,7 @@ struct Batcher<'a> {
     destination: &'a Arc<Destination>,
     statements: &'a Statements,
     batch: Vec<RawDocumentBuf>,
-    /// What the statements of the batch select by.
+    /// The selector keys of the statements in the batch.
     keys: BTreeSet<Vec<u8>>,
     bytes: usize,
     limit: usize,

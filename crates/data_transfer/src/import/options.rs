@@ -1,4 +1,4 @@
-//! The flags of `import`: the program's own, and mongoimport's by their names there.
+//! The flags of `import`, with aliases for mongoimport's names.
 
 use std::path::{Path, PathBuf};
 
@@ -165,7 +165,7 @@ impl ImportOptions {
         self.file.as_deref().or(self.named_file.as_deref())
     }
 
-    /// The columns that the user names, with their types if they have any.
+    /// The user-specified column names, with their types if they have any.
     pub(crate) fn field_names(&self) -> Result<Vec<String>, String> {
         if let Some(path) = &self.field_file {
             let text = std::fs::read_to_string(path);
@@ -181,7 +181,7 @@ impl ImportOptions {
         Ok(names.map(|name| name.trim().to_owned()).collect())
     }
 
-    /// Whether a flag was given that only tables have.
+    /// Whether a flag implies CSV or TSV input.
     pub(crate) fn means_table(&self) -> bool {
         self.headerline
             || !self.fields.is_empty()

@@ -1,8 +1,8 @@
-//! Where in a text something stands, as an editor shows it: lines and characters from one.
+//! Positions in a text as an editor shows them: lines and characters, counted from 1.
 
 use std::fmt;
 
-/// A place in a text. A carriage return, a line feed and the two together each end one line.
+/// A line and column. CR, LF and CRLF each end one line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub line: u64,
@@ -17,19 +17,19 @@ impl Position {
         after_return: false,
     };
 
-    /// Goes past one byte of UTF-8.
+    /// Advances past one byte of UTF-8.
     pub fn pass(&mut self, byte: u8) {
         match byte {
             b'\n' if self.after_return => {}
             b'\n' | b'\r' => (self.line, self.column) = (self.line + 1, 1),
-            // The first byte of a character counted.
+            // A continuation byte: the character is already counted.
             0x80..=0xbf => {}
             _ => self.column += 1,
         }
         self.after_return = byte == b'\r';
     }
 
-    /// Goes past all of them.
+    /// Advances past `bytes`.
     pub fn pass_all(&mut self, bytes: &[u8]) {
         bytes.iter().for_each(|byte| self.pass(*byte));
     }

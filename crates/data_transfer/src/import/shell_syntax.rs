@@ -28,9 +28,9 @@ const CONSTRUCTORS: &[(&str, Template)] = &[
     ("Timestamp", &[r#"{"$timestamp":{"t":"#, r#","i":"#, "}}"]),
     ("UUID", &[r#"{"$uuid":"#, "}"]),
 ];
-/// Of an unquoted name, a number or a regular expression, which are buffered whole.
+/// The size limit of an unquoted name, a number or a regular expression, which are buffered whole.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-/// The parser accepts less.
+/// Above the JSON parser's own nesting limit.
 const DEPTH_MAX: usize = 256;
 const OUTPUT_BYTES: usize = 8 << 10;
 

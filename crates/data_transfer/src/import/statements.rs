@@ -1,4 +1,4 @@
-//! What is sent for each document, by the mode of the import.
+//! Builds the write statement for each document, according to the import mode.
 
 use bson::oid::ObjectId;
 use bson::raw::cstr;
@@ -12,18 +12,18 @@ use crate::TransferError;
 #[derive(Clone)]
 pub(super) struct Statements {
     mode: Mode,
-    /// Fields that tell which stored document is meant.
+    /// The fields that identify the stored document to match.
     fields: Vec<String>,
-    /// Whether the first refusal ends the import.
+    /// Whether the first rejected document stops the import.
     pub ordered: bool,
     bypass_validation: bool,
 }
 
-/// One document's part of a command.
+/// The statement for one document.
 pub(super) struct Statement {
     pub raw: RawDocumentBuf,
-    /// What it selects by. Two statements of one command, which may run side by side, never share
-    /// it.
+    /// Its encoded selector. The statements of one command may run in parallel, so they never share
+    /// a key.
     pub key: Option<Vec<u8>>,
 }
 
@@ -50,12 +50,13 @@ impl Statements {
         })
     }
 
-    /// Whether documents of the file may concern the same stored one, so that their order counts.
+    /// Whether statements must be sent in order: the import is ordered, or two may match the same
+    /// document.
     pub fn is_sequential(&self) -> bool {
         self.ordered || self.mode != Mode::Insert
     }
 
-    /// What to say became of the documents.
+    /// The action for the summary message.
     pub fn done(&self) -> &'static str {
         match self.mode {
             Mode::Insert | Mode::Upsert | Mode::Merge => "imported into",
@@ -79,7 +80,7 @@ impl Statements {
         (command, sequence)
     }
 
-    /// The statement for one document; none for one that names nothing to delete.
+    /// The statement for one document; `None` in delete mode if it has none of the selector fields.
     pub fn of(&self, document: Document) -> Result<Option<Statement>, bson::error::Error> {
         if self.mode == Mode::Insert {
             let raw = RawDocumentBuf::try_from(&with_id(document))?;
@@ -97,7 +98,7 @@ impl Statements {
         }
         let (selector, document) = match any {
             true => (selector, document),
-            // It means no stored document: this inserts it, once, however often it is sent.
+            // Without selector fields, upsert by `_id`, so that a retry inserts it only once.
             false => {
                 let document = with_id(document);
                 (doc! { "_id": document.get("_id").cloned() }, document)
@@ -123,8 +124,7 @@ fn at<'a>(document: &'a Document, path: &str) -> Option<&'a Bson> {
     at(document.get(first)?.as_document()?, rest)
 }
 
-/// With an `_id` in front, made if there is none, so that a repeated batch inserts the same
-/// documents.
+/// Prepends a generated `_id` if there is none, so that a retried batch inserts the same documents.
 pub(super) fn with_id(document: Document) -> Document {
     if document.contains_key("_id") {
         return document;

@@ -1,7 +1,7 @@
-//! A file's text as UTF-8, whatever it was saved in. A byte-order mark tells; without one it is
-//! UTF-8, or UTF-16 where every other byte is zero. Other encodings are not guessed, for a wrong
-//! guess changes names silently: `--encoding` says them. Bytes that are no text are an error that
-//! says where they stand; so are the files that only look like tables.
+//! Decodes a file to UTF-8. A byte order mark selects the encoding; without one it is UTF-8, or
+//! UTF-16 if every other byte is zero. Other encodings require `--encoding`, because a wrong guess
+//! would silently corrupt text. Invalid bytes are an error with their position. Compressed files
+//! and workbooks are rejected too.
 
 use std::io::{self, BufRead, Read};
 
@@ -11,7 +11,7 @@ use super::position::Position;
 
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// Files that begin so are not text, and what to do with them.
+/// The magic numbers of unsupported formats, each with its error message.
 const NOT_TEXT: &[(&[u8], &str)] = &[
     (
         b"\x1f\x8b",
@@ -50,13 +50,12 @@ pub(super) struct Text<R> {
     text: Vec<u8>,
     text_from: usize,
     text_to: usize,
-    /// Where the decoded text ends.
+    /// The position at the end of the decoded text.
     end: Position,
 }
 
 impl<R: Read> Text<R> {
-    /// As a byte-order mark says; else in `encoding`, if one was named; else as the first bytes
-    /// tell.
+    /// Uses the byte order mark, or else `encoding`, or else detects it from the first bytes.
     pub fn new(mut source: R, encoding: Option<&'static Encoding>) -> io::Result<Text<R>> {
         let mut raw = Vec::with_capacity(BUFFER_BYTES);
         (&mut source)

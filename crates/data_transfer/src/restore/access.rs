@@ -1,4 +1,4 @@
-//! Users and roles of a dump: the server takes them over from the two collections they were put into.
+//! Restores users and roles: the server merges them from two temporary collections.
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
@@ -9,8 +9,8 @@ use crate::TransferError;
 
 const ACCOUNTS_PER_BATCH: usize = 100;
 
-/// Hands them over, and removes the two collections. `targets` are those that documents went into: a dump
-/// without users removes none.
+/// Merges the users and roles, and drops the temporary collections. `targets` are those that
+/// received documents, so a dump without users removes no existing user.
 pub(super) fn take_over(
     client: &mut Client,
     targets: &[&Target],
@@ -79,7 +79,7 @@ fn merge(
     Ok(())
 }
 
-/// Removes the two collections, also those that an earlier restore left behind.
+/// Drops the temporary collections, including any that an earlier restore left behind.
 pub(super) fn remove(client: &mut Client) -> Result<(), TransferError> {
     for collection in [NEW_USERS, NEW_ROLES] {
         client.run("admin", &rawdoc! { "drop": collection })?;

@@ -1,33 +1,34 @@
-//! The indexes of a dump with an oplog, which are built when that has been applied, and those with
+//! Indexes that are built last: all indexes of a restore that replays an oplog, and those with
 //! `prepareUnique`.
 //!
-//! Until then documents are of different moments: two may have one unique key, and one may look expired
-//! whose life was prolonged since. What the oplog does to indexes is done to this list meanwhile.
+//! Until the replay ends, documents are from different points in time: two may share a unique key,
+//! and one may look expired although its TTL was extended later. Meanwhile, the oplog's index
+//! operations are applied to this list.
 
 use std::collections::BTreeMap;
 
 use bson::{Bson, Document};
 
-/// Descriptions of indexes, by database and collection.
+/// Index specifications, by database and collection.
 #[derive(Debug, Default)]
 pub(super) struct DeferredIndexes(BTreeMap<(String, String), Vec<Document>>);
 
 impl DeferredIndexes {
-    /// Adds an index, in the place of one of its name.
+    /// Adds an index, replacing any of the same name.
     pub fn add(&mut self, database: &str, collection: &str, index: Document) {
         let indexes = self.0.entry(key(database, collection)).or_default();
         indexes.retain(|known| known.get("name") != index.get("name"));
         indexes.push(index);
     }
 
-    /// Follows a command of the oplog; returns what is left of it for the server to do.
+    /// Applies an oplog command to the list. Returns the part that the server still has to run.
     pub fn follow(&mut self, database: &str, mut command: Document) -> Option<Document> {
         let (name, target) = command.iter().next()?;
         let (name, target) = (name.clone(), target.as_str().unwrap_or_default().to_owned());
         let collection = key(database, &target);
         match name.as_str() {
             "createIndexes" | "commitIndexBuild" => {
-                // A list of them, or one with its fields beside the command.
+                // Either an `indexes` array, or one specification inline in the command.
                 let indexes = match command.remove("indexes") {
                     Some(Bson::Array(listed)) => listed,
                     _ => vec![Bson::Document(command.into_iter().skip(1).collect())],
@@ -63,7 +64,7 @@ impl DeferredIndexes {
         Some(command)
     }
 
-    /// Database, collection and description of each.
+    /// The database, collection and specification of each index.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, &Document)> {
         self.0.iter().flat_map(|((database, collection), indexes)| {
             let indexes = indexes.iter();
@@ -95,10 +96,10 @@ fn key(database: &str, collection: &str) -> (String, String) {
     (database.to_owned(), collection.to_owned())
 }
 
-/// By its name, by its key, or as one of all.
+/// Whether `named` selects the index: by name, by key pattern, or as `*`.
 fn is_named(index: &Document, named: &Bson) -> bool {
     match named {
-        // Documents compare equal in any order of their fields.
+        // `Document` equality ignores field order, which matters in a key pattern.
         Bson::Document(key) => index.get_document("key").is_ok_and(|it| it.iter().eq(key)),
         _ => named.as_str() == Some("*") || index.get("name") == Some(named),
     }

@@ -1,10 +1,10 @@
-//! A dump into a running cluster.
+//! Restores a dump into a running cluster.
 //!
-//! What can be known beforehand is found out before anything is changed: whether all of the dump can
-//! be read, and whether the server has everything that its collections need. Then collections are made
-//! with their indexes, which they keep while they are filled, unless an oplog is to be applied first;
-//! documents go out in batches over a few connections, several collections in parallel and each in dump
-//! order. Documents that the server rejects are counted, and the others go in.
+//! Before anything is changed, it checks that the server supports every collection and that the
+//! whole dump is readable, unless it is a stream. It then creates the collections with their
+//! indexes, which are deferred if an oplog is replayed. Documents are sent in batches over a few
+//! connections, several collections in parallel and each in dump order. Documents that the server
+//! rejects are counted, and the others are written.
 
 mod access;
 mod deferred_indexes;
@@ -226,7 +226,7 @@ fn is_deferred(index: &bson::Document, dump: &RestoreOptions) -> bool {
     dump.oplog_replay || index.contains_key("prepareUnique")
 }
 
-/// Builds one index after the other; returns why those are missing that the server refuses.
+/// Builds the indexes one at a time, and returns the errors of those that the server rejects.
 fn build(
     client: &mut Client,
     indexes: &DeferredIndexes,
@@ -254,13 +254,13 @@ fn build(
     Ok(refused)
 }
 
-/// Makes all collections and views with their indexes, several at a time.
+/// Creates all collections with their indexes, several at a time, and then the views.
 fn make_collections(
     access: &Access,
     plan: &Plan,
     dump: &RestoreOptions,
 ) -> Result<(), TransferError> {
-    // Views may be about each other, and about collections: the server checks that none is about itself.
+    // Views may depend on collections and on each other; the server checks them for cycles.
     let (views, collections): (Vec<_>, Vec<_>) = plan.targets.iter().partition(|it| it.is_view);
     let next = AtomicUsize::new(0);
     let work = || {
@@ -294,7 +294,7 @@ fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(
     create.extend(target.options.clone());
     match client.run(&target.database, &raw(&create)?) {
         Ok(_) => {}
-        // It is filled up. A view has nothing to be filled with.
+        // An existing collection is appended to, but an existing view is an error.
         Err(ClientError::Command {
             code: NAMESPACE_EXISTS,
             ..
@@ -317,7 +317,7 @@ fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     let mut command = rawdoc! {
         "insert": &*target.collection,
         "ordered": dump.stops(),
-        // As it was stored.
+        // Keep empty timestamps as they were stored.
         "bypassEmptyTsReplacement": true,
     };
     if dump.bypass_document_validation {
@@ -336,7 +336,7 @@ fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     Destination::new(&target.database, command, dump.stops(), in_flight_max)
 }
 
-/// Documents on their way, by their collection.
+/// The pending batch of each collection.
 struct Batches<'a> {
     senders: &'a Senders,
     destinations: &'a [Arc<Destination>],

@@ -1,8 +1,8 @@
-//! What was written while a dump was made (`mongodump --oplog`), applied after its documents, so that
-//! everything is as of the end of the dump.
+//! Replays the writes that were made during a dump (`mongodump --oplog`) after its documents are
+//! restored, which yields the state at the end of the dump.
 //!
-//! Operations go to the server in batches (`applyOps`); to apply one twice does no harm. Transactions
-//! take effect where they were committed. Indexes are only noted, to be built afterwards.
+//! Operations are sent in `applyOps` batches and are idempotent. Transactions take effect at their
+//! commit entries. Index operations are only recorded, and the indexes are built afterwards.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -19,7 +19,7 @@ use crate::progress::{CountingReader, TransferProgress};
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Commands that change nothing which a client could see.
+/// Commands without a client-visible effect, which are skipped.
 const PASSED_OVER: [&str; 4] = [
     "startIndexBuild",
     "abortIndexBuild",
@@ -27,7 +27,7 @@ const PASSED_OVER: [&str; 4] = [
     "dropIdent",
 ];
 
-/// Applies the entries that a file holds; how many there are.
+/// Applies the entries of a file and returns their number.
 pub(super) fn replay(
     client: &mut Client,
     mut entries: File,
@@ -57,7 +57,7 @@ pub(super) fn replay(
     Ok(applied)
 }
 
-/// Takes commands.
+/// The receiver of replayed commands.
 trait Server {
     fn run(&mut self, database: &str, command: &RawDocument) -> Result<(), TransferError>;
 }
@@ -79,7 +79,7 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    /// Applies one entry, or keeps it until its transaction ends.
+    /// Applies one entry, or buffers it until its transaction ends.
     fn entry(&mut self, entry: &RawDocument) -> Result<(), TransferError> {
         let object = entry.get_document("o").ok();
         let command = object.and_then(|object| object.iter().next()?.ok());
@@ -136,7 +136,7 @@ impl Replay<'_> {
         let object = operation
             .get_document("o")
             .map_err(|_| malformed(operation))?;
-        // Without `ui`: collections have other ids here.
+        // Omits `ui`, because collections have different UUIDs here.
         let kind = text(operation, "op");
         let mut sent = rawdoc! { "op": kind, "ns": namespace };
         match kind {
@@ -149,8 +149,8 @@ impl Replay<'_> {
         if kind == "u" {
             let selector = operation.get_document("o2");
             sent.append(cstr!("o2"), selector.map_err(|_| malformed(operation))?);
-            // An upsert: the dump lacks a document that was deleted before its turn came, and a later entry
-            // deletes it again.
+            // Upsert: the dump lacks a document that was deleted before the scan reached it. A
+            // later entry deletes it again.
             sent.append(cstr!("b"), true);
         }
         self.batch.push(sent);
@@ -161,7 +161,7 @@ impl Replay<'_> {
         }
     }
 
-    /// What the server has to do of a change of the catalog.
+    /// The part of a catalog command that the server has to run.
     fn command(
         &mut self,
         database: &str,
@@ -183,7 +183,8 @@ impl Replay<'_> {
         }
         self.count = 0;
         let operations = std::mem::take(&mut self.batch);
-        // An old change of a newer document may give one that never was, until the later changes come.
+        // An old update of a newer document may produce a state that never existed, until the later
+        // updates are applied.
         let command = rawdoc! { "applyOps": operations, "bypassDocumentValidation": true };
         self.server.run("admin", &command)
     }
@@ -193,7 +194,7 @@ fn text<'d>(document: &'d RawDocument, field: &str) -> &'d str {
     document.get_str(field).unwrap_or_default()
 }
 
-/// Session and number, if the entry has them.
+/// The transaction's key: its session and number, if the entry has them.
 fn transaction_of(entry: &RawDocument) -> Option<Vec<u8>> {
     let session = entry.get_document("lsid").ok()?;
     let number = client::integer(entry, "txnNumber")?;
@@ -225,7 +226,7 @@ fn failed(reason: String) -> TransferError {
 mod tests {
     use super::*;
 
-    /// Remembers what it was sent.
+    /// Records the operations that it receives.
     #[derive(Default)]
     struct Log(Vec<String>);
 

@@ -1,4 +1,4 @@
-//! What to restore from a dump, and how. The aliases are mongorestore's names.
+//! The flags that select and control a restore. The aliases are mongorestore's names.
 
 use crate::TransferError;
 use crate::dump_format::{Pattern, Renaming, Selection};
@@ -88,7 +88,7 @@ pub struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    /// Whether the first rejected document ends the restore.
+    /// Whether the first rejected document stops the restore.
     pub(crate) fn stops(&self) -> bool {
         self.stop_on_error || self.maintain_insertion_order
     }

@@ -1,4 +1,4 @@
-//! What becomes of each part of a dump: decided before anything is changed.
+//! The restore plan: decides how to handle each part of a dump before anything is changed.
 
 use bson::Document;
 use server::DryRunCollection;
@@ -13,14 +13,14 @@ use crate::dump_format::{Metadata, OF_DATABASE, ROLES, USERS, VERSION};
 use crate::supported::{Supported, raw};
 
 const ADMIN: &str = "admin";
-/// Where users and roles are put before the server takes them over, by mongorestore's names.
+/// The temporary collections from which the server merges users and roles, as in mongorestore.
 pub(super) const NEW_USERS: &str = "tempusers";
 pub(super) const NEW_ROLES: &str = "temproles";
 
-/// A collection or view to be made and filled.
+/// A collection or view to create and fill.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Target {
-    /// The place of its entry in the dump.
+    /// The index of its entry in the dump.
     pub place: usize,
     pub database: String,
     pub collection: String,
@@ -44,23 +44,23 @@ impl Target {
         Ok(collection)
     }
 
-    /// Whether these are users or roles on their way.
+    /// Whether this is a temporary collection of users or roles.
     pub fn is_about_access(&self) -> bool {
         self.database == ADMIN && [NEW_USERS, NEW_ROLES].contains(&&*self.collection)
     }
 }
 
-/// Everything that is to be done.
+/// The targets and the oplog of one restore.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub targets: Vec<Target>,
     pub oplog: Option<usize>,
-    /// What is left out, and why.
+    /// The skipped parts, each with its reason.
     pub left_out: Vec<String>,
 }
 
 impl Plan {
-    /// Decides on every entry; whatever the server could not take is an error, all of it at once.
+    /// Plans every entry. All unsupported features are reported together in one error.
     pub fn new(entries: &[Entry], args: &RestoreOptions) -> Result<Plan, TransferError> {
         let (selection, renaming) = (args.selection(), args.renaming()?);
         let mut plan = Plan::default();
@@ -141,7 +141,7 @@ impl Plan {
     }
 }
 
-/// Users and roles: as an ordinary collection at first. `None` for other entries.
+/// Maps users and roles to their temporary collections. `None` for other entries.
 fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
     let name = match entry.collection.strip_prefix(OF_DATABASE) {
         Some(name) => name,
@@ -152,7 +152,7 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
     let collection = match name {
         USERS => NEW_USERS,
         ROLES => NEW_ROLES,
-        // How they are kept: as in every dump of today.
+        // The auth schema version is the same in all current dumps, so it is skipped.
         VERSION => return Some(None),
         _ => return None,
     };
@@ -167,7 +167,7 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
     }))
 }
 
-/// Why the measurements of a time series would be lost or incomplete.
+/// The reason why the measurements of a time series would be lost or incomplete, if any.
 fn time_series_problem(entry: &Entry, args: &RestoreOptions) -> Option<&'static str> {
     if entry.collection.starts_with(BUCKETS_PREFIX) {
         Some("the dump has no metadata for these buckets of a time series")
@@ -178,7 +178,7 @@ fn time_series_problem(entry: &Entry, args: &RestoreOptions) -> Option<&'static 
     }
 }
 
-/// Why an entry stays where it is.
+/// The reason why an entry is skipped, if any.
 fn not_restored(entry: &Entry) -> Option<&'static str> {
     match (entry.database.as_str(), entry.collection.as_str()) {
         ("config" | "local", _) => Some("internal to the source cluster"),

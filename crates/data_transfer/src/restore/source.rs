@@ -1,4 +1,4 @@
-//! What was given to restore from: found out by what is in it, not by its name.
+//! The input of a restore. A file's format is detected from its contents, not its name.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
@@ -17,9 +17,9 @@ use crate::dump_format::{
 use crate::progress::{CountingReader, TransferProgress};
 
 const BUFFER_BYTES: usize = 1 << 20;
-/// How much of one file is read before the next open file has its turn.
+/// Bytes read from one file before switching to the next open file.
 const TURN_BYTES: usize = 64 << 10;
-/// Enough to tell formats apart.
+/// Bytes needed to detect the format.
 const LOOK_BYTES: usize = 512;
 const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
 
@@ -29,9 +29,9 @@ pub(super) struct Entry {
     /// Empty for the oplog.
     pub database: String,
     pub collection: String,
-    /// None if the dump has none.
+    /// `None` if the dump has no metadata for it.
     pub metadata: Option<Metadata>,
-    /// Its documents' file, in a folder.
+    /// Its documents file, in a dump directory.
     file: Option<PathBuf>,
     pub has_documents: bool,
 }
@@ -52,7 +52,7 @@ impl Entry {
             .is_some_and(|it| it.kind == "timeseries")
     }
 
-    /// Passes a document of the dump to `take`; of a bucket, each measurement.
+    /// Passes a document to `take`, or each measurement if the document is a bucket.
     fn unpack(
         &self,
         place: usize,
@@ -79,31 +79,31 @@ impl Entry {
     }
 }
 
-/// A dump, whose documents are read from its beginning as often as asked.
+/// A dump. Unless it is a stream, its documents can be read repeatedly.
 pub(super) struct Source {
     path: PathBuf,
     pub entries: Vec<Entry>,
     kind: Kind,
-    /// Of all files with documents, as they lie on the disk.
+    /// The total on-disk size of the files with documents.
     pub bytes: u64,
-    /// How many files of a folder are read in turns; at least 1.
+    /// The number of files of a directory that are interleaved; at least 1.
     pub parallel_files: usize,
 }
 
 enum Kind {
     Folder,
     Archive,
-    /// An archive from a pipe: its head was read, and the rest comes once.
+    /// An archive from a pipe. Its header has been read, and the rest can be read only once.
     Stream(Box<ArchiveReader<Box<dyn Read>>>),
 }
 
-/// What is done with each document: the place of its entry, and itself; none when all of that entry have
-/// come.
+/// Receives the index of an entry with each of its documents, and with `None` after the last.
 pub(super) type Take<'a> =
     &'a mut dyn FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError>;
 
 impl Source {
-    /// Opens what is there. `into` names the database and the collection of a folder or file of one.
+    /// Opens a dump. `into` names the target database and collection for a single-database
+    /// directory or a single-collection file.
     pub fn open(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
         if path == Path::new("-") {
             return stream(path);
@@ -147,7 +147,7 @@ impl Source {
         matches!(self.kind, Kind::Stream(_))
     }
 
-    /// Hands over every document of the entries that are wanted.
+    /// Passes every document of the wanted entries to `take`.
     pub fn read(
         &mut self,
         is_wanted: &dyn Fn(usize) -> bool,
@@ -251,7 +251,7 @@ fn read_archive<R: Read>(
     Ok(())
 }
 
-/// The contents of a file, unpacked.
+/// Opens a file, and decompresses it if necessary.
 fn reader(path: &Path, progress: &TransferProgress) -> Result<Box<dyn Read>, TransferError> {
     let file = File::open(path).map_err(|error| named(path, error.to_string()))?;
     let counted = CountingReader::new(file, progress.clone());
@@ -269,7 +269,7 @@ fn unpacked(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     })
 }
 
-/// Standard input or a pipe: only an archive says at its beginning what it holds.
+/// Opens standard input or a pipe. It must be an archive, the only format with a leading header.
 fn stream(path: &Path) -> Result<Source, TransferError> {
     let input: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
@@ -319,7 +319,7 @@ fn entries_of<R: Read>(archive: &ArchiveReader<R>) -> Result<Vec<Entry>, String>
     Ok(entries)
 }
 
-/// A folder: of databases, or one database.
+/// Opens a dump directory, or the directory of one database.
 fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, TransferError> {
     let mut source = Source {
         path: path.to_owned(),
@@ -374,7 +374,7 @@ fn folder(path: &Path, into: (Option<&str>, Option<&str>)) -> Result<Source, Tra
     }
 }
 
-/// Names in a folder, in order, and whether each is a folder.
+/// The sorted names in a directory, and whether each is a directory.
 fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
     let failed = |error: io::Error| named(path, error.to_string());
     let mut names = Vec::new();
@@ -454,7 +454,7 @@ fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError>
         .map_err(|reason| named(file, format!("the file is corrupt: {reason}")))
 }
 
-/// One file of documents, with the metadata that lie beside it.
+/// Opens one documents file, with the metadata file next to it.
 fn one_file(
     path: &Path,
     (database, collection): (Option<&str>, Option<&str>),
@@ -498,16 +498,16 @@ fn one_file(
     })
 }
 
-/// What a file holds.
+/// The detected format of a file.
 pub(super) enum Content {
     Archive,
     Documents,
     Backup,
-    /// Something else, with a word on what to do.
+    /// Any other format, with an error message that advises the user.
     Other(String),
 }
 
-/// Looks into a file.
+/// Detects the format of a file from its first bytes.
 pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
     let mut start = Vec::new();
     let mut input = reader(path, &TransferProgress::hidden())?.take(LOOK_BYTES as u64);
@@ -525,7 +525,7 @@ fn kind_of(start: &[u8]) -> Content {
     match length {
         _ if start.starts_with(BACKUP_MAGIC) => Content::Backup,
         Some(MAGIC) => Content::Archive,
-        // A document: its length, and then the type of a field or its end.
+        // A BSON document: a plausible length, followed by an element type or the terminator.
         Some(5..=0x0100_4000)
             if start
                 .get(4)

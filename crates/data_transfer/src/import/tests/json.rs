@@ -1,4 +1,4 @@
-//! JSON, in each way that it is written.
+//! Tests of the JSON input forms.
 
 use bson::oid::ObjectId;
 use bson::raw::CString;
@@ -96,7 +96,7 @@ fn each_form_of_extended_json_is_its_type() {
             "{\"$date\":{\"$numberLong\":\"1504339620069\"}}".to_owned(),
             date,
         ),
-        // What tables have for "never".
+        // A common sentinel for "never".
         (
             "{\"$date\":\"9999-12-31T23:59:59Z\"}".to_owned(),
             Bson::DateTime(DateTime::from_millis(253_402_300_799_000)),

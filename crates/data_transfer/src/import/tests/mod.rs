@@ -1,4 +1,4 @@
-//! What the sources make of files, as people, spreadsheets and scripts save them.
+//! Tests of import parsing, on files as editors, spreadsheets and scripts save them.
 
 mod json;
 mod limits;
@@ -57,20 +57,20 @@ fn import(name: &str, bytes: &[u8], flags: &[&str]) -> Outcome {
     })
 }
 
-/// The documents of a text whose format its file's ending names.
+/// Imports `text` from a file with the extension `ending`.
 pub(crate) fn read_back(ending: &str, text: &str) -> Result<Vec<Document>, String> {
     let read = import(&format!("x.{ending}"), text.as_bytes(), &[]);
     read.map(|(documents, _)| documents)
 }
 
-/// The documents of a file that is read without a word.
+/// The documents of a file that must import without warnings.
 fn documents(name: &str, bytes: &[u8], flags: &[&str]) -> Vec<Document> {
     let (documents, warnings) = import(name, bytes, flags).expect("readable");
     assert_eq!(warnings, Vec::<String>::new(), "{name}");
     documents
 }
 
-/// Asserts that a file is refused with all of these words.
+/// Asserts that a file is rejected with an error that contains all of `words`.
 fn refused(name: &str, bytes: &[u8], flags: &[&str], words: &[&str]) {
     let text = String::from_utf8_lossy(bytes).into_owned();
     let reason = import(name, bytes, flags).expect_err(&text);
@@ -183,7 +183,7 @@ fn statements_select_by_the_fields_that_are_named() {
         Some(doc! { "q": { "v": 2 }, "limit": 1 })
     );
     assert_eq!(of(&["--mode", "delete"], document.clone()), None);
-    // Without any of the fields it means no stored document.
+    // A document without selector fields is upserted by a generated `_id`.
     let inserted = of(&["--mode", "upsert"], document).expect("a statement");
     let id = inserted.get_document("q").expect("a selector").get("_id");
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Tables, as spreadsheets, databases and scripts save them.
+//! Tests of CSV and TSV input, as spreadsheets, databases and scripts save it.
 
 use bson::{Binary, Bson, DateTime, Decimal128, doc, spec::BinarySubtype};
 
@@ -40,7 +40,7 @@ fn quotes_that_are_not_closed_or_stand_astray_are_refused_by_their_place() {
     refused("a,b\r1,2\r\"x\r", &["line 3, column 1", "unterminated"]);
     let plain = documents("x.csv", b"a,b\n1,5\" pipe\n", &["--no-quotes"]);
     assert_eq!(plain, [doc! { "a": 1, "b": "5\" pipe" }]);
-    // Text with tabs has quotes around values too, as spreadsheets write it, and plain ones within.
+    // TSV allows both quoted values, as spreadsheets write them, and literal quotes inside a value.
     let tabs = documents("x.tsv", b"a\tb\n\"x\ty\"\t5\" pipe\n", &[]);
     assert_eq!(tabs, [doc! { "a": "x\ty", "b": "5\" pipe" }]);
 }

@@ -17,7 +17,7 @@ pub struct Annulus<Center = Point> {
     pub max: f64,
 }
 
-/// How much of a cell an area takes. `Partial` is always a safe answer.
+/// How much of a cell an area covers. `Partial` is always a safe answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Overlap {
     None,

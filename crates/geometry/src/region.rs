@@ -18,7 +18,7 @@ pub struct Region(pub(crate) Area);
 #[derive(Debug)]
 pub(crate) enum Area {
     Flat(FlatShape),
-    /// A legacy pair that is no longitude and latitude. It supports no relation.
+    /// A legacy pair outside the range of longitudes and latitudes. It supports no relation.
     OutOfRange,
     Cap(Annulus),
     Shapes(Shapes),

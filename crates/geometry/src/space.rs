@@ -1,5 +1,6 @@
-//! The cells of either kind of index as a nearest-neighbour search sees them: a tree, with bounds on
-//! the distance from a center to each node. The bounds are for queries and no part of any format.
+//! The cells of either kind of index as a nearest-neighbor search sees them: a tree, with bounds on
+//! the distance from a center to each node. The bounds serve only queries and are not part of any
+//! format.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -11,7 +12,7 @@ use crate::point::{Point, RADIANS_PER_DEGREE};
 use crate::region::Region;
 use crate::stored::Geometry;
 
-/// What the cells of an index divide.
+/// The space that the cells of an index divide.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Space {
     /// A `2dsphere` index.
@@ -81,7 +82,7 @@ impl Space {
         }
     }
 
-    /// Roughly the width of a cell at `level`, as `center` measures.
+    /// The approximate width of a cell at `level`, in the distance unit of `center`.
     pub fn width(self, level: u8, center: Center) -> f64 {
         let root = match self {
             Space::Sphere => FRAC_PI_2,
@@ -125,7 +126,7 @@ impl Space {
         }
     }
 
-    /// Covers what is at most `max` from `center`.
+    /// Covers the points within distance `max` of `center`.
     pub fn cover_around(self, center: Center, max: f64, cells_max: usize) -> Vec<CellId> {
         let min = 0.0;
         match (self, center.on_sphere) {

@@ -40,7 +40,7 @@ pub(crate) enum Winding {
     Strict,
 }
 
-/// Where an edge runs in relation to a polygon.
+/// The position of an edge relative to a polygon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Side {
     Inside,
@@ -52,7 +52,7 @@ enum Side {
     Crossing,
 }
 
-/// What an edge meets in the rings of a polygon.
+/// The result of tracing an edge through the rings of a polygon.
 struct Trace {
     crossings: usize,
     /// The side on which the edge starts, if its start is a vertex of the polygon.

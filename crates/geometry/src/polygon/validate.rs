@@ -8,7 +8,7 @@ use document::{DocumentError, work};
 use super::{Polygon, Side};
 use crate::chains::Chains;
 
-/// `reversed` says which rings run against the input, whose numbering the messages use.
+/// `reversed` marks the rings that were reversed; the messages use the numbering of the input.
 pub(super) fn check(polygon: &Polygon, reversed: &[bool]) -> Result<(), DocumentError> {
     let rings = &polygon.rings;
     let mut checker = Checker {

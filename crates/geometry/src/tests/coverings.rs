@@ -1,4 +1,4 @@
-//! Seeded properties: a covering contains whatever a predicate accepts.
+//! Seeded property tests: a covering contains every geometry that a predicate accepts.
 
 use splitmix::Random;
 

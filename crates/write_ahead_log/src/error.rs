@@ -1,34 +1,34 @@
-//! Why the log cannot go on.
+//! The error type of the WAL.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::Damage;
 
-/// Why the log cannot go on.
+/// A WAL error.
 #[derive(Debug, thiserror::Error)]
 pub enum WalError {
     /// The disk failed.
     #[error("WAL: {action} {} failed: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The failed operation.
         action: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The OS error.
         source: io::Error,
     },
-    /// The disk is full. Nothing is lost: what was buffered stays buffered, and the call can be repeated.
+    /// The disk is full. Buffered records stay buffered, and the call can be retried.
     #[error("WAL: no space to {action} {}: {source}", path.display())]
     DiskFull {
-        /// What was being done.
+        /// The failed operation.
         action: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
-        /// The operating system's answer.
+        /// The OS error.
         source: io::Error,
     },
-    /// Bytes that had been synced are not what was written. Nothing was changed.
+    /// Synced data is corrupt. Nothing was changed.
     #[error(
         "WAL segment {} is corrupt at offset {}: {}. These bytes had been synced and may have \
          been acknowledged, so nothing was truncated", .0.segment.display(), .0.offset, .0.detail
@@ -48,7 +48,7 @@ pub enum WalError {
         /// The limit.
         limit: usize,
     },
-    /// The log was begun for another directory. Nothing was changed.
+    /// The log belongs to another data directory. Nothing was changed.
     #[error(
         "the WAL in {} belongs to another data directory (id {found:016x}, expected \
          {expected:016x}): restore this directory's own WAL", dir.display()
@@ -56,9 +56,9 @@ pub enum WalError {
     Foreign {
         /// The log's directory.
         dir: PathBuf,
-        /// What its segments say.
+        /// The id in the segment headers.
         found: u64,
-        /// What they should.
+        /// The id in the options.
         expected: u64,
     },
     /// Written by a newer version of this program.
@@ -68,19 +68,19 @@ pub enum WalError {
         segment: PathBuf,
         /// Its version.
         found: u32,
-        /// Ours.
+        /// The newest supported version.
         known: u32,
     },
 }
 
 impl WalError {
-    /// Whether the disk is full, and nothing else is wrong.
+    /// Whether this is the retryable disk-full error.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
     }
 
-    /// Wraps the error of an operation that takes disk space and can be repeated: a full disk is no failure
-    /// of it. Never of a sync, whatever it says.
+    /// Wraps the error of a retryable operation that takes disk space, mapping `ENOSPC` and
+    /// `EDQUOT` to `DiskFull`. Never use it for a sync, whose failure is always fatal.
     pub(crate) fn taking_space(
         action: &'static str,
         path: &Path,

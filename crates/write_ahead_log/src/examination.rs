@@ -1,8 +1,8 @@
-//! Reads a log without changing it, and tells a torn tail from damage.
+//! Scans a log read-only, and distinguishes a torn tail from corruption.
 //!
-//! What is found beyond damage is trusted from the next whole segment on: a segment begins with every group's state
-//! and start, so that nothing before it is needed to know them. Within a damaged segment nothing after the damage is
-//! used: a payload could hold bytes that look like a batch.
+//! After corruption, the scan resumes at the next intact segment, which is self-contained because
+//! it begins with every group's state and start. The rest of a corrupt segment is ignored, because
+//! a payload could hold bytes that look like a batch.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,56 +27,57 @@ const FIRST_BATCH: u64 = 1;
 /// Sequence of the first segment of a log.
 const FIRST_SEQUENCE: u64 = 1;
 
-/// Bytes that had been synced and are not what was written.
+/// Corruption of data that had been synced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// The segment file.
     pub segment: PathBuf,
-    /// Where.
+    /// The byte offset in the file.
     pub offset: u64,
-    /// What was found.
+    /// A description of the corruption.
     pub detail: String,
 }
 
-/// What is known of one group.
+/// The readable part of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// The last state set, as far as was read.
+    /// The last state that was read.
     pub state: Option<Vec<u8>>,
-    /// Position before the first entry, as far as was read.
+    /// The position before the first entry, according to the records read.
     pub start: Start,
     /// Indexes of the entries that can be read.
     pub entries: Option<RangeInclusive<u64>>,
-    /// Whether the last of them is certainly the last there was.
+    /// Whether the last of them is known to be the end of the group's log.
     pub end_known: bool,
 }
 
-/// A log as it was found. Nothing has been changed yet.
+/// The result of a read-only scan of a log.
 pub struct Examination<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
     pub(crate) damage: Vec<Damage>,
-    /// What stands before the first damage; of a whole log, all of it.
+    /// The groups before the first corruption; the whole log if it is intact.
     pub(crate) before: Groups,
-    /// What stands after the last damage, if whole segments follow it.
+    /// The groups after the last corruption, if intact segments follow it.
     pub(crate) after: Option<Groups>,
-    /// The segments that `before` (of a whole log) or `after` were read from.
+    /// The segments that `before` (of an intact log) or `after` was read from.
     pub(crate) files: BTreeMap<u32, SegmentFile>,
     /// The oldest segment that was read. Those before it in `files` are only opened.
     pub(crate) indexed_from: Option<SegmentHeader>,
     pub(crate) tail: Option<Segment<D::File>>,
-    /// A file in waiting, or torn in its first write.
+    /// The next segment, if it is preallocated or its first write was torn.
     pub(crate) waiting: Option<Segment<D::File>>,
     pub(crate) next_batch: u64,
-    /// What the segments say which log they belong to; `None` while there are none.
+    /// The log id in the segment headers; `None` if there are no segments.
     pub(crate) log_id: Option<u64>,
-    /// Where the next batch goes, and the last good one: offset and length.
+    /// The offset of the next batch, and the offset and length of the last intact one.
     pub(crate) offset: usize,
     pub(crate) last_batch: (usize, usize),
 }
 
 impl<D: Disk> Examination<D> {
-    /// Reads the log in a directory; a directory that is missing holds an empty log. Damage is not an error here.
+    /// Reads the log in a directory; a missing directory is an empty log. Corruption is recorded,
+    /// not returned as an error.
     pub fn of(disk: D, dir: &Path) -> Result<Self, WalError> {
         Self::of_end(disk, dir, u64::MAX, &BTreeMap::new())
     }
@@ -142,28 +143,28 @@ impl<D: Disk> Examination<D> {
         Ok(())
     }
 
-    /// Everything that is not as it was written, in the order of the log. Empty: the log is whole, but for a torn tail.
+    /// All corruption found, in log order. Empty if the log is intact or has only a torn tail.
     pub fn damage(&self) -> &[Damage] {
         &self.damage
     }
 
-    /// The first damage as the error that opening this log gives.
+    /// The first corruption, as the error that opening this log returns.
     pub fn damaged(&self) -> Option<WalError> {
         self.damage.first().cloned().map(WalError::Damaged)
     }
 
-    /// By group: what stands before the first damage; all there is, if there is none.
+    /// Each group's extent before the first corruption; its whole extent if there is none.
     pub fn before(&self) -> BTreeMap<u64, Extent> {
         extents(&self.before)
     }
 
-    /// By group: what stands after the last damage. The state is certainly the latest. `None`: there is no damage, or it
-    /// is in the last segment.
+    /// Each group's extent after the last corruption, including its latest state. `None` if there
+    /// is no corruption, or it is in the last segment.
     pub fn after(&self) -> Option<BTreeMap<u64, Extent>> {
         self.after.as_ref().map(extents)
     }
 
-    /// The batch that opening will cut because it was being written when the machine or process stopped.
+    /// The torn batch that opening the log will truncate.
     pub fn torn_tail(&self) -> Option<TornTail> {
         if !self.damage.is_empty() {
             return None;
@@ -212,17 +213,17 @@ fn extents(groups: &Groups) -> BTreeMap<u64, Extent> {
 struct Replay {
     groups: Groups,
     files: BTreeMap<u32, SegmentFile>,
-    /// Number of the next batch; `None` before the first segment and after damage.
+    /// Number of the next batch; `None` before the first segment and after corruption.
     next_batch: Option<u64>,
     /// Offset and length of the last batch of the last segment.
     last_batch: (usize, usize),
     offset: usize,
     damage: Vec<Damage>,
-    /// What stood before the first damage.
+    /// The groups as of the first corruption.
     before: Option<Groups>,
-    /// The log that the first segment says it belongs to.
+    /// The log id of the first segment.
     log_id: Option<u64>,
-    /// Of the first segment in `files`.
+    /// The header of the first segment in `files`.
     first_header: Option<SegmentHeader>,
 }
 
@@ -256,7 +257,7 @@ pub(crate) fn replay_older(
 }
 
 impl Replay {
-    /// Notes damage; what follows is read as if it were the beginning of the log.
+    /// Records corruption, and restarts the replay as if the log began after it.
     fn damaged(&mut self, damage: Damage) {
         self.damage.push(damage);
         let groups = std::mem::take(&mut self.groups);
@@ -326,7 +327,7 @@ impl Replay {
         Ok(())
     }
 
-    /// A segment that begins beyond the next batch proves that there was one.
+    /// Reports corruption if a segment does not begin with the expected batch number.
     fn check_follows(&mut self, header: &SegmentHeader, previous: Option<&(PathBuf, usize)>) {
         if let (Some(number), Some((path, offset))) = (self.next_batch, previous)
             && number != header.first_batch
@@ -360,7 +361,7 @@ impl Replay {
             });
             match applied {
                 Ok(()) => {}
-                // The batch's own checksum holds, so this was written so: by a newer program.
+                // The batch checksum is valid, so a newer version wrote this record.
                 Err(BadRecord::Unknown { version, .. }) => {
                     return Err(WalError::Version {
                         segment: segment.path.clone(),
@@ -396,7 +397,8 @@ fn examine<D: Disk>(
     is_whole_log: bool,
 ) -> Result<Examination<D>, WalError> {
     let mut sequences = sequences.to_vec();
-    // The last file may be in waiting, or torn in its first write; then the one before it is the tail.
+    // If the last file is only preallocated, or its first write was torn, the one before it is the
+    // tail.
     let mut waiting = None;
     if let Some(last) = sequences.last() {
         let segment = Segment::read(&disk, dir, *last)?;
@@ -456,7 +458,7 @@ fn conclude<D: Disk>(
     }
 }
 
-/// Whether anything proves that the batch which would come next, and is not there, had been synced.
+/// Reports corruption if there is proof that the missing next batch had been synced.
 fn check_end<F: DiskFile>(
     replay: &mut Replay,
     dir: &Path,
@@ -469,7 +471,7 @@ fn check_end<F: DiskFile>(
         replay.damaged(missing(dir, tail.sequence + 1, waiting.sequence));
         return;
     }
-    // After damage in the tail itself nothing is known of its end.
+    // If the tail itself is corrupt, its end is unknown.
     if tail.is_some() && replay.next_batch.is_none() {
         return;
     }
@@ -504,7 +506,7 @@ fn lost_batch<F: DiskFile>(
     let waiting = waiting?;
     let (blamed, at) = tail.map_or((waiting, 0), |tail| (tail, offset));
     let header = waiting.header();
-    // Its own first batch, being written, is no proof; the search begins where that ends, if it can be told.
+    // Its own torn first batch is no proof, so search from that batch's end, if known.
     let from = match waiting.batch(SEGMENT_HEADER_BYTES, next_batch) {
         Batch::Bad { end } => end,
         _ => 0,
@@ -522,7 +524,7 @@ fn lost_batch<F: DiskFile>(
         let detail = "the segment is corrupt and the earlier segments have been deleted".to_owned();
         return Some(waiting.damage(0, detail));
     }
-    // Its first write came after everything before it was synced.
+    // A segment's first write happens only after all earlier batches are synced.
     let header = header.filter(|header| header.first_batch > next_batch)?;
     let begins = format!(
         "{} begins with batch {}",
@@ -532,7 +534,8 @@ fn lost_batch<F: DiskFile>(
     Some(blamed.damage(at, detail(begins)))
 }
 
-/// Segments are removed only when no group needs them: entries missing in front of a whole log were lost.
+/// Reports missing entries at the front of a log as corruption, because segments are removed only
+/// when no group needs them.
 fn check_front(replay: &mut Replay, dir: &Path) {
     if !replay.damage.is_empty() {
         return;
@@ -553,7 +556,7 @@ fn check_front(replay: &mut Replay, dir: &Path) {
     replay.before = Some(Groups::default());
 }
 
-/// Whether a file in waiting holds nothing.
+/// Whether a preallocated segment is unwritten.
 pub(crate) fn is_blank<F>(waiting: &Segment<F>) -> bool {
     let mut beginning = waiting.bytes.iter().take(ERASE_BYTES);
     beginning.all(|byte| *byte == 0)

@@ -1,7 +1,7 @@
-//! The bytes of segments, batches and records; `docs/file_format.md` draws them.
+//! The encoding of segments, batches and records; see `docs/file_format.md`.
 //!
-//! All numbers are little-endian. Every checksum is CRC-32C seeded with the segment's sequence number, so that
-//! bytes left over in a recycled segment never pass.
+//! All numbers are little-endian. Every checksum is CRC-32C seeded with the segment's sequence
+//! number, so that stale bytes in a recycled segment never validate.
 
 /// The newest segment format this program reads, and the one it writes.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -22,9 +22,9 @@ pub(crate) const BATCH_ALIGNMENT: usize = 8;
 /// Payloads shorter than this are not worth compressing.
 const COMPRESS_BYTES_MIN: usize = 512;
 const FLAG_LZ4: u8 = 1;
-/// An LZ4 block makes at most so many bytes of one.
+/// The maximum expansion ratio of an LZ4 block.
 const LZ4_EXPANSION_MAX: usize = 255;
-/// Indices stay where adding to them cannot overflow.
+/// The largest index, low enough that index arithmetic cannot overflow.
 const INDEX_MAX: u64 = i64::MAX as u64;
 
 const _: () = assert!(SEGMENT_HEADER_BYTES.is_multiple_of(BATCH_ALIGNMENT));
@@ -59,14 +59,14 @@ impl Seed {
     }
 }
 
-/// Opens a segment.
+/// The header at the start of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub version: u32,
     pub sequence: u64,
     /// Number of its first batch.
     pub first_batch: u64,
-    /// The log it belongs to; 0 where that was not written down yet.
+    /// The id of its log; 0 if none was recorded.
     pub log_id: u64,
 }
 
@@ -99,7 +99,7 @@ impl SegmentHeader {
     }
 }
 
-/// Opens a batch.
+/// The header at the start of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
     /// Batches are numbered without gaps throughout the log.
@@ -163,8 +163,8 @@ impl BatchHeader {
     }
 }
 
-/// Says that a batch, and so every one before it, was synced. Stands where the next batch will begin, until that is
-/// written over it.
+/// A sync marker: batch `number` and all earlier ones are durable. It is written after that batch,
+/// and the next batch overwrites it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub number: u64,
@@ -191,7 +191,7 @@ impl Mark {
     }
 }
 
-/// What a record says.
+/// The type of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum RecordKind {
@@ -199,9 +199,9 @@ pub(crate) enum RecordKind {
     Entry = 1,
     /// The payload is the group's state.
     State = 2,
-    /// Entries up to `index` are gone; later ones stay. The payload is the tag, 8 bytes.
+    /// Removes the entries up to `index`. The payload is the tag, 8 bytes.
     Start = 3,
-    /// All entries are gone; the next is `index + 1`. The payload is the tag, 8 bytes.
+    /// Removes all entries; the next is `index + 1`. The payload is the tag, 8 bytes.
     Reset = 4,
 }
 
@@ -235,13 +235,13 @@ pub(crate) struct RecordHeader {
 pub(crate) enum BadRecord {
     Short,
     Checksum,
-    /// Intact, but of a kind or version of a newer program.
+    /// The checksum is valid, but the kind or version is from a newer release.
     Unknown {
         kind: u8,
         version: u8,
     },
     Compression,
-    /// Intact, but of an index that no entry has.
+    /// The checksum is valid, but the index is out of range.
     Index(u64),
 }
 
@@ -296,7 +296,7 @@ pub(crate) fn append_record(
     put(record, 4, &checksum.to_le_bytes());
 }
 
-/// Replaces what follows `start` by its compressed form, if that saves an eighth.
+/// Compresses the bytes from `start` in place, if that saves at least an eighth.
 fn compress_in_place(buffer: &mut Vec<u8>, start: usize) -> bool {
     let plain = buffer.len() - start;
     if plain < COMPRESS_BYTES_MIN {
@@ -319,7 +319,7 @@ fn compress_in_place(buffer: &mut Vec<u8>, start: usize) -> bool {
     }
 }
 
-/// Gives a record of another segment this seed's checksum; returns its length.
+/// Recomputes a record's checksum for another segment's seed, and returns its length.
 pub(crate) fn reseal_record(seed: Seed, bytes: &mut [u8]) -> usize {
     let length = RECORD_HEADER_BYTES + u32_at(bytes, 0) as usize;
     let checksum = record_checksum(seed, &bytes[..length]);
@@ -327,7 +327,7 @@ pub(crate) fn reseal_record(seed: Seed, bytes: &mut [u8]) -> usize {
     length
 }
 
-/// Length of the record that begins here, unverified; for reading the right amount.
+/// The unverified length of the record that starts at `header`, for sizing a read.
 pub(crate) fn record_bytes(header: &[u8]) -> usize {
     RECORD_HEADER_BYTES + u32_at(header, 0) as usize
 }
@@ -373,7 +373,7 @@ impl RecordHeader {
         if !self.compressed {
             return Ok(stored.to_vec());
         }
-        // No block expands further: a length that lies costs no memory.
+        // Reject an impossible length before allocating for it.
         if self.payload_bytes as usize > stored.len().saturating_mul(LZ4_EXPANSION_MAX) {
             return Err(BadRecord::Compression);
         }

@@ -1,4 +1,4 @@
-//! What the synced records of each group amount to: its state, its start, and where its entries stand.
+//! Each group's state, start and entry locations, as derived from the synced records.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use crate::locations::{Location, Locations};
 pub(crate) struct Group {
     pub state: Option<Vec<u8>>,
     pub start: Start,
-    /// They may begin beyond `start.index + 1`: while older segments are not indexed, and during
-    /// recovery, when the removed entries' segments are gone and the record of their removal is still
-    /// to come.
+    /// May begin beyond `start.index + 1`: while older segments are not indexed, and during
+    /// recovery, when removed entries' segments are deleted and the `Start` record has not been
+    /// replayed yet.
     pub locations: Locations,
     /// An entry or a reset was seen: then the last entry is known, even if the replay began in the middle.
     pub end_known: bool,
@@ -52,7 +52,7 @@ impl Group {
 pub(crate) struct Groups(pub BTreeMap<u64, Group>);
 
 impl Groups {
-    /// Takes a synced record in.
+    /// Applies a synced record.
     pub fn apply(
         &mut self,
         header: &RecordHeader,

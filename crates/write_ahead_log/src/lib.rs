@@ -1,31 +1,35 @@
 //! Segmented, checksummed log with group commit: opaque bytes at positions, for many groups in one log.
 //!
-//! One writer buffers records and makes them durable with [`WriteAheadLog::sync`]: one write and one
-//! `fdatasync` into a segment whose blocks were written before, so that no file system metadata changes.
-//! What one sync wrote is a *batch*, recovered whole or not at all.
+//! One writer buffers records and makes them durable with [`WriteAheadLog::sync`]: one write and
+//! one `fdatasync` into a preallocated segment, so that no file system metadata changes. The
+//! records of one sync are a *batch*, which is recovered atomically.
 //!
 //! **Order within a group.** An entry at index p supersedes every earlier entry at p and later: that is how a
 //! conflicting suffix is truncated. [`WriteAheadLog::reset`] replaces the whole log of a group.
 //!
-//! **Torn tail or damage?** A batch is written only after the batch before it was synced. So a bad batch is
-//! proved to have been synced, and thus perhaps acknowledged, if a batch with a higher number stands anywhere
-//! after it, or the *mark* that the writer puts behind a synced batch when it has nothing else to do; good pieces
-//! of the same batch prove nothing, for pages reach the disk out of order. A bad last batch without proof is cut
-//! and reported as [`TornTail`]; any other is [`WalError::Damaged`], and nothing is changed. The mark itself is not
-//! synced: what cannot be told apart from a torn write is decay of a last batch whose mark a power cut took.
+//! **Torn tail or corruption?** A batch is written only after the previous one was synced. So a bad
+//! batch is known to have been synced, and perhaps acknowledged, if it is followed by a batch with
+//! a higher number or by a *mark*, which the writer appends after a sync. Intact parts of the same
+//! batch prove nothing, because pages reach the disk out of order. A bad last batch without such
+//! proof is truncated and reported as [`TornTail`]; any other is [`WalError::Damaged`], and nothing
+//! is changed. The mark is not synced, so corruption of a last batch whose mark was lost in a power
+//! failure looks like a torn write.
 //!
-//! **What is left of a damaged log** is what [`Examination`] says. If whole segments follow the damage, and all that
-//! is missing before them is held elsewhere by the caller, [`WriteAheadLog::open_examined`] drops the rest.
+//! **Corrupt logs.** [`Examination`] reports what is still readable. If intact segments follow the
+//! corruption, and the caller has stored everything before them elsewhere,
+//! [`WriteAheadLog::open_examined`] drops the corrupt prefix.
 //!
 //! **A long log** need not be read to be opened. [`Examination::of_end`] reads the newest segments only, and
 //! [`WalReader`] indexes and verifies the older ones later, newest first.
 //!
-//! **Failures.** After a failed write or sync the handle refuses further use: the kernel may have dropped the
-//! pages though it shows them. Recovery writes the last batch again before anything builds on it. The exception is a full
-//! disk ([`WalError::DiskFull`]): what is buffered stays buffered, and the call can be repeated. As segments are written ahead
-//! it is met when the next one is prepared; [`WriteAheadLog::housekeep`] then has a whole segment in reserve.
+//! **Failures.** After a failed write or sync the handle is poisoned, because the kernel may serve
+//! pages from its cache that it will never write. Recovery rewrites the last batch before
+//! appending. The exception is a full disk ([`WalError::DiskFull`]): buffered records stay
+//! buffered, and the call can be retried. Segments are preallocated, so a full disk is usually
+//! detected while preparing the next one, when [`WriteAheadLog::housekeep`] still has a whole
+//! segment in reserve.
 //!
-//! `docs/file_format.md` gives the bytes. This crate knows nothing of Raft.
+//! `docs/file_format.md` specifies the format. This crate knows nothing of Raft.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -55,14 +59,14 @@ pub use writer::WriteAheadLog;
 /// The memory that the log takes for each entry that it retains.
 pub const INDEX_BYTES_PER_ENTRY: u64 = size_of::<u32>() as u64;
 
-/// How to run a log.
+/// The configuration of a log.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// Length of a segment file. The first ones of a new log are shorter, so that small logs stay small.
     pub segment_bytes: u64,
     /// Longest payload accepted.
     pub record_bytes_max: usize,
-    /// What a new log is known by, so that another's is not taken for it. 0: nothing, and any log is opened.
+    /// The id of a new log, which detects a log from another data directory. 0 disables the check.
     pub log_id: u64,
 }
 
@@ -81,27 +85,27 @@ impl Default for Options {
 pub struct Start {
     /// Index of the entry before the first.
     pub index: u64,
-    /// The caller's mark of that entry.
+    /// The tag of that entry.
     pub tag: u64,
 }
 
-/// What `open` found.
+/// The result of recovery.
 #[derive(Debug, Default)]
 pub struct Recovered {
     /// By group id.
     pub groups: BTreeMap<u64, RecoveredGroup>,
-    /// What was cut from the end, if anything.
+    /// The torn write that was truncated, if any.
     pub torn_tail: Option<TornTail>,
-    /// What was dropped from the front because it was damaged and not needed, if anything.
+    /// The corrupt prefix that was dropped because it was not needed, if any.
     pub dropped: Option<DroppedPrefix>,
 }
 
-/// The damaged beginning of a log, which the caller held elsewhere.
+/// A corrupt log prefix whose contents the caller has stored elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DroppedPrefix {
-    /// What was damaged.
+    /// The corruption found.
     pub damage: Vec<Damage>,
-    /// Where the damaged segments are now.
+    /// The quarantined segment files.
     pub set_aside: Vec<PathBuf>,
 }
 
@@ -112,7 +116,7 @@ pub struct RecoveredGroup {
     pub state: Option<Vec<u8>>,
     /// Position before the first entry.
     pub start: Start,
-    /// Entries `start.index + 1 ..`, or those after what the caller holds, without gaps.
+    /// Consecutive entries after `start`, or after the index that the caller already holds.
     pub entries: Vec<RecoveredEntry>,
 }
 
@@ -125,14 +129,14 @@ pub struct RecoveredEntry {
     pub payload: Vec<u8>,
 }
 
-/// A batch that was being written when the machine or process stopped; never synced, and cut.
+/// An unsynced batch, interrupted by a crash and truncated by recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// The segment file.
     pub segment: PathBuf,
-    /// Where the cut was made.
+    /// The offset of the truncation.
     pub offset: u64,
-    /// What stood there.
+    /// A description of the torn write.
     pub detail: String,
 }
 

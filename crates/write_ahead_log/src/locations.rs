@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 const PAGE_ENTRIES: usize = 1024;
 
-/// Where a record stands.
+/// The location of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
     /// Sequence of the segment; 32 bits last for 64 PiB of log.

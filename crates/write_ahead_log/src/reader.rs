@@ -1,4 +1,4 @@
-//! Reads of synced entries, beside the writer.
+//! Reads synced entries concurrently with the writer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::scan::Segment;
 use crate::segment::path;
 use crate::{Damage, RecoveredEntry, Start, WalError};
 
-/// Bytes read at once, if so many are wanted: neighbouring entries come with one read.
+/// The largest read-ahead, which fetches neighboring entries with one read.
 const WINDOW_BYTES_MAX: usize = 128 << 10;
 const WINDOW_BYTES_MIN: usize = 4 << 10;
 
@@ -25,11 +25,11 @@ const WINDOW_BYTES_MIN: usize = 4 << 10;
 pub(crate) struct SegmentFile {
     pub file: Arc<dyn DiskFile>,
     pub len: u64,
-    /// Bytes from its beginning that are synced: they never change, those behind them may at any moment.
+    /// The length of the synced, immutable prefix. Later bytes may change at any time.
     pub synced: u64,
 }
 
-/// What is synced; the writer replaces it after each sync.
+/// The synced part of the log, which the writer updates after each sync.
 pub(crate) struct PublishedLog {
     pub dir: std::path::PathBuf,
     pub groups: Groups,
@@ -57,9 +57,9 @@ impl WalReader {
         Self { published }
     }
 
-    /// The synced entries of a group, beginning with `from`: at least one if it is in the log, then as many as
-    /// fit in `bytes_max` of payload. Empty if `from` was removed or is past the end. Indexes the segments back to
-    /// `from` first, if they are not yet.
+    /// A group's synced entries starting at `from`, up to `bytes_max` of payload but at least one.
+    /// Empty if `from` was removed or is past the end. Indexes older segments back to `from` if
+    /// necessary.
     pub fn read(
         &self,
         group: u64,
@@ -167,8 +167,9 @@ impl WalReader {
         Ok(true)
     }
 
-    /// About how much of the disk a group's indexed entries take: indexes at least `step` bytes apart, ending with the last one, each
-    /// with the bytes of all entries up to it.
+    /// The approximate disk usage of a group's indexed entries, as pairs of an index and the
+    /// cumulative bytes up to it. Pairs are at least `step` bytes apart, except for the last
+    /// entry's.
     pub fn sizes(&self, group: u64, step: u64) -> Vec<(u64, u64)> {
         let published = self.published.read();
         let Some(found) = published.groups.0.get(&group) else {
@@ -193,7 +194,7 @@ impl WalReader {
                 }
             };
             while from <= last {
-                // A binary search for the entry that completes the step: the writer waits for this lock.
+                // Use a binary search for the end of the step, because this lock blocks the writer.
                 let step_ends =
                     offset_of(from).saturating_add(step.saturating_sub(total - counted));
                 let (mut index, mut high) = (from, last);
@@ -282,8 +283,8 @@ impl WalReader {
             buffer.truncate(count);
             Ok(buffer)
         };
-        // What lies past the synced bytes is not read: the writer may be at it, and a window that held half of
-        // the next record would look like damage once that record is there.
+        // Never read past the synced bytes. The writer may be changing them, and a window with half
+        // of the next record would look corrupt once that record is published.
         let left = file.synced.saturating_sub(u64::from(location.offset));
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         let mut bytes = read(window_bytes.min(left))?;
@@ -302,7 +303,7 @@ impl WalReader {
 }
 
 impl Window {
-    /// The record's bytes and maybe more, if all of it is here.
+    /// The bytes from the record's start, if the window holds the whole record.
     fn record(&self, location: Location) -> Option<&[u8]> {
         if self.segment != location.segment {
             return None;

@@ -1,5 +1,5 @@
-//! Leaves the disk as an examination found it fit for appending: cuts a torn tail, writes the last batch again, and
-//! puts aside what was damaged and is not needed. Each step may be cut short by a crash; the next start does it again.
+//! Prepares an examined log for appending: truncates a torn tail, rewrites the last batch, and
+//! quarantines corrupt segments that are not needed. Each step is safe to repeat after a crash.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::scan::{Segment, sequences};
 use crate::segment::{self, PreparedSegment};
 use crate::{Damage, DroppedPrefix, Start, TornTail, WalError};
 
-/// Where the writer goes on.
+/// The segment and offset at which the writer appends.
 pub(crate) struct Tail<F> {
     pub sequence: u64,
     pub file: Arc<F>,
@@ -22,20 +22,21 @@ pub(crate) struct Tail<F> {
     pub offset: u64,
 }
 
-/// What the directory holds.
+/// The recovered log.
 pub(crate) struct Outcome<D: Disk> {
     pub published: PublishedLog,
     pub tail: Option<Tail<D::File>>,
-    /// The segment after the tail's, if one is in waiting.
+    /// The segment after the tail, if it is preallocated.
     pub prepared: Option<PreparedSegment<D::File>>,
     pub next_batch: u64,
     pub torn_tail: Option<TornTail>,
     pub dropped: Option<DroppedPrefix>,
-    /// Groups whose start must be written down, as entries between it and the log's beginning are gone.
+    /// Groups that need a new `Start` record, because a prefix of their entries was dropped.
     pub moved_starts: BTreeMap<u64, Start>,
 }
 
-/// Settles what was examined. `held`: up to where the caller has what each group's entries did.
+/// Recovers an examined log. `held` is the position up to which the caller has stored the effects
+/// of each group's entries.
 pub(crate) fn settle<D: Disk>(
     found: Examination<D>,
     held: &BTreeMap<u64, Start>,
@@ -88,7 +89,7 @@ pub(crate) fn settle<D: Disk>(
     })
 }
 
-/// What stands after the damage, if all that is missing before it is held elsewhere, and nothing else can be missing.
+/// The groups after the corruption. Fails unless `held` covers every entry that may be missing.
 fn drop_prefix(
     mut after: Groups,
     before: &Groups,
@@ -117,12 +118,12 @@ fn drop_prefix(
     Ok((after, moved))
 }
 
-/// Whether `held` closes the gap before the group's first entry, and the log goes on from there.
+/// Whether `held` closes the gap before the group's first entry and is not past its last.
 fn reaches(group: &Group, held: Start) -> bool {
     held.index + 1 >= group.first() && held.index <= group.last()
 }
 
-/// Renames damaged segments older than the first one kept, and removes the intact ones among them, oldest first.
+/// Quarantines the corrupt segments before `first_kept` and deletes the intact ones, oldest first.
 fn put_aside<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -149,7 +150,8 @@ fn put_aside<D: Disk>(
     Ok(set_aside)
 }
 
-/// Cuts a torn batch, and writes the last good one again: if its sync had failed, it may be in memory only.
+/// Truncates a torn batch, and rewrites the last intact one, which may be only in the page cache if
+/// its sync failed.
 fn settle_tail<F: DiskFile>(
     tail: Option<&Segment<F>>,
     (offset, next_batch): (usize, u64),
@@ -189,12 +191,13 @@ fn settle_waiting<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>,
     }))
 }
 
-/// Ends a damaged log at its first damage: what stands before it is kept, the damaged segment is copied to
-/// `damaged-…`, later ones are renamed to it. **Loses whatever came after, acknowledged or not.** Returns the files
-/// that were put aside; a log without damage is left as it is.
+/// Truncates a log at its first corruption. The corrupt segment is copied to `damaged-…`, and later
+/// ones are renamed likewise. **Loses all later records, acknowledged or not.** Returns the
+/// quarantined files; an intact log is left unchanged.
 pub fn cut_at_damage<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<PathBuf>, WalError> {
     let mut set_aside = Vec::new();
-    // Once a whole segment is gone, the one before it says at its end that there was a later one: that goes, too.
+    // Removing a segment leaves its predecessor with a mark for a missing batch, which the next
+    // pass erases.
     while let Some(first) = Examination::of(disk.clone(), dir)?.damage.first() {
         set_aside.extend(cut_at(disk, dir, first)?);
     }
@@ -203,14 +206,16 @@ pub fn cut_at_damage<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<PathBuf>, WalE
 
 fn cut_at<D: Disk>(disk: &D, dir: &Path, first: &Damage) -> Result<Vec<PathBuf>, WalError> {
     let mut set_aside = Vec::new();
-    // Newest first: what is left after a crash is still damaged at the same spot, or cut.
+    // Newest first, so that after a crash the log is either truncated or corrupt at the same
+    // offset.
     for sequence in sequences(disk, dir)?.into_iter().rev() {
         let path = segment::path(dir, sequence);
         let aside = segment::damaged_path(dir, sequence);
         if path < first.segment {
             break;
         }
-        // What was put aside first is what was found; a later round only sees what an earlier one left.
+        // Keep an existing quarantined copy: it has the original bytes, which an earlier pass may
+        // have changed since.
         let kept = disk
             .exists(&aside)
             .map_err(WalError::io("look for", &aside))?;

@@ -1,4 +1,4 @@
-//! A segment's bytes in memory, and what stands where in them.
+//! Loads a segment into memory, and finds its batches and marks.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use crate::format::{
 use crate::segment::{self, READ_WRITE};
 use crate::{Damage, WalError};
 
-/// Zeros written over the beginning of what is cut.
+/// The number of zeros written at a truncation point.
 pub(crate) const ERASE_BYTES: usize = 4096;
 
 /// A segment in memory.
@@ -24,14 +24,14 @@ pub(crate) struct Segment<F: ?Sized> {
     pub bytes: Vec<u8>,
 }
 
-/// What stands where the next batch is expected.
+/// The data at the offset where the next batch is expected.
 pub(crate) enum Batch {
     Good(BatchHeader),
-    /// Its beginning is there, or what may be it; the rest is not as written.
+    /// A batch seems to start here, but is torn or corrupt.
     Bad {
         end: usize,
     },
-    /// Nothing of it: zeros, a mark, or remains of an earlier use of the file.
+    /// No batch: zeros, a mark, or stale bytes of a recycled file.
     Absent,
 }
 
@@ -40,7 +40,7 @@ impl<F: DiskFile> Segment<F> {
         Self::read_into(disk, dir, sequence, Vec::new())
     }
 
-    /// Into memory that held another segment: fresh memory would cost more than the reading.
+    /// Reuses the buffer `bytes`, because fresh memory would cost more than the read.
     pub fn read_into<D: Disk<File = F>>(
         disk: &D,
         dir: &Path,
@@ -113,7 +113,8 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         })
     }
 
-    /// What proves, at or after `offset`, that batch `number` had been synced: where it stands, and what it is.
+    /// Searches from `offset` for proof that batch `number` was synced, and returns its offset and
+    /// a description.
     pub fn proof_of_sync(&self, offset: usize, number: u64) -> Option<(usize, &'static str)> {
         let mut offsets =
             (offset.next_multiple_of(BATCH_ALIGNMENT)..self.bytes.len()).step_by(BATCH_ALIGNMENT);
@@ -137,7 +138,7 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         }
     }
 
-    /// Overwrites the beginning of what is cut, so that it is not found again.
+    /// Zeroes the start of the truncated data, so that later scans do not find it.
     pub fn erase(&self, offset: usize) -> Result<(), WalError> {
         let count = ERASE_BYTES.min(self.bytes.len().saturating_sub(offset));
         self.file

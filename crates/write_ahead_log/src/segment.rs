@@ -1,13 +1,12 @@
-//! Segment files: their names, and those that hold no records, made ahead of need or kept for
-//! reuse.
+//! Segment file names, preallocation and recycling.
 //!
-//! Names in `wal/`: `<sequence>.wal` holds records, or is the next segment in waiting (its header
-//! is not yet valid for its name); `spare-<sequence>.wal` was freed and waits for reuse,
-//! `spare-reserve.wal` was made for when the disk is full; `prepare.tmp` is being zeroed;
-//! `damaged-<sequence>.wal` was damaged and is kept for whoever wants to look at it.
+//! In `wal/`, `<sequence>.wal` holds records or is the preallocated next segment, whose header is
+//! not yet valid for its name. `spare-<sequence>.wal` was freed and awaits reuse,
+//! `spare-reserve.wal` is the reserve for a full disk, and `prepare.tmp` is being zeroed.
+//! `damaged-<sequence>.wal` is a corrupt segment, quarantined for inspection.
 //!
-//! A disk that is full ([`WalError::DiskFull`]) is met here, and what failed can be tried again:
-//! nothing that holds records was touched.
+//! A full disk ([`WalError::DiskFull`]) is normally detected here. The operation can be retried,
+//! because no file with records was touched.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,11 +21,10 @@ const DAMAGED_PREFIX: &str = "damaged-";
 const SUFFIX: &str = ".wal";
 /// Freed segments kept for reuse; more are deleted.
 const SPARES_MAX: usize = 4;
-/// Segments kept on disk beside the next one. When no more can be made, this much and the rest of
-/// the segment in use is what a node with a full disk has for what was under way, and for its
-/// votes: of those one of 16 MiB takes 100,000.
+/// Spare segments kept in addition to the next one. On a full disk, they and the rest of the
+/// current segment hold the writes in flight and the votes; 16 MiB fit 100,000 votes.
 const RESERVE_SEGMENTS: usize = 1;
-/// The name of a reserve that was not used before.
+/// The file name of a newly allocated reserve.
 const RESERVE: &str = "spare-reserve.wal";
 /// Zeros written by one step of preparation, so that a step stays short.
 const STEP_BYTES: u64 = 256 << 10;
@@ -43,7 +41,7 @@ pub(crate) fn path(dir: &Path, sequence: u64) -> PathBuf {
     dir.join(format!("{sequence:016}{SUFFIX}"))
 }
 
-/// Where a damaged segment is put aside.
+/// The quarantine path of a corrupt segment.
 pub(crate) fn damaged_path(dir: &Path, sequence: u64) -> PathBuf {
     dir.join(format!("{DAMAGED_PREFIX}{sequence:016}{SUFFIX}"))
 }
@@ -59,7 +57,7 @@ fn is_spare(name: &str) -> bool {
     name == RESERVE || name.strip_prefix(SPARE_PREFIX).and_then(sequence).is_some()
 }
 
-/// A segment written ahead, under its final name.
+/// A preallocated segment under its final name.
 pub(crate) struct PreparedSegment<F> {
     pub sequence: u64,
     pub file: Arc<F>,
@@ -77,7 +75,7 @@ pub(crate) struct FreeSegments<D: Disk> {
 }
 
 impl<D: Disk> FreeSegments<D> {
-    /// Takes in the spares of a directory and removes what is half-made.
+    /// Adopts the directory's spares, and deletes unusable and partly prepared files.
     pub fn open(disk: D, dir: &Path, options: &Options) -> Result<Self, WalError> {
         let mut spares = Vec::new();
         for entry in disk.list(dir).map_err(WalError::io("list", dir))? {
@@ -109,12 +107,12 @@ impl<D: Disk> FreeSegments<D> {
         self.spares.len() as u64 * self.segment_bytes
     }
 
-    /// Whether there is a segment for when no more can be made.
+    /// Whether a spare is available for a full disk.
     pub fn has_reserve(&self) -> bool {
         self.spares.len() >= RESERVE_SEGMENTS
     }
 
-    /// Does a short step towards the segment `sequence`; the segment, once it is ready.
+    /// Performs one short step of preparing segment `sequence`, and returns it once it is ready.
     pub fn step(&mut self, sequence: u64) -> Result<Option<PreparedSegment<D::File>>, WalError> {
         if let Some(spare) = self.spares.last().cloned() {
             let prepared = self.name(&spare, sequence)?;
@@ -129,7 +127,7 @@ impl<D: Disk> FreeSegments<D> {
         }
     }
 
-    /// Does a short step towards a reserve, if there is none.
+    /// Performs one short step of allocating a reserve, if there is none.
     pub fn step_reserve(&mut self) -> Result<(), WalError> {
         if self.has_reserve() {
             return Ok(());
@@ -148,7 +146,7 @@ impl<D: Disk> FreeSegments<D> {
         Ok(())
     }
 
-    /// Deletes the spares beyond the reserve: somebody else on this disk needs the space.
+    /// Deletes the spares beyond the reserve, to free disk space.
     pub fn give_back(&mut self) -> Result<(), WalError> {
         if self.spares.len() <= RESERVE_SEGMENTS {
             return Ok(());
@@ -210,7 +208,8 @@ impl<D: Disk> FreeSegments<D> {
         })
     }
 
-    /// Takes a freed segment: keeps it for reuse, if `reusable` (no reader holds it) and of use.
+    /// Recycles a freed segment if it is `reusable` (no reader holds it) and needed as a spare, and
+    /// otherwise deletes it.
     pub fn put_freed(&mut self, sequence: u64, len: u64, reusable: bool) -> Result<(), WalError> {
         let path = path(&self.dir, sequence);
         if reusable && len == self.segment_bytes && self.spares.len() < SPARES_MAX {
@@ -226,8 +225,8 @@ impl<D: Disk> FreeSegments<D> {
                 .remove_file(&path)
                 .map_err(WalError::io("remove", &path))?;
         }
-        // One by one: were a younger one gone before an older one is, what is left would look
-        // damaged.
+        // Sync each removal: if a crash kept an older segment but not a newer one, the gap would
+        // look like corruption.
         self.disk
             .sync_dir(&self.dir)
             .map_err(WalError::io("sync", &self.dir))

@@ -1,12 +1,11 @@
-//! Where segment files come from and go to, beside the writer: the next one is allocated ahead,
-//! freed ones are recycled or deleted.
+//! Preallocates the next segment, and recycles or deletes freed ones, in the background.
 //!
-//! Promises: the writer waits for none of it unless it needs a segment that is not ready, and then
-//! for one short step at most before it goes on itself. Freed segments are put away oldest first,
-//! one at a time.
+//! The writer blocks only if it needs a segment that is not ready. It then waits for at most one
+//! short step, and finishes the work itself. Freed segments are processed one at a time, oldest
+//! first.
 //!
-//! [`Handover`] is where the writer and a thread beside it leave each other work; its lock is never
-//! held during I/O, that of [`FreeSegments`] is.
+//! The writer and the background thread exchange work through [`Handover`], whose lock is never
+//! held during I/O. The lock of [`FreeSegments`] is.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -19,23 +18,23 @@ use crate::reader::SegmentFile;
 use crate::segment::{FreeSegments, PreparedSegment, extend, path};
 use crate::{Options, WalError};
 
-/// Allocates and recycles a log's segments, for one thread beside the writer's.
+/// Allocates and recycles a log's segments, for use by one background thread.
 pub struct BackgroundAllocator<D: Disk> {
     allocator: Arc<SegmentAllocator<D>>,
 }
 
-/// Segment files without records, shared by the writer and the thread beside it.
+/// Segment files without records, shared by the writer and the background thread.
 pub(crate) struct SegmentAllocator<D: Disk> {
     dir: PathBuf,
     handover: Mutex<Handover<D>>,
     free: Mutex<FreeSegments<D>>,
 }
 
-/// What the writer wants, and what is ready for it.
+/// The writer's requests and their results.
 struct Handover<D: Disk> {
-    /// The segment to be made next, once the writer wants it ahead.
+    /// The segment to preallocate next.
     wanted: Option<u64>,
-    /// The writer wants a spare besides.
+    /// The writer has also requested a reserve.
     reserve_wanted: bool,
     has_reserve: bool,
     prepared: Option<PreparedSegment<D::File>>,
@@ -50,15 +49,15 @@ impl<D: Disk> BackgroundAllocator<D> {
         Self { allocator }
     }
 
-    /// Does one short step of what there is to do; true if there is more. [`WalError::DiskFull`]:
-    /// the disk is full, and there is space for a segment at least; to be tried again later.
+    /// Performs one short step, and returns whether more work remains. After [`WalError::DiskFull`]
+    /// the log still has its reserve, if one was allocated; retry later.
     pub fn step(&self) -> Result<bool, WalError> {
         self.allocator.step()
     }
 }
 
 impl<D: Disk> SegmentAllocator<D> {
-    /// Takes in the spares of a directory, and a segment found in waiting.
+    /// Adopts the directory's spares, and a preallocated segment found by recovery.
     pub fn open(
         disk: D,
         dir: &std::path::Path,
@@ -81,12 +80,12 @@ impl<D: Disk> SegmentAllocator<D> {
         }))
     }
 
-    /// Leaves a freed segment to be put away.
+    /// Queues a freed segment for recycling or deletion.
     pub fn put_freed(&self, sequence: u64, file: SegmentFile) {
         self.handover.lock().freed.push_back((sequence, file));
     }
 
-    /// Asks for the segment `sequence` ahead of need.
+    /// Requests the preallocation of segment `sequence`.
     pub fn want(&self, sequence: u64) {
         let mut handover = self.handover.lock();
         if handover.prepared.is_none() {
@@ -94,12 +93,11 @@ impl<D: Disk> SegmentAllocator<D> {
         }
     }
 
-    /// Asks for a spare, for when no more can be made.
+    /// Requests a reserve segment for a full disk.
     pub fn want_reserve(&self) {
         self.handover.lock().reserve_wanted = true;
     }
 
-    /// Whether there is something to do.
     pub fn has_work(&self) -> bool {
         let handover = self.handover.lock();
         let lacks_reserve = handover.reserve_wanted && !handover.has_reserve;
@@ -114,7 +112,7 @@ impl<D: Disk> SegmentAllocator<D> {
         Ok(())
     }
 
-    /// Bytes on disk of segments that hold nothing, or nothing that is needed.
+    /// The disk usage of preallocated, freed and spare segments.
     pub fn bytes(&self) -> u64 {
         let handover = self.handover.lock();
         let prepared = handover
@@ -129,14 +127,14 @@ impl<D: Disk> SegmentAllocator<D> {
     pub fn step(&self) -> Result<bool, WalError> {
         let mut free = self.free.lock();
         self.step_with(&mut free)?;
-        // The writer may be waiting: a thread that takes the lock again at once would keep it from
-        // it.
+        // Unlock fairly, so that a background thread that relocks at once cannot starve the writer.
         MutexGuard::unlock_fair(free);
         Ok(self.has_work())
     }
 
-    /// What the writer may be waiting for goes first; a freed segment before it only if it can
-    /// become that one.
+    /// The requested segment has priority, because the writer may be waiting for it. A freed
+    /// segment is processed first only if there is no spare, since it may be recycled for the
+    /// request.
     fn step_with(&self, free: &mut FreeSegments<D>) -> Result<(), WalError> {
         let (wanted, freed, reserve_wanted) = {
             let mut handover = self.handover.lock();
@@ -150,7 +148,7 @@ impl<D: Disk> SegmentAllocator<D> {
         };
         let mut made = None;
         if let Some((sequence, mut segment)) = freed {
-            // No new reader can get it now; one that has it keeps its bytes.
+            // No new reader can get it now, but an existing reader's bytes must not be overwritten.
             let reusable = Arc::get_mut(&mut segment.file).is_some();
             free.put_freed(sequence, segment.len, reusable)?;
         } else if let Some(sequence) = wanted {
@@ -168,7 +166,7 @@ impl<D: Disk> SegmentAllocator<D> {
         Ok(())
     }
 
-    /// The segment `sequence`, at least `bytes` long: at once if it is ready, made here if not.
+    /// Returns segment `sequence`, at least `bytes` long, preparing it synchronously if necessary.
     pub fn take(&self, sequence: u64, bytes: u64) -> Result<PreparedSegment<D::File>, WalError> {
         let mut prepared = match self.take_prepared() {
             Some(prepared) => prepared,

@@ -288,7 +288,7 @@ fn after_a_failed_sync_the_handle_refuses_and_recovery_rewrites_the_last_batch()
     ));
     assert!(matches!(log.housekeep(), Err(WalError::Poisoned { .. })));
     drop(log);
-    // The process restarts, the machine does not: the kernel still shows the batch.
+    // Only the process restarts, so the page cache still has the batch.
     let (mut log, recovered) = open(&disk);
     assert_eq!(recovered.groups[&1].entries.len(), 2);
     append_synced(&mut log, 3, "three");
@@ -329,7 +329,7 @@ fn a_bad_last_batch_is_cut_and_reported_once() {
     );
 }
 
-/// Damage at the given text must be refused, and the disk left as it was.
+/// Asserts that corruption at `offset` is rejected and the disk left unchanged.
 fn assert_damaged(disk: &SimulatedDisk, sequence: u64, offset: u64) {
     let path = segment(sequence);
     disk.corrupt(&path, offset, 0x10);
@@ -471,7 +471,7 @@ fn the_log_works_on_a_real_disk_and_starts_small() {
     assert_eq!(recovered.groups[&1].entries[0].payload.len(), 2 << 20);
 }
 
-/// A full segment must not hold up a sync: the next one is there already.
+/// A full segment must not delay a sync, because the next one is preallocated.
 #[test]
 fn with_an_allocator_beside_it_the_writer_only_ever_syncs_its_batches() {
     let disk = SimulatedDisk::new(1);

@@ -1,4 +1,4 @@
-//! The one writer of the log.
+//! The log's single writer.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,11 @@ use crate::segment::{extend, path};
 use crate::segment_allocator::{BackgroundAllocator, SegmentAllocator};
 use crate::{Options, Recovered, RecoveredGroup, Start, WalError, WalStats};
 
-/// A write buffer that grew beyond this is given back after its sync.
+/// After each sync, the write buffer shrinks to this capacity.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// The log of all groups of a process: its one writer. Dropping it loses what was not synced.
+/// The single writer of the log that all groups of a process share. Dropping it loses unsynced
+/// records.
 pub struct WriteAheadLog<D: Disk> {
     dir: PathBuf,
     log_id: u64,
@@ -33,18 +34,18 @@ pub struct WriteAheadLog<D: Disk> {
     tail: Option<Tail<D::File>>,
     segments: Arc<SegmentAllocator<D>>,
     next_batch: u64,
-    /// Number of the last batch that has a mark behind it.
+    /// The number of the last batch that is followed by a mark.
     marked: u64,
-    /// The segment before the tail's, until it says at its end that there is a later one.
+    /// The previous segment, until a mark at its end records that it has a successor.
     finished: Option<FinishedSegment>,
-    /// A full disk refused the batch at the tail's end, or a part of it: it may stand there all the same.
+    /// A write at the tail failed on a full disk, but the batch may have reached the file.
     refused_at_tail: bool,
-    /// The batch being gathered: space for its header, then records sealed for the tail's segment.
+    /// The pending batch: space for its header, then records checksummed for the tail segment.
     buffer: Vec<u8>,
     records: u32,
-    /// Per group, with what is buffered.
+    /// Each group's bounds, including buffered records.
     ends: BTreeMap<u64, End>,
-    /// The first failure; nothing works after it.
+    /// The first fatal error; all later operations fail.
     poison: Option<String>,
     fsyncs: u64,
     written_bytes: u64,
@@ -54,7 +55,7 @@ pub struct WriteAheadLog<D: Disk> {
 struct FinishedSegment {
     sequence: u64,
     file: Arc<dyn DiskFile>,
-    /// Where its batches end; a mark fits behind them.
+    /// The end of its batches, with room for a mark after it.
     offset: u64,
 }
 
@@ -73,9 +74,9 @@ impl<D: Disk> WriteAheadLog<D> {
         Self::open_examined(found, options, &BTreeMap::new())
     }
 
-    /// Opens what was examined. `held` says, by group, up to where the caller has for certain what the entries did: if
-    /// only entries up to there are missing, the damaged beginning of the log is dropped. Entries up to there are not
-    /// among what is given back; [`WalReader`] reads them.
+    /// Opens an examined log. `held` is the position up to which the caller has durably stored the
+    /// effects of each group's entries. A corrupt prefix is dropped if no later entries are
+    /// missing. Entries up to `held` are not returned; [`WalReader`] reads them.
     pub fn open_examined(
         found: Examination<D>,
         options: Options,
@@ -189,7 +190,7 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Buffers: the whole log of the group is gone, and the next entry is the one after `start`.
+    /// Buffers the removal of all the group's entries. The next entry follows `start`.
     pub fn reset(&mut self, group: u64, start: Start) -> Result<(), WalError> {
         self.check_usable()?;
         let last = start.index;
@@ -201,7 +202,7 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Buffers: entries up to and including `through.index` are no longer needed. Once that is synced,
+    /// Buffers the removal of the entries up to and including `through.index`. Once that is synced,
     /// `housekeep` frees the segments that no group needs.
     pub fn remove_prefix(&mut self, group: u64, through: Start) -> Result<(), WalError> {
         self.check_usable()?;
@@ -218,9 +219,9 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Makes everything buffered durable, whole or not at all: one write and one sync. If the disk is full
-    /// ([`WalError::DiskFull`]) everything stays buffered and this can be called again; after any other error the handle
-    /// refuses further use.
+    /// Makes all buffered records durable atomically, with one write and one sync. After
+    /// [`WalError::DiskFull`] they stay buffered and the call can be retried; any other error
+    /// poisons the handle.
     pub fn sync(&mut self) -> Result<(), WalError> {
         self.check_usable()?;
         if self.records == 0 {
@@ -230,7 +231,7 @@ impl<D: Disk> WriteAheadLog<D> {
         self.noting(written)
     }
 
-    /// Remembers a failure after which nothing works.
+    /// Poisons the log on any error but a full disk.
     fn noting<T>(&mut self, outcome: Result<T, WalError>) -> Result<T, WalError> {
         outcome.inspect_err(|error| {
             if !error.is_disk_full() {
@@ -244,9 +245,9 @@ impl<D: Disk> WriteAheadLog<D> {
         self.records > 0
     }
 
-    /// Marks the last batch as synced and leaves work for the [`BackgroundAllocator`]; costs a write into memory. To be called after
-    /// every sync. True if that has something to do. Without it the same happens, all at once, when a segment is
-    /// full.
+    /// Marks the last batch as synced and queues work for the [`BackgroundAllocator`], at the cost
+    /// of a write to the page cache. Call it after every sync. Returns whether the allocator has
+    /// work. Without it, the writer does that work synchronously when a segment is full.
     pub fn tidy(&mut self) -> Result<bool, WalError> {
         self.check_usable()?;
         let marked = self.mark();
@@ -257,7 +258,7 @@ impl<D: Disk> WriteAheadLog<D> {
             if half_full {
                 self.segments.want(tail.sequence + 1);
             }
-            // The first segment of a log that may stay small begins without.
+            // The log may stay small, so it gets no reserve until its first segment is half full.
             if half_full || tail.sequence > 1 {
                 self.segments.want_reserve();
             }
@@ -265,8 +266,9 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(self.segments.has_work())
     }
 
-    /// [`WriteAheadLog::tidy`], and a step of the allocator: for callers without a thread for it. True if there is more to
-    /// do. [`WalError::DiskFull`]: as of [`BackgroundAllocator::step`].
+    /// Runs [`WriteAheadLog::tidy`] and one allocator step, for callers without a background
+    /// thread. Returns whether more work remains. For [`WalError::DiskFull`], see
+    /// [`BackgroundAllocator::step`].
     pub fn housekeep(&mut self) -> Result<bool, WalError> {
         if !self.tidy()? {
             return Ok(false);
@@ -275,14 +277,14 @@ impl<D: Disk> WriteAheadLog<D> {
         self.noting(stepped)
     }
 
-    /// Deletes what is kept for reuse beyond the reserve: the disk is full, and others need the space.
+    /// Deletes the spare segments beyond the reserve, to free space on a full disk.
     pub fn give_back_spares(&mut self) -> Result<(), WalError> {
         self.check_usable()?;
         let given = self.segments.give_back();
         self.noting(given)
     }
 
-    /// What makes segments ready and puts them away, for a thread beside the writer's.
+    /// The segment allocator, for use by a background thread.
     pub fn background_allocator(&self) -> BackgroundAllocator<D> {
         BackgroundAllocator::new(Arc::clone(&self.segments))
     }
@@ -304,12 +306,12 @@ impl<D: Disk> WriteAheadLog<D> {
         }
     }
 
-    /// Writes behind the last batch that it was synced, so that its decay is not taken for a torn write, and behind the
-    /// segment before that there is a later one, so that its loss is noticed. Not synced: it costs a write into memory. Where
-    /// a full disk does not take it, there is none yet.
+    /// Writes a mark after the last batch, so that its corruption is not mistaken for a torn write,
+    /// and one at the end of the previous segment, so that the loss of the tail segment is
+    /// detected. Marks are not synced. On a full disk they are left for a later call.
     fn mark(&mut self) -> Result<(), WalError> {
         let number = self.next_batch - 1;
-        // A segment whose first batch is not synced is not there yet.
+        // A segment counts only once its first batch is synced.
         let Some(tail) = self.tail.as_ref().filter(|tail| tail.offset > 0) else {
             return Ok(());
         };
@@ -368,7 +370,7 @@ impl<D: Disk> WriteAheadLog<D> {
         let padded = self.buffer.len().next_multiple_of(BATCH_ALIGNMENT);
         let needed = (padded + MARK_BYTES) as u64;
         match &mut self.tail {
-            // Begun by this batch, which the disk did not take; it may have grown since.
+            // This batch began the segment, but its write failed; it may have grown since.
             Some(tail) if tail.offset == 0 => {
                 if needed > tail.len {
                     extend(&*tail.file, &path(&self.dir, tail.sequence), needed)?;
@@ -393,7 +395,8 @@ impl<D: Disk> WriteAheadLog<D> {
         let path = path(&self.dir, tail.sequence);
         let offset = tail.offset;
         if let Err(source) = tail.file.write_all_at(&self.buffer, offset) {
-            // Should the disk be full, more records may follow these before it is written again.
+            // After a full disk, more records may be appended before the retry, so remove the
+            // padding.
             self.buffer.truncate(unpadded);
             self.refused_at_tail = true;
             return Err(WalError::taking_space("write", &path)(source));
@@ -413,8 +416,8 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Moves to the next segment: the batch gets its header and every group's state and start before it, so
-    /// that no older segment is needed for them.
+    /// Switches to the next segment. The batch is prefixed with the segment header and every
+    /// group's state and start, so that these do not depend on older segments.
     fn begin_segment(&mut self) -> Result<(), WalError> {
         self.withdraw_refused_batch()?;
         self.free_segments();
@@ -440,7 +443,7 @@ impl<D: Disk> WriteAheadLog<D> {
         self.buffer = buffer;
         self.records += carried;
         self.finished = self.tail.take().and_then(|tail| {
-            // It may not in one that was written before there were marks.
+            // A segment from a release without marks may have no room for one.
             let mark_fits = tail.offset + MARK_BYTES as u64 <= tail.len;
             mark_fits.then_some(FinishedSegment {
                 sequence: tail.sequence,
@@ -457,8 +460,8 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Makes sure that a batch which goes to the next segment, as it has grown since a full disk refused it, does not stand
-    /// at the end of this one, too: after a crash the second would look like damage.
+    /// Erases a batch that failed on a full disk and has since outgrown this segment. If it
+    /// appeared in both segments, recovery would report corruption.
     fn withdraw_refused_batch(&mut self) -> Result<(), WalError> {
         if let Some(tail) = self.tail.as_ref().filter(|_| self.refused_at_tail) {
             let path = path(&self.dir, tail.sequence);
@@ -471,7 +474,7 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Shows readers the batch just synced.
+    /// Makes the batch that was just synced visible to readers.
     fn publish(&mut self, body_at: usize, offset: u64) {
         let tail = self.tail.as_ref().expect("it was written to");
         let segment = u32::try_from(tail.sequence).expect("sequences stay below 2^32");
@@ -498,8 +501,8 @@ impl<D: Disk> WriteAheadLog<D> {
         }
     }
 
-    /// Gives the oldest segments to the allocator, as far as no group needs them: what their states and starts are is in the
-    /// segment in use, once its first batch is synced.
+    /// Passes the oldest segments that no group needs to the allocator. The tail segment has all
+    /// states and starts once its first batch is synced.
     fn free_segments(&mut self) {
         let Some(tail) = self.tail.as_ref().filter(|tail| tail.offset > 0) else {
             return;

@@ -1,4 +1,4 @@
-//! What is known of a damaged log, and what can be done with it.
+//! Tests of detecting corruption and of recovering from it.
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn open_held(
     WriteAheadLog::open_examined(examine(disk), options(), &held(index))
 }
 
-/// The first entry whose record stands in a segment.
+/// The first entry stored in a segment.
 fn first_entry_of(disk: &SimulatedDisk, sequence: u64) -> u64 {
     let bytes = bytes_of(disk, &segment(sequence));
     let at = bytes.windows(6).position(|it| it == b"entry ").unwrap();
@@ -191,7 +191,7 @@ fn dropping_a_damaged_beginning_is_continued_after_a_crash_at_any_point() {
         let fourth = first_entry_of(&disk, 4);
         disk.corrupt(&segment(1), 200, 1);
         disk.corrupt(&segment(3), 200, 1);
-        // The crash takes what comes after some number of syncs.
+        // Fail one of the first syncs, and then crash.
         disk.fail_sync_after(seed % 3);
         drop(open_held(&disk, fourth - 1));
         disk.crash();
@@ -219,7 +219,7 @@ fn lost_newest_segments_are_damage() {
     for lost in [&[4][..], &[3, 4], &[2, 3, 4]] {
         let disk = SimulatedDisk::new(1);
         several_segments(&disk, 4);
-        // One in waiting may stand behind them.
+        // A preallocated segment may follow them.
         disk.remove_file(&segment(5)).ok();
         for sequence in lost {
             disk.remove_file(&segment(*sequence)).unwrap();
@@ -232,7 +232,7 @@ fn lost_newest_segments_are_damage() {
     }
 }
 
-/// A log of three segments that says `log_id`.
+/// A log of at least three segments with the given `log_id`.
 fn several_segments_of(disk: &SimulatedDisk, log_id: u64) {
     let options = Options {
         log_id,
@@ -311,7 +311,7 @@ fn a_missing_segment_in_the_middle_is_treated_like_a_damaged_one() {
     assert_eq!(recovered.groups[&1].start.index, third - 1);
 }
 
-/// A suffix that only says where the log begins does not say where it ends.
+/// A suffix with only state and start records does not determine the last entry.
 #[test]
 fn an_end_that_nothing_after_the_damage_tells_is_not_guessed() {
     let disk = SimulatedDisk::new(1);

@@ -1,4 +1,4 @@
-//! A full disk: what is buffered stays, what was synced is safe, and the log goes on when there is space again.
+//! On a full disk, buffered and synced records are kept, and the log resumes when space is freed.
 
 use super::*;
 
@@ -54,7 +54,7 @@ fn a_batch_that_finds_the_disk_full_stays_buffered_and_is_written_later() {
     let durable = write_until_full(&mut log, 1);
     assert!(durable > 4, "the segment in use is filled");
     assert!(log.is_dirty());
-    // More comes meanwhile.
+    // Append more while the disk is full.
     append(&mut log, durable + 2, "more");
     assert!(log.sync().unwrap_err().is_disk_full());
     assert!(log.reader().read(1, durable + 1, 1).unwrap().is_empty());
@@ -75,7 +75,7 @@ fn a_crash_on_a_full_disk_loses_only_what_was_not_synced() {
         let durable = write_until_full(&mut log, 1);
         drop(log);
         disk.crash();
-        // It starts on the full disk.
+        // The log opens on a full disk.
         let (mut log, recovered) = open(&disk);
         assert_eq!(recovered.groups[&1].entries.len() as u64, durable);
         disk.limit_capacity(None);
@@ -113,7 +113,7 @@ fn a_full_disk_is_met_with_a_segment_in_reserve() {
         log.sync().unwrap();
         assert!(log.housekeep().unwrap_err().is_disk_full());
     }
-    // Entries are superseded, and segments freed: the reserve is there again.
+    // Removing entries frees segments, which restores the reserve.
     append_synced(&mut log, last, "superseded");
     let start = Start {
         index: last,
@@ -135,7 +135,7 @@ fn a_write_that_finds_the_disk_full_is_written_again_and_not_believed_before() {
     for seed in 0..60 {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk);
-        // Up to the first batch of a segment, which brings its header with it, and others.
+        // Vary the failing batch, to include the first of a segment, which carries the header.
         let before = seed % 14 + 1;
         for index in 1..=before {
             append_synced(&mut log, index, &text());
@@ -151,7 +151,7 @@ fn a_write_that_finds_the_disk_full_is_written_again_and_not_believed_before() {
             drop(log);
             disk.kill_process();
             let (_, recovered) = open(&disk);
-            // Where nothing but padding was missing, it is there.
+            // The batch survives if only its padding was missing.
             let found = recovered.groups[&1].entries.len() as u64;
             assert!(found == before || found == before + 1 && recovered.torn_tail.is_none());
             continue;
@@ -171,11 +171,11 @@ fn a_batch_that_a_full_disk_refused_stands_in_one_segment_only() {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk);
         append_synced(&mut log, 1, "one");
-        // All of it but its padding may be there.
+        // The failed write may store everything but the padding.
         append(&mut log, 2, &"short"[..seed as usize % 6]);
         disk.fill_in_write_after(0);
         assert!(log.sync().unwrap_err().is_disk_full());
-        // With this it fits the next segment only.
+        // Grow the batch so that it fits only the next segment.
         append(
             &mut log,
             3,
@@ -241,7 +241,7 @@ fn a_short_write_is_fatal_and_cut_at_the_next_start() {
         drop(log);
         disk.kill_process();
         let (mut log, recovered) = open(&disk);
-        // Where nothing but padding was missing, it is there.
+        // The batch survives if only its padding was missing.
         let found = recovered.groups[&1].entries.len();
         assert!(found == 1 || recovered.torn_tail.is_none());
         cut += usize::from(found == 1);
@@ -273,7 +273,7 @@ fn a_read_that_fails_is_told_and_the_log_is_left_as_it_is() {
     assert_eq!(bytes_around(&disk), before);
 }
 
-/// What of the first segment can still be read.
+/// The first segment's sectors; `None` for unreadable ones.
 fn bytes_around(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
     let file = disk.open(&segment(1), OpenOptions::default()).unwrap();
     let sectors = 0..file.len().unwrap() / 512;

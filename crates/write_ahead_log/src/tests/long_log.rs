@@ -1,4 +1,4 @@
-//! Logs that are opened by their end, with the older segments indexed afterwards.
+//! Tests of opening a log from its newest segments and indexing the older ones later.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! Random histories against a simple model: after any crash the log is what the last sync made of it, or what
-//! the sync that was cut short would have made of it; nothing between.
+//! Model-based tests with random histories. After any crash, the log has the state of either the
+//! last completed sync or the interrupted one.
 
 use super::*;
 
@@ -26,7 +26,7 @@ enum Step {
     FailingSync,
     CrashInSync,
     Housekeep,
-    /// So much disk space is left, until [`Step::FreeSpace`].
+    /// Limits the free disk space, until [`Step::FreeSpace`].
     Fill {
         free_bytes: u16,
     },
@@ -64,16 +64,17 @@ fn step() -> impl Strategy<Value = Step> {
 
 type State = BTreeMap<u64, RecoveredGroup>;
 
-/// The log under test; what is synced; what is buffered on top.
+/// The log under test, and models of its synced and buffered states.
 struct Run {
     disk: SimulatedDisk,
     log: Option<WriteAheadLog<SimulatedDisk>>,
     synced: State,
     buffered: State,
-    /// A sync failed: the disk has either.
+    /// A sync failed, so the disk may hold either state.
     in_doubt: bool,
-    /// What each sync since the last success would have made durable, had the disk not been full: of a short write only padding
-    /// may be missing, and a later try that a crash cuts short may leave an earlier one's as it was.
+    /// The state of each sync that hit a full disk since the last success. Any of them may be
+    /// recovered: a short write may lack only padding, and an interrupted retry may leave an
+    /// earlier attempt intact.
     attempted: Vec<State>,
     counter: u32,
 }
@@ -110,7 +111,7 @@ impl Run {
         }
     }
 
-    /// Each entry tells its history, half of it compressible.
+    /// A payload derived from a counter; every other one is compressible.
     fn payload(&mut self, len: u16) -> Vec<u8> {
         self.counter += 1;
         let counter = self.counter;
@@ -259,7 +260,7 @@ impl Run {
         );
         let mut attempted = self.attempted.drain(..).map(without_empty);
         if attempted.any(|attempted| found == attempted) {
-            // It is as if the sync had been cut short by the crash.
+            // Equivalent to a sync that the crash interrupted.
         } else if self.in_doubt {
             assert!(
                 found == synced || found == buffered,

@@ -249,7 +249,7 @@ fn replicates_results(database: &Database) -> bool {
     database.node.status().feature_level >= FEATURE_LEVEL_RESULTS
 }
 
-/// What a proposal does when it names a locked document.
+/// The behavior of a proposal that touches a locked document.
 #[derive(Clone, Copy)]
 enum OnLock {
     /// Returns at once. Only such a proposal can be restricted to a term.

@@ -14,7 +14,7 @@ use super::column;
 const ROWS_MAX: usize = 100_000;
 /// Bounds the memory and the work of unpacking one bucket.
 const UNPACKED_BYTES_MAX: usize = 128 << 20;
-/// What a row of a column is charged, with or without a value.
+/// The bytes charged for each row of a column, with or without a value.
 const CELL_BYTES: usize = 8;
 
 /// The measurements that are being assembled, column by column.

@@ -1,7 +1,7 @@
-//! What an applied command has changed, told document by document: for those who watch. Follows from
-//! the log and the state alone, so every member tells the same.
+//! Change records: the per-document changes of an applied command, for change streams. They depend
+//! only on the log and the state, so they are identical on every member.
 //!
-//! One applied entry gives one record, which this crate alone reads and writes:
+//! Each applied entry produces one record, whose format is private to this crate:
 //!
 //! ```text
 //! version u8 · time i64 · [cluster times, in version 2]
@@ -30,7 +30,7 @@ pub use index_modification::IndexModification;
 pub(crate) use pending::{PendingEvent, PendingEvents};
 
 const VERSION: u8 = 1;
-/// Written once the cluster's clock runs.
+/// Written once the cluster clock has started.
 const VERSION_WITH_TIMES: u8 = 2;
 /// Before the third edition, paths in an update's difference had no budget. Such entries keep their
 /// results until the record has this size, which is twice what an event can deliver.
@@ -38,35 +38,35 @@ const UNBUDGETED_RECORD_BYTES: usize = 32 << 20;
 /// Holds the header and the event of a typical update, so that its record is allocated once.
 const SMALL_RECORD_BYTES: usize = 256;
 
-/// What one entry of the log has changed.
+/// The changes made by one log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangedEntry {
-    /// When the command was planned, milliseconds since the epoch; of a command that does not say
-    /// it, when the last one before it was.
+    /// The command's planning time, in milliseconds since the epoch. A command without one inherits
+    /// that of the last command that had one.
     pub time_ms: i64,
     /// `None` before the cluster's clock started; the entry's time is then its log index.
     pub times: Option<ChangeTimes>,
-    /// The transaction whose end this is.
+    /// The transaction that this entry commits.
     pub transaction: Option<SessionStamp>,
-    /// In the order in which they happened.
+    /// In execution order.
     pub changes: Vec<Change>,
 }
 
 /// One change.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Change {
-    /// The collection; of a dropped database, its name alone.
+    /// The collection; only the database name for a dropped database.
     pub namespace: Namespace,
-    /// The id that clients see of it.
+    /// The collection's client-visible UUID.
     pub uuid: [u8; 16],
-    /// What became of it or of its document.
+    /// The type of change and its payload.
     pub kind: ChangeKind,
 }
 
-/// What happened.
+/// The type of a change and its payload.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ChangeKind {
-    /// A document was put in.
+    /// A document was inserted.
     Insert {
         /// The document.
         document: RawDocumentBuf,
@@ -75,58 +75,58 @@ pub enum ChangeKind {
     Update {
         /// Its `_id`.
         id: RawBson,
-        /// Which, and how.
+        /// The changed fields.
         difference: UpdateDescription,
-        /// The document before and after, where the collection keeps them.
+        /// The pre-image and post-image, if the collection records images.
         images: Option<Box<(RawDocumentBuf, RawDocumentBuf)>>,
     },
-    /// A document took another's place.
+    /// A document was replaced.
     Replace {
-        /// The new one.
+        /// The replacement.
         document: RawDocumentBuf,
-        /// The old one, where the collection keeps it.
+        /// The pre-image, if the collection records images.
         before: Option<RawDocumentBuf>,
     },
     /// A document was removed.
     Delete {
         /// Its `_id`.
         id: RawBson,
-        /// The document, where the collection keeps it.
+        /// The pre-image, if the collection records images.
         before: Option<RawDocumentBuf>,
     },
-    /// The collection is new.
+    /// The collection was created.
     Create {
         /// Its options.
         options: RawDocumentBuf,
     },
-    /// The collection has other options.
+    /// The collection's options were modified.
     Modify {
-        /// All that it has.
+        /// All options after the change.
         options: RawDocumentBuf,
-        /// All that it had.
+        /// All options before the change.
         before: RawDocumentBuf,
-        /// What changed in one of its indexes.
+        /// The change to one of its indexes, if any.
         index: Option<Box<IndexModification>>,
     },
-    /// The collection is gone.
+    /// The collection was dropped.
     Drop,
-    /// The database is gone, after its collections.
+    /// The database was dropped; follows the drops of its collections.
     DropDatabase,
-    /// The collection has another name.
+    /// The collection was renamed.
     Rename {
-        /// The new one.
+        /// The new name.
         to: Namespace,
-        /// The collection that had it before.
+        /// The UUID of the target collection that the rename dropped.
         dropped: Option<[u8; 16]>,
     },
-    /// The collection has more indexes.
+    /// Indexes were created.
     CreateIndexes {
-        /// Those that are new.
+        /// Their specifications.
         indexes: Vec<RawDocumentBuf>,
     },
-    /// The collection has fewer indexes.
+    /// Indexes were dropped.
     DropIndexes {
-        /// Those that are gone.
+        /// Their specifications.
         indexes: Vec<RawDocumentBuf>,
     },
 }
@@ -151,10 +151,10 @@ mod kind {
     pub(super) const MODIFY_INDEX: u8 = 13;
 }
 
-/// How many changes of each sort an entry has made.
+/// The number of changes that an entry made, by type.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ChangeCounts {
-    /// Documents put in.
+    /// Documents inserted.
     pub inserted: u64,
     /// Documents changed or replaced.
     pub updated: u64,
@@ -180,13 +180,13 @@ impl ChangeCounts {
     }
 }
 
-/// The changes of the command that is being applied, as they are written down.
+/// Builds the change record of the command that is being applied.
 pub(crate) struct ChangeRecord {
     output: Output,
     edition: Edition,
-    /// Of what is in it.
+    /// Counts of the changes recorded so far.
     pub counts: ChangeCounts,
-    /// The collection that the last change was in.
+    /// The id of the last change's collection.
     collection: Option<u32>,
     transaction: Option<SessionStamp>,
     /// Set while a statement of an open transaction is evaluated; receives its events instead.
@@ -247,7 +247,7 @@ impl ChangeRecord {
         }
     }
 
-    /// The changes are those of a transaction.
+    /// Marks the record as a transaction's commit.
     pub(crate) fn of_transaction(&mut self, session: SessionStamp) {
         self.transaction = Some(session);
     }
@@ -377,7 +377,7 @@ impl ChangeRecord {
         output.namespace(to);
         let uuid = dropped.map(|dropped| dropped.uuid);
         output.optional(uuid, |output, uuid| output.bytes.extend_from_slice(&uuid));
-        // What follows is about the new name.
+        // Later changes must carry the new name.
         self.collection = None;
     }
 
@@ -399,7 +399,7 @@ impl ChangeRecord {
         }
     }
 
-    /// The record, if anything has changed.
+    /// The encoded record; empty if nothing changed.
     pub(crate) fn finish(self, time_ms: i64, times: Option<ChangeTimes>) -> Vec<u8> {
         if self.output.bytes.is_empty() {
             return Vec::new();
@@ -465,14 +465,14 @@ fn read_difference(input: &mut Input<'_>) -> Result<Difference, DecodeError> {
 }
 
 impl ChangedEntry {
-    /// When the command of a record was planned, without the rest.
+    /// Decodes only the planning time of a record.
     pub fn time_ms(record: &[u8]) -> Option<i64> {
         let mut input = Input::new(record);
         input.u8("version").ok()?;
         input.i64("time").ok()
     }
 
-    /// Reads a record that [`crate::StateMachine::changes`] gave.
+    /// Decodes a record returned by [`crate::StateMachine::changes`].
     pub fn decode(mut record: &[u8]) -> Result<ChangedEntry, DecodeError> {
         let mut decoder = ChangeDecoder::new(&mut record)?;
         let mut changes = Vec::new();

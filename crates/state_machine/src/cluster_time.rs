@@ -111,7 +111,7 @@ impl Clock {
         })?))
     }
 
-    /// Whether [`Clock::at`] knows this index, given that it is applied.
+    /// Whether [`Clock::at`] is valid for `index`, which must be applied.
     pub(crate) fn covers(&self, index: u64) -> bool {
         self.0.is_none_or(|stored| stored.index <= index)
     }

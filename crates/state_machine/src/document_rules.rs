@@ -1,5 +1,5 @@
-//! What a collection's options do to a document that is written: generated fields and required
-//! ones. Pure functions, shared by the leader's evaluation and the replay of old entries.
+//! Applies a collection's generated and required fields to a written document. Pure functions,
+//! shared by the leader's evaluation and the replay of old entries.
 
 use bson::raw::CString;
 use bson::{DateTime, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
@@ -27,7 +27,7 @@ impl Rules {
         Ok(document)
     }
 
-    /// Sets the time of the update, and keeps the creation time and the number of `before`.
+    /// Sets the update time, and keeps the creation time and the auto-increment value of `before`.
     pub(crate) fn stamp_replaced(
         &self,
         before: &RawDocument,
@@ -74,8 +74,8 @@ impl Rules {
 }
 
 impl Sequence {
-    /// Gives the number `next` to a document that has none. A number that the document brings moves
-    /// the sequence past it. Also returns the sequence's next number, if that changes.
+    /// Assigns `next` to a document without an auto-increment value. An explicit value advances the
+    /// sequence past it. Also returns the sequence's next value, if that changes.
     pub(crate) fn number(
         &self,
         document: RawDocumentBuf,
@@ -99,7 +99,7 @@ impl Sequence {
         Ok((document, advanced.transpose()?))
     }
 
-    /// The number that a document brings, if it is valid.
+    /// The document's explicit auto-increment value, if it is an integer.
     pub(crate) fn number_of(&self, document: &RawDocument) -> Option<i64> {
         let number = field(document, &self.field)?;
         number.as_i64().or(number.as_i32().map(i64::from))
@@ -134,7 +134,7 @@ fn time(now_ms: i64) -> RawBsonRef<'static> {
     RawBsonRef::DateTime(DateTime::from_millis(now_ms))
 }
 
-/// The document with a field of this value: in the place it has, or at the end.
+/// Sets a field, in place if it exists and otherwise at the end.
 fn with_field(
     document: &RawDocument,
     name: &str,
@@ -161,7 +161,7 @@ fn missing(required: &[String], document: &RawDocument, first: &str) -> RawDocum
     schema.append(bson::raw::cstr!("required"), names);
     let mut filter = bson::RawDocumentBuf::new();
     filter.append(bson::raw::cstr!("$jsonSchema"), schema);
-    // A null is there for a schema, but not for us.
+    // `$jsonSchema` treats a null field as present, so it cannot explain this failure.
     match field(document, first) {
         Some(_) => {
             let mut details = RawDocumentBuf::new();

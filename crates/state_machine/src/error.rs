@@ -1,12 +1,12 @@
-//! The deterministic failures: the same on every member, part of a reply. The server maps them to
-//! wire numbers.
+//! Deterministic errors: identical on every member and part of the reply. The server maps them to
+//! MongoDB error codes.
 
 use bson::RawDocumentBuf;
 use document::DocumentError;
 
 use crate::catalog::Namespace;
 
-/// A command, or one of its statements, was refused. The same on every replica that applies it.
+/// A command, or one of its statements, was rejected. Identical on every member that applies it.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum CommandError {
     /// Another document holds a unique index's key.
@@ -27,10 +27,10 @@ pub enum CommandError {
     /// The collection does not exist.
     #[error("ns not found: {namespace}")]
     NamespaceNotFound {
-        /// What was looked for.
+        /// The missing collection.
         namespace: Namespace,
     },
-    /// The collection exists already, and not as asked for.
+    /// The collection already exists, with a definition other than the requested one.
     #[error("Collection {namespace} already exists.")]
     NamespaceExists {
         /// The name that is taken.
@@ -47,7 +47,8 @@ pub enum CommandError {
         /// The name that it has now, if it still exists.
         renamed_to: Option<Namespace>,
     },
-    /// The collection that `$out` was to replace has another definition now (MongoDB's 125).
+    /// The definition of the target collection of `$out` changed during the operation (MongoDB's
+    /// 125).
     #[error("{what} of target collection {namespace} changed during processing.")]
     TargetChanged {
         /// The target.
@@ -55,36 +56,36 @@ pub enum CommandError {
         /// The part that differs.
         what: &'static str,
     },
-    /// The name is not acceptable.
+    /// The namespace is invalid.
     #[error("Invalid namespace specified '{namespace}': {reason}")]
     InvalidNamespace {
         /// The name.
         namespace: Namespace,
-        /// What is wrong with it.
+        /// The rule that it violates.
         reason: &'static str,
     },
     /// An index exists under another name or with other options (MongoDB's 85).
     #[error("{message}")]
     IndexOptionsConflict {
-        /// What collides with what.
+        /// Describes the conflict.
         message: String,
     },
     /// An index of this name exists with another key or other options (MongoDB's 86).
     #[error("{message}")]
     IndexKeySpecsConflict {
-        /// What collides with what.
+        /// Describes the conflict.
         message: String,
     },
     /// The index does not exist.
     #[error("{message}")]
     IndexNotFound {
-        /// What was looked for.
+        /// Identifies the missing index.
         message: String,
     },
     /// The index cannot be created as specified (MongoDB's 67).
     #[error("{message}")]
     CannotCreateIndex {
-        /// Why.
+        /// The reason.
         message: String,
     },
     /// An index that is to become unique has duplicates (MongoDB's 359).
@@ -95,25 +96,25 @@ pub enum CommandError {
     /// A field of an index specification is not known (MongoDB's 197).
     #[error("{message}")]
     InvalidIndexSpecificationOption {
-        /// Which.
+        /// Names the field.
         message: String,
     },
-    /// Known to MongoDB, not offered here.
+    /// A MongoDB feature that is not supported.
     #[error("{what} is not supported")]
     NotSupported {
-        /// What was asked for.
+        /// The feature.
         what: String,
     },
-    /// Options that do not go together or have the wrong shape (MongoDB's 72).
+    /// Incompatible or malformed options (MongoDB's 72).
     #[error("{message}")]
     InvalidOptions {
-        /// Why.
+        /// The reason.
         message: String,
     },
-    /// The operation makes no sense on this target (MongoDB's 20).
+    /// The operation is not allowed on this target (MongoDB's 20).
     #[error("{message}")]
     IllegalOperation {
-        /// Why.
+        /// The reason.
         message: String,
     },
     /// A retryable write carries a transaction number below the session's latest.
@@ -121,12 +122,12 @@ pub enum CommandError {
         "Retryable write with txnNumber {given} is prohibited on session because a newer retryable write with txnNumber {latest} has already started on this session."
     )]
     TransactionTooOld {
-        /// The number that came.
+        /// The request's transaction number.
         given: i64,
         /// The session's latest.
         latest: i64,
     },
-    /// Others have changed what a transaction wrote to (MongoDB's 112).
+    /// A concurrent write conflicts with the transaction (MongoDB's 112).
     #[error(
         "Write conflict in {namespace}: it was modified after this transaction began; run the transaction again"
     )]
@@ -134,7 +135,7 @@ pub enum CommandError {
         /// The collection.
         namespace: Namespace,
     },
-    /// The leader under which a transaction began leads no longer (MongoDB's 251).
+    /// The leader that ran the transaction lost its leadership (MongoDB's 251).
     #[error(
         "Transaction {0} was aborted: the member that ran it lost its leadership; run the transaction again"
     )]
@@ -142,7 +143,7 @@ pub enum CommandError {
     /// The collection's validator does not accept a document (MongoDB's 121).
     #[error("Document failed validation")]
     DocumentValidation {
-        /// The document's `_id` and what it does not satisfy.
+        /// The document's `_id` and the rules that it violates.
         info: RawDocumentBuf,
     },
     /// A view has no documents and no indexes of its own (MongoDB's 166).
@@ -151,13 +152,13 @@ pub enum CommandError {
         /// The view.
         namespace: Namespace,
     },
-    /// Views that read one another in a circle (MongoDB's 5).
+    /// View definitions form a cycle (MongoDB's 5).
     #[error("View cycle detected: {namespaces}")]
     ViewCycle {
-        /// From one to the next.
+        /// The views along the cycle.
         namespaces: String,
     },
-    /// Views on views on views (MongoDB's 165).
+    /// Views are nested too deeply (MongoDB's 165).
     #[error(
         "View depth limit exceeded; maximum depth is {}",
         crate::limits::VIEW_DEPTH_MAX
@@ -176,10 +177,10 @@ pub enum CommandError {
         /// The key's length.
         bytes: usize,
     },
-    /// Values, paths, filters or updates were at fault.
+    /// An invalid value, path, filter or update.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// The bytes of the command are not a command this version understands. Says where.
+    /// This version cannot decode the command.
     #[error("malformed command: {0}")]
     Malformed(#[from] crate::command::DecodeError),
 }

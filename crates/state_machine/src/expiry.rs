@@ -1,10 +1,9 @@
-//! Documents whose time has passed: found in the entries of indexes with `expireAfterSeconds`, on
-//! the leader, and named by their entries in a [`Command::ExpireDocuments`], which checks each
-//! again when it is applied.
+//! TTL expiry. The leader scans indexes with `expireAfterSeconds` and lists the expired entries in
+//! a [`Command::ExpireDocuments`]; apply checks each of them again.
 //!
-//! The time comes from the caller; nothing here looks at a clock. An entry is expired when its
-//! date, plus the index's seconds, is not after that time. Arrays have an entry per date, so the
-//! earliest decides; what is no date never expires.
+//! The caller supplies the time; this module reads no clock. An entry is expired when its date plus
+//! `expireAfterSeconds` is not after that time. An array has one entry per date, so its earliest
+//! date decides. Values other than dates never expire.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -17,14 +16,15 @@ use crate::catalog::{CollectionEntry, IndexEntry};
 use crate::keyspace;
 use crate::{Command, Snapshot};
 
-/// The keys of an index's entries that have expired.
+/// The key range of an index's expired entries.
 pub(crate) struct ExpiredKeys {
     from: Vec<u8>,
     to: Bound<Vec<u8>>,
 }
 
 impl ExpiredKeys {
-    /// Of `index` at a time in milliseconds since 1970; `None` if nothing in it ever expires.
+    /// The range as of `now_ms`, in milliseconds since the epoch; `None` unless `index` is a TTL
+    /// index.
     pub(crate) fn of(index: &IndexEntry, now_ms: i64) -> Option<ExpiredKeys> {
         let seconds = index.expire_after_seconds?;
         let [(_, direction)] = &index.fields[..] else {
@@ -64,13 +64,12 @@ pub struct ExpiredBatch {
     pub command: Command,
     /// How many entries it names.
     pub entries: usize,
-    /// The last of them: where the search goes on.
+    /// The key of the last entry, after which the scan resumes.
     pub last: Vec<u8>,
 }
 
 impl Snapshot {
-    /// The indexes whose documents expire, with their collections, in order of id. Those still
-    /// being built are left out.
+    /// The ready TTL indexes with their collections, ordered by index id.
     pub fn expiring_indexes(&self) -> Vec<(Arc<CollectionEntry>, Arc<IndexEntry>)> {
         let mut expiring = Vec::new();
         for collection in self.catalog().collections() {
@@ -96,7 +95,7 @@ impl Snapshot {
     /// most `limit` entries.
     ///
     /// # Errors
-    /// This machine's storage.
+    /// Fails on a local storage fault.
     pub fn find_expired(
         &self,
         index: &IndexEntry,

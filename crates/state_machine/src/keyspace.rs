@@ -1,8 +1,8 @@
-//! Where everything lies in the one ordered tree. A key starts with a byte that names its space:
+//! The key layout of the single ordered tree. The first byte of a key selects its key space:
 //!
 //! | space | key after the first byte | value |
 //! |---|---|---|
-//! | `0x01` sequences | collection id, u32 BE | the next number of a field that counts up |
+//! | `0x01` sequences | collection id, u32 BE | the next value of the auto-increment field |
 //! | | collection id, u32 BE · `c` | see [`crate::CappedWindow`] |
 //! | | collection id, u32 BE · `r` | the next record id |
 //! | `0x02` catalog | collection id, u32 BE | the collection's record |
@@ -20,14 +20,14 @@
 //!
 //! Encoded fields and `_id`s of more than [`KEY_BYTES_MAX`] bytes are stored [`shortened`].
 //!
-//! Ids of collections and indexes are never reused, so dropping is forgetting the id and reclaiming
-//! the range later. Counters follow the documents: an import computes them from what it has
-//! received.
+//! Collection and index ids are never reused, so a drop only removes the id from the catalog; its
+//! key range is reclaimed later. Counters are derived from the documents: an import recomputes
+//! them.
 //!
 //! The export matches on `KeySpace` and `MetaKey`, so a new space or meta key does not compile
 //! until snapshots and backups handle it.
 //!
-//! What scans, in another crate, call for every entry is marked for inlining.
+//! Functions that scans in other crates call for every entry are `#[inline]`.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -113,7 +113,7 @@ pub(crate) const SESSION_DETAILS: u8 = KeySpace::SessionDetails as u8;
 pub(crate) const DROPPED: u8 = KeySpace::Dropped as u8;
 pub(crate) const COUNTERS: u8 = KeySpace::Counters as u8;
 
-/// The prefix of an id's keys: space byte and id.
+/// The length of a key prefix: the key space byte and an id.
 pub const PREFIX_BYTES: usize = 5;
 
 fn prefix(space: KeySpace, id: u32) -> [u8; PREFIX_BYTES] {
@@ -150,7 +150,7 @@ pub fn stored_key(mut key: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// What all documents' keys of a collection start with.
+/// The key prefix of a collection's documents.
 pub fn documents_prefix(collection_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::Documents, collection_id)
 }
@@ -188,7 +188,7 @@ pub fn id_part(document_key: &[u8]) -> &[u8] {
     document_key.get(PREFIX_BYTES..).unwrap_or_default()
 }
 
-/// What all entries' keys of an index start with.
+/// The key prefix of an index's entries.
 pub fn index_prefix(index_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::IndexEntries, index_id)
 }
@@ -217,7 +217,7 @@ pub fn index_entry_value(unique: bool, id: &[u8]) -> Vec<u8> {
     }
 }
 
-/// An index entry taken apart.
+/// A decoded index entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexEntryParts<'a> {
     /// The encoded fields, [`shortened`].
@@ -226,7 +226,7 @@ pub struct IndexEntryParts<'a> {
     pub id: &'a [u8],
 }
 
-/// Takes an entry of an index apart; `None` if it is not one.
+/// Splits an index entry into its parts; `None` if it is malformed.
 #[inline]
 pub fn index_entry_parts<'a>(
     unique: bool,
@@ -307,7 +307,7 @@ pub(crate) fn session_key(lsid: &[u8]) -> Vec<u8> {
     key
 }
 
-/// Keys of the results of `lsid` that stand outside its record.
+/// The key of one of the session's results that are stored outside its record.
 pub(crate) fn session_detail_key(lsid: &[u8], sequence: u32) -> Vec<u8> {
     let mut key = Vec::with_capacity(6 + lsid.len());
     key.push(SESSION_DETAILS);
@@ -317,7 +317,7 @@ pub(crate) fn session_detail_key(lsid: &[u8], sequence: u32) -> Vec<u8> {
     key
 }
 
-/// What was dropped and waits for `Reclaim`.
+/// A dropped key range that awaits `Reclaim`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DroppedSpace {
     /// Documents and counters of a collection.
@@ -329,7 +329,7 @@ pub(crate) enum DroppedSpace {
 }
 
 impl DroppedSpace {
-    /// What all its keys start with.
+    /// The prefix of all its keys.
     pub(crate) fn prefix(self) -> [u8; PREFIX_BYTES] {
         match self {
             DroppedSpace::Collection(id) => documents_prefix(id),

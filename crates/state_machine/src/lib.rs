@@ -1,19 +1,20 @@
 //! The replicated command and its deterministic application: collections, indexes, retryable-write
 //! sessions and the catalog, over one versioned key-value tree whose version is the log index.
 //!
-//! - [`Command`] is what the log carries; [`StateMachine::apply`] is the only way state changes,
-//!   and gives the same [`Reply`] and the same bytes on every member that applies the same log.
-//! - [`Reader`] hands out [`Snapshot`]s: the state as of one log index, at the side of ongoing
-//!   application.
-//! - A [`Writer`] evaluates statements on the leader, and [`PendingWrites`] holds their results until
-//!   they are applied.
+//! - [`Command`] is the payload of a log entry. [`StateMachine::apply`] is the only way state
+//!   changes, and produces the same [`Reply`] and the same bytes on every member that applies the
+//!   same log.
+//! - [`Reader`] provides [`Snapshot`]s: the state as of one log index, readable concurrently with
+//!   apply.
+//! - A [`Writer`] evaluates statements on the leader, and [`PendingWrites`] holds their results
+//!   until they are applied.
 //! - [`Transaction`] is one client's snapshot with its own writes on top, on the leader.
-//! - [`ReadableState`] is what readers know of a state; planning and searching are theirs.
+//! - [`ReadableState`] is the read interface of a state; query planning is the caller's job.
 //!
-//! Two kinds of failure never mix: a [`CommandError`] is part of the reply and the same everywhere;
-//! a [`StorageFault`] is this machine's alone and means: stop.
+//! There are two separate kinds of failure: a [`CommandError`] is deterministic and part of the
+//! reply; a [`StorageFault`] is local to this member, which must stop.
 //!
-//! Not in here: clocks, randomness, the network, who leads, and wire error numbers.
+//! This crate knows nothing of clocks, randomness, the network, leadership or wire error codes.
 #![forbid(unsafe_code)]
 
 mod apply;

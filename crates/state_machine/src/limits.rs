@@ -11,7 +11,7 @@ pub const INDEXES_PER_COLLECTION_MAX: usize = 64;
 pub const NAMESPACE_BYTES_MAX: usize = 255;
 /// Bytes of a database name.
 pub const DATABASE_NAME_BYTES_MAX: usize = 63;
-/// Views on views, at most.
+/// Nesting depth of views.
 pub const VIEW_DEPTH_MAX: usize = 20;
 /// Fields of one compound index.
 pub const INDEX_FIELDS_MAX: usize = 32;
@@ -38,7 +38,7 @@ pub const TRANSACTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Bytes of pre-images that one transaction records, at most: they go into one history record.
 pub const TRANSACTION_PRE_IMAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of change events that one transaction holds besides the documents that it writes. This
-/// also bounds the number of its writes, which are applied while nothing else is.
+/// also bounds the number of its writes, which block all other entries while they are applied.
 pub const TRANSACTION_EVENT_BYTES_MAX: usize = 28 * 1024 * 1024;
 /// The fixed charge for each such event; more than its framing in the log entry.
 pub const TRANSACTION_BYTES_PER_EVENT: usize = 48;
@@ -49,7 +49,7 @@ pub const INDEX_ENTRIES_PER_DOCUMENT_MAX: usize = 100_000;
 pub const INDEX_BUILD_CHUNK_MAX: u32 = 1000;
 /// Documents that one `IndexBuildChunk` indexes at most from the third edition on.
 pub const SORTED_BUILD_CHUNK_MAX: u32 = 16_000;
-/// Keys that one `Reclaim` or `ExpireSessions` removes or looks at, at most. From command format 7
+/// Keys that one `Reclaim` or `ExpireSessions` removes or examines, at most. From command format 7
 /// on, `Reclaim` counts whole collections and indexes.
 pub const RECLAIM_KEYS_MAX: u32 = 2_000;
 /// Writes to its collection between planning and apply that a claim of format 6 is checked against.
@@ -70,9 +70,9 @@ pub const EXPORT_CHUNK_BYTES_MAX: usize = 256 * 1024;
 pub const SESSION_INLINE_BYTES_MAX: usize = 32 * 1024;
 /// Bytes of session records kept in memory per generation of the cache.
 pub const SESSION_CACHE_BYTES: usize = 4 * 1024 * 1024;
-/// Stack of a thread that evaluates filters, updates, expressions or pipelines: they go as deep as
-/// documents and commands are nested, and a stack that overflows ends the process. Only what is
-/// used takes memory. Nested pipelines may use one half, and the innermost one the other.
+/// Stack size of a thread that evaluates filters, updates, expressions or pipelines. They recurse
+/// as deeply as their input is nested, and a stack overflow aborts the process. Only touched pages
+/// take memory. Nested pipelines may use one half, and the innermost one the other.
 pub const STACK_BYTES: usize = 2 * query_language::aggregation::PIPELINE_STACK_BYTES_MAX;
 
 const _: () = assert!(KEY_BYTES_MAX < u16::MAX as usize / 2);

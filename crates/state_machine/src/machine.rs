@@ -1,9 +1,10 @@
-//! The state machine itself: one writer, driven by the log. Opens at the engine's durable version,
-//! applies entries one by one, and says what must become durable together with the memtable.
+//! The state machine: a single writer, driven by the log. It opens at the engine's durable version,
+//! applies entries one at a time, and writes the metadata that must become durable with the
+//! memtable.
 //!
-//! Duties of the host: entries come in log order without gaps, from `applied().index + 1` on;
-//! `before_rotate` is called directly before `Engine::rotate` or `Engine::flush_all`, between
-//! entries; after a [`StorageFault`] the machine is not used again.
+//! The host must apply entries in log order without gaps, from `applied().index + 1` on; call
+//! `before_rotate` between entries, directly before `Engine::rotate` or `Engine::flush_all`; and
+//! stop using the machine after a [`StorageFault`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,10 +29,10 @@ use crate::transaction::WriteSet;
 const FORMAT_VERSION: u8 = 1;
 /// The same record, followed by the checksum.
 const FORMAT_VERSION_OF_CHECKSUM: u8 = 2;
-/// How often the engine is told which versions may go.
+/// The number of log entries between releases of old versions to the engine.
 const RELEASE_INTERVAL: u64 = 256;
 
-/// The position up to which the state includes the log, and the membership as of it.
+/// The last applied log entry, and the membership as of that entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AppliedPosition {
     /// The last applied log index; 0 before the first.
@@ -40,7 +41,7 @@ pub struct AppliedPosition {
     pub term: u64,
     /// The latest membership applied, opaque here; empty before the first.
     pub membership: Vec<u8>,
-    /// Of all writes up to `index`; `None` before the first entry of command format 7.
+    /// The checksum of all writes up to `index`; `None` before the first entry of command format 7.
     pub checksum: Option<Checksum>,
 }
 
@@ -77,18 +78,17 @@ pub struct StateMachine {
     dirty_counters: BTreeSet<u32>,
     /// The log index at which the applied record was last written.
     meta_written_at: u64,
-    /// What the last entry has changed.
+    /// The change record of the last entry.
     changes: Vec<u8>,
     change_counts: ChangeCounts,
-    /// When the last command was planned that says it.
+    /// The planning time of the last command that had one.
     planned_ms: i64,
-    /// What the last entry wrote, if [`StateMachine::track_writes`] asked for it.
+    /// The write set of the last entry, if [`StateMachine::track_writes`] requested it.
     written: Option<WriteSet>,
 }
 
 impl StateMachine {
-    /// Takes up where the engine's durable state ends. The next entry to apply is `applied().index
-    /// + 1`.
+    /// Opens at the engine's durable version. The next entry to apply is `applied().index + 1`.
     pub fn open(engine: Arc<dyn Engine>) -> Result<StateMachine, StorageFault> {
         let durable = engine.durable_version().unwrap_or(0);
         let record = engine.get(&keyspace::applied_key(), durable)?;
@@ -132,7 +132,7 @@ impl StateMachine {
         self.validation_warning.as_ref()
     }
 
-    /// How far the log is applied.
+    /// The applied position.
     pub fn applied(&self) -> AppliedPosition {
         AppliedPosition {
             index: self.applied.index,
@@ -233,31 +233,31 @@ impl StateMachine {
         Ok(reply)
     }
 
-    /// Passes an entry that holds no command.
+    /// Applies an entry that holds no command.
     pub fn apply_noop(&mut self, index: u64, term: u64) {
         self.advance(index, term);
         self.pass();
     }
 
-    /// Passes a membership entry; the bytes come back from [`StateMachine::applied`].
+    /// Applies a membership entry; [`StateMachine::applied`] returns its bytes from then on.
     pub fn apply_membership(&mut self, index: u64, term: u64, membership: &[u8]) {
         self.advance(index, term);
         self.applied.membership = membership.into();
         self.pass();
     }
 
-    /// What the entry has changed that was applied last, as [`crate::ChangedEntry`] reads it; empty if
-    /// nothing that can be watched. The same on every member.
+    /// The change record of the last applied entry, which [`crate::ChangedEntry`] decodes; empty if
+    /// the entry has no change events. Identical on every member.
     pub fn changes(&self) -> &[u8] {
         &self.changes
     }
 
-    /// Records what the next entry writes, for [`StateMachine::take_written`].
+    /// Tracks the write set of the next entry, for [`StateMachine::take_written`].
     pub fn track_writes(&mut self) {
         self.written = Some(WriteSet::default());
     }
 
-    /// What the last entry wrote, if it was tracked. Stops tracking.
+    /// The write set of the last entry, if it was tracked. Stops tracking.
     pub fn take_written(&mut self) -> Option<WriteSet> {
         self.written.take()
     }
@@ -267,22 +267,21 @@ impl StateMachine {
         self.change_counts
     }
 
-    /// When the last command was planned that says it, milliseconds since the epoch; 0 before the
-    /// first since the start, unless [`StateMachine::planned_before`] has told.
+    /// The planning time of the last command that had one, in milliseconds since the epoch. It is 0
+    /// after opening, unless [`StateMachine::planned_before`] has restored it.
     pub fn planned_ms(&self) -> i64 {
         self.planned_ms
     }
 
-    /// When the last command was planned that was applied before the start: the engine does not
-    /// keep it, but the log does. Commands that do not say when they were planned have it from
-    /// there.
+    /// Restores the last planning time from before a restart, which is in the log but not in the
+    /// engine. Commands without a planning time inherit it.
     pub fn planned_before(&mut self, planned_ms: i64) {
         self.planned_ms = planned_ms;
     }
 
-    /// Writes, at the applied index, what has to become durable with the memtable: the applied
-    /// position and the counters that changed. To be followed by the engine's `rotate` or
-    /// `flush_all` before the next entry.
+    /// Writes the applied position and the changed counters at the applied index, so that they
+    /// become durable with the memtable. The engine's `rotate` or `flush_all` must follow before
+    /// the next entry.
     pub fn before_rotate(&mut self) {
         let index = self.applied.index;
         if index == self.meta_written_at {
@@ -310,7 +309,7 @@ impl StateMachine {
         self.applied.index != self.meta_written_at && self.engine.wants_rotation()
     }
 
-    /// The reading side.
+    /// A handle for concurrent reads.
     pub fn reader(&self) -> Reader {
         Reader::new(self.shared.clone())
     }

@@ -1,4 +1,4 @@
-//! What applying a command gives back. Deterministic: every member computes the same reply.
+//! The replies to applied commands. Deterministic: every member computes the same reply.
 
 use bson::{Bson, RawBson, RawDocumentBuf};
 
@@ -11,13 +11,13 @@ pub enum Reply {
     Write(WriteReply),
     /// Of [`crate::Command::Results`].
     Results(ResultsReply),
-    /// Of commands on the catalog.
+    /// Of catalog commands.
     Catalog(CatalogReply),
     /// Of [`crate::Command::ExpireSessions`].
     SessionsExpired {
-        /// Sessions forgotten.
+        /// Sessions removed.
         expired: u32,
-        /// Where to go on; `None` when all were looked at.
+        /// The position to resume from; `None` once all sessions were examined.
         next: Option<Vec<u8>>,
     },
     /// Of [`crate::Command::Reclaim`].
@@ -30,18 +30,18 @@ pub enum Reply {
         /// Documents deleted.
         deleted: u32,
     },
-    /// Of [`crate::Command::CommitTransaction`]: all that it wrote is in.
+    /// Of [`crate::Command::CommitTransaction`]: all of its writes were applied.
     Committed,
     /// Of [`crate::Command::DrawNumbers`].
     NumbersDrawn {
-        /// The first of them; `None` where nothing is counted.
+        /// The first reserved value; `None` if the collection has no auto-increment field.
         first: Option<i64>,
     },
     /// Of [`crate::Command::SetClock`].
     ClockSet,
     /// Of [`crate::Command::ScanForArrays`].
     ArraysScanned,
-    /// The command as a whole was refused; nothing changed.
+    /// The whole command was rejected; nothing changed.
     Failed(CommandError),
 }
 
@@ -78,7 +78,7 @@ pub struct StatementProgress {
 /// The result of one statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StatementResult {
-    /// The document is in.
+    /// The document was inserted.
     Inserted,
     /// An update ran.
     Updated {
@@ -86,19 +86,19 @@ pub enum StatementResult {
         matched: u64,
         /// Documents that changed.
         modified: u64,
-        /// The `_id` of the document inserted instead.
+        /// The `_id` of the upserted document.
         upserted: Option<Bson>,
-        /// The document asked for.
+        /// The pre-image or post-image, if requested.
         image: Option<RawDocumentBuf>,
     },
     /// A delete ran.
     Deleted {
         /// Documents removed.
         n: u64,
-        /// The document removed, when asked for.
+        /// The deleted document, if requested.
         image: Option<RawDocumentBuf>,
     },
-    /// Refused. A `multi` statement may have changed documents before the one that failed.
+    /// The statement failed. A `multi` statement may have changed documents before the error.
     Failed(CommandError),
     /// The candidates no longer match: plan again.
     Stale,
@@ -111,7 +111,7 @@ pub enum StatementResult {
     },
 }
 
-/// How far an index is.
+/// The progress of an index build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IndexBuildProgress {
     /// Propose another `IndexBuildChunk`.
@@ -122,42 +122,42 @@ pub enum IndexBuildProgress {
     Ready,
 }
 
-/// What a changed index was like before.
+/// An index's options before a `collMod`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexBefore {
-    /// Whether queries could not choose it.
+    /// Whether it was hidden from the planner.
     pub hidden: bool,
     /// Whether it was unique.
     pub unique: bool,
     /// Whether it had `prepareUnique`.
     pub prepare_unique: bool,
-    /// Seconds after its field's date at which documents expired.
+    /// Its `expireAfterSeconds`.
     pub expire_after_seconds: Option<i32>,
 }
 
-/// Results of commands on the catalog.
+/// Results of catalog commands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CatalogReply {
     /// The collection exists now.
     Created,
     /// The collection has its new options.
     Modified {
-        /// What the named index was like before.
+        /// The previous options of the named index.
         index_before: Option<IndexBefore>,
         /// The change of its uniqueness takes effect when `IndexBuildChunk`s for this id are done.
         building: Option<u32>,
     },
-    /// The collection is gone.
+    /// The collection was dropped.
     Dropped {
         /// Indexes it had.
         indexes: u32,
     },
-    /// The database is gone (it may not have existed).
+    /// The database was dropped, or did not exist.
     DatabaseDropped {
         /// Collections it had.
         collections: u32,
     },
-    /// The collection has its new name.
+    /// The collection was renamed.
     Renamed,
     /// The indexes exist now.
     IndexesCreated {
@@ -167,16 +167,16 @@ pub enum CatalogReply {
         indexes_before: u32,
         /// Indexes after.
         indexes_after: u32,
-        /// Those of the asked-for indexes that still have to be built, by id.
+        /// The ids of the requested indexes that still have to be built.
         building: Vec<u32>,
         /// The indexes among them that this command has added.
         started: Vec<u32>,
     },
     /// Of `IndexBuildChunk` and `IndexBuildFinish`, and of an `AbortIndexBuild` that came too late.
     IndexBuild(IndexBuildProgress),
-    /// The indexes of an `AbortIndexBuild` are gone.
+    /// `AbortIndexBuild` dropped the build's indexes.
     IndexBuildAborted,
-    /// The indexes are gone.
+    /// The indexes were dropped.
     IndexesDropped {
         /// Indexes the collection had before.
         indexes_before: u32,

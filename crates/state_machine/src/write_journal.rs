@@ -64,7 +64,7 @@ impl JournalPosition {
 
 impl Snapshot {
     /// Whether the state holds a journal, or a dropped one that is not reclaimed yet. Releases
-    /// before feature level 7 take either for corruption.
+    /// before feature level 7 treat either as corruption.
     pub fn has_write_journals(&self) -> Result<bool, StorageFault> {
         let (from, to) = ([KeySpace::Dropped as u8], [KeySpace::Dropped as u8 + 1]);
         for entry in self.range(Bound::Included(&from), Bound::Excluded(&to)) {
@@ -141,7 +141,7 @@ impl WriteJournal {
             return false;
         }
         if self.position().is_none() {
-            // Writes were missed: put every earlier position out of reach.
+            // Writes were missed, so invalidate every earlier position.
             self.next += SLOTS + 1;
         }
         self.lease_end = self.next + LEASE_WRITES;

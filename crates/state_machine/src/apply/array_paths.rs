@@ -16,7 +16,7 @@ pub(super) fn record(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u3
     if new.is_empty() {
         return;
     }
-    // Looked up anew: the caller's entry may be older than an earlier change of this command.
+    // Looked up again: the caller's entry may predate an earlier change by this command.
     let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
         return;
     };
@@ -52,7 +52,7 @@ pub(super) fn scan(overlay: &mut Overlay<'_>, collection_id: u32) -> Result<(), 
     for entry in documents_after(overlay, &collection, after) {
         let (key, stored) = entry.or_fault()?;
         if let Ok(document) = RawDocument::from_bytes(&stored) {
-            // Partial filters are not evaluated: a path too many only makes bounds less tight.
+            // Partial filters are not evaluated: an extra path only loosens index bounds.
             for (index, new) in &mut found {
                 new.add(index, document);
             }

@@ -15,7 +15,7 @@ use crate::keyspace::{self, DOCUMENTS, INDEX_ENTRIES, PREFIX_BYTES};
 
 /// Lookups of one log entry that must find nothing before a bound is worth a seek.
 const MISSES_MIN: usize = 128;
-/// Bounds of dropped collections are not removed; at this number, the cache starts again.
+/// Bounds of dropped collections are not removed; the cache is cleared at this size.
 const BOUNDS_MAX: usize = 4096;
 
 /// See the module's documentation.

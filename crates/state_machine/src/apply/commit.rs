@@ -1,10 +1,9 @@
-//! The end of a transaction: all that it has written, under one log index, or nothing.
+//! Applies a transaction's commit atomically: all of its writes at one log index, or none.
 //!
-//! Who may write what was decided before: the leader keeps others off the documents that a
-//! transaction has written, up to this entry's place in the log. What it cannot see is judged here,
-//! on every member alike: new indexes and unique ones, documents that others have put in or that have
-//! expired, collections that came or went. All of these are conflicts: run again, the transaction
-//! sees them.
+//! The leader locks the documents that a transaction has written until this entry has its position
+//! in the log. Conflicts that it cannot see are detected here, identically on every member: new
+//! indexes, unique keys, concurrently inserted or expired documents, and created or dropped
+//! collections. All are reported as write conflicts, because a retry of the transaction sees them.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -54,7 +53,7 @@ pub(super) fn run(
     Ok(Reply::Committed)
 }
 
-/// One document, and what becomes of it.
+/// The change to one document.
 struct Written {
     collection: Arc<CollectionEntry>,
     old: Option<Old>,
@@ -84,7 +83,7 @@ type Loaded = (Arc<CollectionEntry>, Range<usize>);
 /// Finds or creates each collection when it is first needed, so that its `create` event has the
 /// position of the statement.
 struct Loader {
-    /// Those that are not loaded yet.
+    /// `None` once loaded.
     collections: Vec<Option<CollectionChanges>>,
     loaded: Vec<Option<Loaded>>,
     documents: Vec<Written>,
@@ -134,7 +133,7 @@ fn write(
     if let EventOrder::Documents(order) = order {
         record_net_changes(overlay, &documents, order)?;
     }
-    // Two documents may have exchanged values that only one can have: those leave first.
+    // Two documents may have swapped unique keys, so remove such documents before reinserting any.
     let mut put_in = Vec::new();
     for written in documents {
         let old = written.read_old(overlay)?;
@@ -170,8 +169,9 @@ fn write(
     Ok(())
 }
 
-/// Finds the document as it is, which has to be there or not, as the transaction has seen it.
-/// `deleted` collects the `_id`s that a later change of the commit may insert again.
+/// Looks up the current document; it is a conflict if its existence differs from what the
+/// transaction saw. `deleted` collects the `_id`s that a later change of the commit may insert
+/// again.
 fn look_up(
     overlay: &mut Overlay<'_>,
     collection: &Arc<CollectionEntry>,
@@ -218,7 +218,7 @@ fn record_statements(
 ) -> Result<(), Stop> {
     let mut recorder = EventRecorder::default();
     for (position, event) in events {
-        // Whatever a command holds, its outcome is a reply.
+        // A malformed command must not panic.
         let Some((collection, range)) = loader.load(overlay, *position as usize)? else {
             continue;
         };
@@ -237,7 +237,7 @@ fn record_net_changes(
     order: &[u32],
 ) -> Result<(), Stop> {
     for place in order {
-        // Whatever a command holds, its outcome is a reply.
+        // A malformed command must not panic.
         let Some(written) = documents.get(*place as usize) else {
             continue;
         };
@@ -261,7 +261,8 @@ fn raw(stored: &[u8]) -> Result<&RawDocument, DocumentError> {
     RawDocument::from_bytes(stored).map_err(DocumentError::from)
 }
 
-/// The collection, if it is still what the transaction has seen; created if that created it.
+/// The collection, if it is still the one that the transaction saw. Creates it if the transaction
+/// did.
 fn find(
     overlay: &mut Overlay<'_>,
     namespace: &Namespace,
@@ -296,7 +297,7 @@ fn id_key(
     documents::id_key(collection, documents::id_of(document)?, overlay.edition)
 }
 
-/// Numbers that the document brings are used from now on.
+/// Advances the collection's sequence past the document's auto-increment value.
 fn counted(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -308,7 +309,8 @@ fn counted(
     }
 }
 
-/// The transaction could write all this to what it saw: if it cannot now, others have changed that.
+/// Maps a rejection to a write conflict: the write succeeded on the transaction's snapshot, so a
+/// concurrent change caused the failure.
 fn not_hindered<T>(collection: &CollectionEntry, done: Result<T, Stop>) -> Result<T, Stop> {
     done.map_err(|stop| match stop {
         Stop::Refused(_) => conflict(&collection.namespace),

@@ -1,4 +1,4 @@
-//! Commands on the catalog. Each either happens whole or is refused whole.
+//! Catalog commands (DDL). Each is applied atomically or rejected as a whole.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) fn ensure_collection(
 ) -> Result<Arc<CollectionEntry>, Stop> {
     match overlay.collection(namespace) {
         Some(collection) => Ok(collection),
-        // Older programs have refused it as any reserved name, and so has every entry of their logs.
+        // Older releases rejected this name as reserved, so first-edition entries must too.
         None if namespace.is_about_access() && overlay.edition != Edition::First => {
             put_new(overlay, namespace.clone(), RawDocumentBuf::new())
         }
@@ -100,7 +100,7 @@ pub(super) fn create_collection(
         Cap::check_options(&options)?;
     }
     if let Some(existing) = overlay.collection(&namespace) {
-        // As MongoDB: asking again for what is there is not an error.
+        // As in MongoDB, creating an identical collection is not an error.
         return if existing.options == options {
             Ok(CatalogReply::Created)
         } else {
@@ -122,7 +122,7 @@ fn check_options(overlay: &Overlay<'_>, options: &RawDocument) -> Result<(), Com
     option_versions(options).try_for_each(|known| known.map(drop))
 }
 
-/// As [`existing`], refusing views.
+/// Like [`existing`], but rejects views.
 fn existing_collection(
     overlay: &Overlay<'_>,
     namespace: &Namespace,
@@ -177,7 +177,7 @@ pub(super) fn modify_collection(
     })
 }
 
-/// The options with some replaced, added, or taken away by null.
+/// Merges `changes` into `options`; a null value removes the option.
 fn merged(
     options: &RawDocument,
     changes: &RawDocument,
@@ -467,8 +467,8 @@ pub(super) fn drop_indexes(
     Ok(CatalogReply::IndexesDropped { indexes_before })
 }
 
-/// Takes an index out of the catalog, with the others of its build. Their entries wait for
-/// `Reclaim`.
+/// Removes an index and the other indexes of its build from the catalog. `Reclaim` deletes their
+/// entries later.
 pub(super) fn drop_index(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,

@@ -1,4 +1,4 @@
-//! One document in, changed or out, with all its index entries: checked first, written only if
+//! Inserts, replaces or removes one document with all its index entries. Nothing is written unless
 //! every check passes.
 
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) fn id_key(
     })
 }
 
-/// The same, or `None` where no document can have this `_id`.
+/// Like `id_key`, but `None` if the `_id` is too long to be stored.
 pub(super) fn id_key_if_any(
     collection: &CollectionEntry,
     id: RawBsonRef<'_>,
@@ -44,12 +44,11 @@ pub(super) fn id_key_if_any(
     (bytes <= KEY_BYTES_MAX || collection.takes_long_keys(edition)).then_some(id)
 }
 
-/// The `_id` of a document.
 pub(crate) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentError> {
     if let Some(id) = document::raw::field(document, "_id") {
         return Ok(id);
     }
-    // The library tells a corrupt document from one without the field.
+    // The `bson` crate distinguishes a corrupt document from one without the field.
     document
         .get("_id")?
         .ok_or_else(|| DocumentError::bad_value("a document to be stored has no _id"))
@@ -72,7 +71,7 @@ pub(super) fn insert(
     capped::evict(overlay, collection, bytes)
 }
 
-/// Inserts a document under a key that is free; `None` for that of its `_id`.
+/// Inserts a document at an unused `key`; with `None`, the key is derived from its `_id`.
 pub(super) fn insert_at(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -104,7 +103,7 @@ pub(super) fn insert_at(
     Ok(())
 }
 
-/// Puts `new` in the place of `old`, which has the same `_id`.
+/// Replaces `old` with `new`, which must have the same `_id`.
 pub(super) fn replace(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -135,7 +134,7 @@ pub(super) fn replace(
     Ok(())
 }
 
-/// Writes a measurement of a time series, in the place of `old` if there is one at `key`.
+/// Writes a time series measurement, replacing `old` if there is one at `key`.
 pub(super) fn store(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -153,7 +152,7 @@ pub(super) fn store(
     Ok(())
 }
 
-/// Takes a document out.
+/// Deletes a document.
 pub(super) fn remove(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -237,7 +236,7 @@ fn change_entries(
             new_arrays.extend((!arrays.is_empty()).then_some((index.id, arrays)));
         }
         has_long_keys |= added.iter().any(|key| keyspace::is_long(key));
-        // One that is too long was never written.
+        // A key that is too long was never written.
         let gone =
             difference(&removed, &added).filter(|key| takes_long_keys || !keyspace::is_long(key));
         for fields in gone {
@@ -280,7 +279,7 @@ fn is_affected(index: &IndexEntry, changed: Option<&ChangedFields>) -> bool {
     !index.is_ready() || changed.is_none_or(|changed| changed.affect(index))
 }
 
-/// Whether replacing `old` by `new` may give up or take a unique key.
+/// Whether replacing `old` with `new` may remove or add a unique key.
 pub(super) fn may_change_unique_keys(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
@@ -333,8 +332,8 @@ pub(super) fn entry_for(
     Ok((entry, Some(value)))
 }
 
-/// While a unique index is being built, an entry may belong to another document than the one that
-/// leaves: the build will then fail when it reaches that one, but must not lose the entry before.
+/// While a unique index is being built, an entry may belong to a document other than the one that
+/// is written. That entry must stay, so that the build still detects any duplicate of it.
 fn owns_entry(
     overlay: &Overlay<'_>,
     index: &IndexEntry,

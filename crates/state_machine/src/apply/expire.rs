@@ -1,6 +1,5 @@
-//! Deleting documents that have expired. The leader named index entries; each is looked at again:
-//! the index may be gone or expire later now, the document may have been changed or deleted
-//! meanwhile.
+//! Deletes expired documents. Each index entry that the leader listed is checked again: since then
+//! the index may have been dropped or its TTL raised, and the document changed or deleted.
 
 use bson::RawDocument;
 use document::DocumentError;
@@ -40,7 +39,8 @@ pub(super) fn run(
         if !expired.contain(&key) {
             continue;
         }
-        // Gone: deleted or changed since, or deleted by an earlier date of the same document.
+        // The document was changed or deleted since, possibly through an earlier entry of this
+        // command.
         let Some(value) = overlay.get(&key).or_fault()? else {
             continue;
         };

@@ -1,12 +1,12 @@
-//! Building an index on a collection that has documents, in bounded commands between which writes
-//! go on. Writes maintain the index from its creation, so indexing a document that is indexed
-//! already changes nothing.
+//! Builds an index on a non-empty collection, in bounded commands that interleave with writes.
+//! Writes maintain the index from its creation, so indexing a document is idempotent.
 //!
-//! A build that meets a duplicate or a document that cannot be indexed fails: all of its indexes
-//! are dropped, and the command that met it is answered with the reason.
+//! A build fails on a duplicate key or a document that cannot be indexed: all of its indexes are
+//! dropped, and that command's reply carries the error.
 //!
-//! From the third edition on, a step is `sorted_build`'s. The scan in this file, for one index and
-//! one document at a time, applies entries of earlier editions and finds the reason for a failure.
+//! From the third edition on, `sorted_build` performs the steps. The scan in this file, for one
+//! index and one document at a time, applies entries of earlier editions and finds the reason for a
+//! failure.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use crate::reply::{CatalogReply, IndexBuildProgress, Reply};
 /// A chunk ends early once it has read this much.
 pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// How far a chunk came.
+/// The progress made by one chunk.
 pub(super) struct BuiltChunk {
     pub(super) last: Option<Vec<u8>>,
     pub(super) complete: bool,
@@ -85,7 +85,7 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
     if index.is_ready() {
         return Ok(progress(IndexBuildProgress::Ready));
     }
-    // An index that met an error in a shared pass has stayed behind, so this step reports it.
+    // An index that hit an error in a shared pass has not advanced, so this step reports the error.
     let Some((slowest, scanned)) = collection.slowest_build_member(&index) else {
         return Ok(progress(IndexBuildProgress::Complete));
     };
@@ -154,7 +154,7 @@ fn find(
         })
 }
 
-/// Indexes the next documents, and returns the ids of the indexes that have them.
+/// Indexes the next documents, and returns the ids of the indexes that advanced.
 fn step(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -177,13 +177,13 @@ fn step(
     Ok((chunk, vec![index.id]))
 }
 
-/// Changes some indexes of one collection, and returns that.
+/// Changes some indexes of one collection, and returns the updated collection.
 fn change_indexes(
     overlay: &mut Overlay<'_>,
     index_ids: &[u32],
     change: impl Fn(&mut IndexEntry),
 ) -> Result<Arc<CollectionEntry>, Stop> {
-    // Looked up anew: a scan may have set flags.
+    // Looked up again: a scan may have set flags.
     let (collection, _) = find(overlay, index_ids[0])?;
     let mut changed = CollectionEntry::clone(&collection);
     for index in &collection.indexes {

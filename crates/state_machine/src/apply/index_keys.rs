@@ -185,7 +185,7 @@ impl<'d> NewKeys<'d> {
             return Ok(());
         };
         if overlay.edition >= Edition::Fourth {
-            // It leaves such words unstemmed.
+            // These editions leave overlong words unstemmed.
             return Ok(());
         }
         let cost_of = |document: &RawDocument| {

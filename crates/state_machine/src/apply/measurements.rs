@@ -40,7 +40,7 @@ pub(super) fn replace(
     if id_part == keyspace::id_part(key) {
         return documents::store(overlay, collection, key, Some(old), new);
     }
-    // The new version goes first, because it may be rejected.
+    // Store the new version first, because it may be rejected.
     let moved = keyspace::document_key_from_id_part(collection.id, &id_part);
     documents::store(overlay, collection, &moved, None, new)?;
     documents::remove(overlay, collection, key, old)

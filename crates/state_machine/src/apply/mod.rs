@@ -1,8 +1,8 @@
-//! Application of one command: reads as of the previous log index through an overlay of the
-//! command's own writes, and gives back one batch, one reply and, if it changed, the next catalog.
-//! Costs what the command names, never a scan.
+//! Applies one command: reads as of the previous log index through an overlay of the command's own
+//! writes, and returns one batch, one reply and the new catalog, if it changed. The cost is bounded
+//! by the command's contents and limits, never by the size of a collection.
 //!
-//! Total: whatever a command holds, the outcome is a reply; only this machine's storage can fail.
+//! Every command, however malformed, yields a reply; only local storage can fail.
 
 mod array_paths;
 mod budget;
@@ -54,7 +54,7 @@ pub use validation_warning::ValidationWarning;
 pub(crate) use overlay::Base;
 use overlay::{AppliedEntries, Overlay};
 
-/// Everything a command does.
+/// All effects of one command.
 pub(crate) struct Effect {
     pub(crate) reply: Reply,
     pub(crate) validation_warning: Option<ValidationWarning>,
@@ -71,11 +71,11 @@ pub(crate) struct Effect {
 /// Why evaluation of a statement ends early.
 #[derive(Debug)]
 enum Stop {
-    /// Part of the reply.
+    /// A deterministic error, which becomes part of the reply.
     Refused(CommandError),
-    /// The leader evaluated the entry on another state. Nothing of it stays.
+    /// The leader evaluated the entry on a different state. All of its writes are discarded.
     Outdated,
-    /// This machine cannot go on.
+    /// A local storage fault; this member must stop.
     Fault(StorageFault),
 }
 
@@ -85,7 +85,7 @@ impl<E: Into<CommandError>> From<E> for Stop {
     }
 }
 
-/// Turns a storage fault into a [`Stop`]; `?` alone would be ambiguous with refusals.
+/// Turns a storage fault into a [`Stop`]; `?` alone would be ambiguous with command errors.
 trait OrFault<T> {
     fn or_fault(self) -> Result<T, Stop>;
 }
@@ -120,7 +120,7 @@ pub(crate) fn run(
     Ok(effect)
 }
 
-/// The same on top of any base.
+/// Like `run`, on top of any base.
 pub(crate) fn run_on(
     base: &dyn Base,
     catalog: &Arc<Catalog>,
@@ -139,7 +139,7 @@ pub(crate) fn run_on(
             Ok(overlay.finish(reply))
         }
         Err(Stop::Refused(error)) => {
-            // Nothing of a refused command stays.
+            // Discard all writes of a rejected command.
             let untouched = Overlay::new(base, catalog.clone(), position, edition);
             Ok(untouched.finish(Reply::Failed(error)))
         }

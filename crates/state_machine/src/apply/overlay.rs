@@ -1,5 +1,5 @@
-//! One command's writes over what it finds: the engine as of the previous log index, or what a
-//! transaction sees. A key touched twice is written once.
+//! Buffers one command's writes over a base: the engine as of the previous log index, or a
+//! transaction's view. A key that is changed twice is written once.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,7 +22,7 @@ use crate::keyspace::{self, DroppedSpace};
 use crate::reader::EntryScan;
 use crate::reply::Reply;
 
-/// What a command finds, and writes on top of.
+/// The state that a command reads, and on top of which it writes.
 pub(crate) trait Base {
     /// The value at a key.
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
@@ -36,7 +36,7 @@ pub(crate) trait Base {
     }
 }
 
-/// All entries of the log before the one that is applied.
+/// The state as of the log entry before the one being applied.
 pub(super) struct AppliedEntries<'a> {
     pub(super) engine: &'a dyn Engine,
     pub(super) ceilings: &'a KeyCeilings,
@@ -73,7 +73,7 @@ pub(super) struct Overlay<'a> {
     /// See [`Effect::reclaimed`].
     pub(super) reclaimed: Vec<DroppedSpace>,
     pub(super) budget: Budget,
-    /// What those will be told who watch.
+    /// The entry's change events.
     pub(super) changes: ChangeRecord,
     pub(super) validator: Option<ParsedValidator>,
     pub(super) validation_warning: Option<ValidationWarning>,
@@ -185,8 +185,7 @@ impl<'a> Overlay<'a> {
         change.bytes += bytes;
     }
 
-    /// Whether the command has done as much as one may, and the rest of its statements waits for
-    /// another.
+    /// Whether the entry's budget is spent, so that its remaining statements need another entry.
     pub(super) fn has_done_enough(&self) -> bool {
         self.budget.stops_statements()
     }
@@ -213,7 +212,7 @@ impl<'a> Overlay<'a> {
         collection
     }
 
-    /// Forgets a collection; its data waits for `Reclaim`.
+    /// Removes a collection from the catalog; `Reclaim` deletes its data later.
     pub(super) fn drop_collection(&mut self, collection: &CollectionEntry) {
         self.catalog_mut().remove(collection.id);
         self.delete(keyspace::catalog_key(collection.id));

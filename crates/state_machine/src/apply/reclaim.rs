@@ -1,4 +1,4 @@
-//! Removal of what dropped collections and indexes left behind, in bounded commands.
+//! Deletes the data of dropped collections and indexes, in bounded commands.
 //!
 //! From command format 7 on, each space is one prefix deletion. The checksum covers it through the
 //! removal of the key that names the space. Earlier formats delete key by key.
@@ -18,7 +18,7 @@ use crate::reply::Reply;
 const FROM: [u8; 1] = [DROPPED];
 const TO: [u8; 1] = [DROPPED + 1];
 
-/// Whether anything waits to be reclaimed.
+/// Whether any dropped data awaits reclamation.
 pub(crate) fn pending(engine: &dyn Engine, as_of: u64) -> Result<bool, StorageFault> {
     let mut dropped = engine.range(Bound::Included(&FROM), Bound::Excluded(&TO), as_of);
     dropped.next().transpose().map(|first| first.is_some())
@@ -50,8 +50,8 @@ pub(super) fn run(overlay: &mut Overlay<'_>, limit: u32) -> Result<Reply, Stop> 
     Ok(Reply::Reclaimed { more: false })
 }
 
-/// Removes from the key after `resume` on, so that no command passes over what earlier ones
-/// removed. Returns the last key removed when there is more; `None` when the space is empty.
+/// Deletes the keys after `resume`, so that no command scans the tombstones of earlier ones.
+/// Returns the last key deleted if more remain; `None` once the space is empty.
 fn reclaim_space(
     overlay: &mut Overlay<'_>,
     space: DroppedSpace,

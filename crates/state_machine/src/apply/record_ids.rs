@@ -1,8 +1,8 @@
 //! The counter that numbers the documents of a collection in insertion order. Record ids begin at
 //! 1 and are never reused.
 //!
-//! A transaction counts on from its snapshot in its own view. Those ids are provisional: its commit
-//! inserts the documents again, in the same order.
+//! A transaction continues its snapshot's counter in its own view. Those ids are provisional: its
+//! commit inserts the documents again, in the same order.
 
 use storage_engine::{Slice, StorageFault};
 
@@ -23,7 +23,7 @@ pub(crate) fn next_record_id(
     Ok(u64::from_be_bytes(bytes))
 }
 
-/// The same within a command, which keeps the counter in memory until [`store`].
+/// Like `next_record_id`, within a command, which keeps the counter in memory until [`store`].
 pub(super) fn next(overlay: &Overlay<'_>, collection_id: u32) -> Result<u64, StorageFault> {
     match overlay.next_record_id {
         Some((id, next)) if id == collection_id => Ok(next),

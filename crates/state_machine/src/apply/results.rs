@@ -139,7 +139,7 @@ impl Execution<'_> {
         })
     }
 
-    /// False if the state is not what the leader predicted.
+    /// Returns false if the state differs from the leader's prediction.
     fn perform(&mut self, overlay: &mut Overlay<'_>, step: WriteStep) -> Result<bool, Stop> {
         match step {
             WriteStep::Insert(document) => self.insert(overlay, document).map(|()| true),

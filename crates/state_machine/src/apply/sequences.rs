@@ -25,7 +25,7 @@ pub(super) fn numbered(
     Ok(document)
 }
 
-/// The number that the next document gets that has none.
+/// The next value of the sequence.
 pub(super) fn next_number(
     overlay: &Overlay<'_>,
     collection_id: u32,
@@ -42,8 +42,8 @@ pub(super) fn advance(overlay: &mut Overlay<'_>, collection_id: u32, next: i64) 
     overlay.put(keyspace::sequence_key(collection_id), encode_next(next));
 }
 
-/// Takes numbers for documents that a transaction puts in. A collection that counts nothing, or is
-/// gone, gives none.
+/// Reserves `count` values for a transaction's inserts. Reserves none if the collection does not
+/// exist or has no auto-increment field.
 pub(super) fn draw_numbers(
     overlay: &mut Overlay<'_>,
     namespace: &Namespace,
@@ -61,7 +61,7 @@ pub(super) fn draw_numbers(
     Ok(Reply::NumbersDrawn { first: Some(first) })
 }
 
-/// What stands at a sequence's key.
+/// Encodes the record at a sequence's key.
 pub(crate) fn encode_next(next: i64) -> Vec<u8> {
     let mut record = Output::default();
     record.u8(SEQUENCE_VERSION);
@@ -71,7 +71,7 @@ pub(crate) fn encode_next(next: i64) -> Vec<u8> {
 
 const SEQUENCE_VERSION: u8 = 1;
 
-/// The next number that stands there.
+/// Decodes the next value from a sequence's record.
 pub(crate) fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
     let damaged = |error| crate::catalog::damaged("reading a sequence", error);
     let mut input = Input::new(record);

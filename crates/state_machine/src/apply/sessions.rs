@@ -1,10 +1,10 @@
-//! Exactly once: what each session's latest retryable write did, statement by statement, as
-//! replicated state.
+//! Exactly-once semantics for retryable writes: the per-statement results of each session's latest
+//! write, as replicated state.
 //!
 //! A record holds one transaction number. Results of consecutive statements that are equal and
 //! carry no data are kept as one run, so a bulk insert of any size is a few bytes; results that
-//! outgrow the record move to detail records. Failed and stale statements are not remembered: a
-//! retry executes them again.
+//! outgrow the record move to detail records. Failed and stale statements are not recorded: a retry
+//! executes them again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -24,7 +24,7 @@ use crate::reply::{Reply, StatementResult};
 const VERSION: u8 = 1;
 /// A detail key holds the length of the lsid in one byte.
 const LSID_BYTES_MAX: usize = u8::MAX as usize;
-/// What a record in the cache costs beside its encoding.
+/// The memory overhead of a cached record, in addition to its encoded size.
 const CACHE_ENTRY_OVERHEAD_BYTES: usize = 160;
 
 /// Statements `first..=last` all had this result.
@@ -35,7 +35,7 @@ struct Run {
     result: StatementResult,
 }
 
-/// What is known of one session.
+/// The stored state of one session.
 #[derive(Debug, Clone, PartialEq)]
 struct Record {
     txn_number: i64,
@@ -50,7 +50,7 @@ struct Record {
 pub(super) struct Session {
     lsid: Vec<u8>,
     record: Record,
-    /// Detail records that were looked at.
+    /// Detail records that were already read.
     loaded: BTreeMap<usize, Vec<Run>>,
 }
 
@@ -110,7 +110,7 @@ impl Session {
         self
     }
 
-    /// What an earlier execution of this statement gave.
+    /// The result of an earlier execution of this statement.
     pub(super) fn recorded(
         &mut self,
         overlay: &Overlay<'_>,
@@ -134,7 +134,7 @@ impl Session {
         Ok(None)
     }
 
-    /// Remembers a statement's result.
+    /// Records a statement's result.
     pub(super) fn record(&mut self, statement_id: i32, result: &StatementResult) {
         let runs = &mut self.record.runs;
         let place = runs.partition_point(|run| run.first <= statement_id);
@@ -158,7 +158,7 @@ impl Session {
         );
     }
 
-    /// Writes the record, and moves its results out if there are too many.
+    /// Writes the record, and moves its results to a detail record if they exceed the inline limit.
     pub(super) fn finish(mut self, overlay: &mut Overlay<'_>, cache: &mut SessionCache) {
         let mut encoded = encode_record(&self.record);
         if encoded.len() > SESSION_INLINE_BYTES_MAX
@@ -182,19 +182,19 @@ impl Session {
     }
 }
 
-/// The id under which a session remembers that its transaction is committed. Clients count their
+/// The statement id under which a session records its transaction's commit. Clients number their
 /// statements from 0.
 const COMMIT: i32 = i32::MIN;
 
 impl Session {
-    /// Whether the transaction of this number is committed.
+    /// Whether the session's current transaction is committed.
     pub(super) fn is_committed(&self) -> bool {
         find(&self.record.runs, COMMIT).is_some()
     }
 
-    /// Remembers that it is.
+    /// Marks the current transaction as committed.
     pub(super) fn record_commit(&mut self) {
-        // A result like any other, so that records are read as they always were.
+        // Stored as an ordinary result, so that the record format is unchanged.
         self.record(COMMIT, &StatementResult::Inserted);
     }
 }
@@ -286,7 +286,7 @@ fn delete_details(overlay: &mut Overlay<'_>, lsid: &[u8], count: usize) {
     }
 }
 
-/// Forgets sessions last used before a time, looking at up to `limit` of them.
+/// Deletes sessions last used before `last_used_before_ms`, examining up to `limit` sessions.
 pub(super) fn expire(
     overlay: &mut Overlay<'_>,
     cache: &mut SessionCache,
@@ -428,8 +428,7 @@ fn decode_result(input: &mut Input<'_>) -> Result<StatementResult, DecodeError> 
     })
 }
 
-/// Session records in memory: those used since the generation before last. Never changes an
-/// outcome, only saves reads.
+/// A two-generation cache of session records. It never changes an outcome, and only saves reads.
 #[derive(Default)]
 pub(crate) struct SessionCache {
     young: BTreeMap<Vec<u8>, Record>,
@@ -438,7 +437,7 @@ pub(crate) struct SessionCache {
 }
 
 impl SessionCache {
-    /// Removes the record, so that it is either here or being executed under, never both.
+    /// Removes the record, so that it is either cached or in use by a command, never both.
     fn take(&mut self, lsid: &[u8]) -> Option<Record> {
         self.young.remove(lsid).or_else(|| self.old.remove(lsid))
     }

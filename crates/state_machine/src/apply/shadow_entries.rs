@@ -50,7 +50,7 @@ pub(super) fn new_duplicate(overlay: &mut Overlay<'_>) -> Result<Option<Namespac
     Ok(None)
 }
 
-/// Repeats in the shadows what `edits` do to the index entries of the document with id part `id`.
+/// Mirrors in the shadows the `edits` to the index entries of the document with id part `id`.
 pub(super) fn follow(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,

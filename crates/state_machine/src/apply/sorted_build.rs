@@ -2,8 +2,8 @@
 //! all indexes of the collection whose builds are at the same position. Each index receives its
 //! entries as one sorted run.
 //!
-//! This pass never fails a build. An index that meets a duplicate or a document that it cannot hold
-//! stays where it was, and its own step reports the error (`index_build`). So an error fails
+//! This pass never fails a build. An index that hits a duplicate key or a document that it cannot
+//! index does not advance, and its own step reports the error (`index_build`). So an error fails
 //! only the build of that index, whichever builds shared the pass.
 
 use std::ops::Bound;
@@ -80,7 +80,8 @@ fn collect(
         };
         let mut place = 0;
         while let Some(run) = runs.get_mut(place) {
-            // One document may be at the limit in every index; those go on in their own steps.
+            // One document may be at the limit in every index; the rest continue in their own
+            // steps.
             if place > 0 && overlay.budget.is_overdrawn() {
                 runs.truncate(place);
                 break;
@@ -121,7 +122,7 @@ struct Run<'i> {
     has_long_keys: bool,
 }
 
-/// The place of an entry in [`Run::bytes`].
+/// The position of an entry in [`Run::bytes`].
 #[derive(Clone, Copy)]
 struct Entry {
     /// Its first bytes, which decide most comparisons.

@@ -18,7 +18,7 @@ use super::{CollectionEntry, IndexEntry, IndexKind};
 const PATHS_MAX: usize = 256;
 const PATH_BYTES_MAX: usize = 16 << 10;
 
-/// What an index has recorded.
+/// The array paths recorded for an index.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum ArrayPaths {
     #[default]
@@ -29,11 +29,11 @@ pub(crate) enum ArrayPaths {
         last: Vec<u8>,
     },
     Complete(Arc<BTreeSet<String>>),
-    /// Above the limits, for good.
+    /// The limits were exceeded; this state is permanent.
     TooMany,
 }
 
-/// What some documents add to the record of one index.
+/// The array paths that a set of documents adds to one index's record.
 #[derive(Default)]
 pub(crate) struct NewArrays {
     sets_multikey: bool,
@@ -123,7 +123,7 @@ impl IndexEntry {
         }
     }
 
-    /// The same anywhere along the path.
+    /// Whether the path or any of its prefixes may be an array.
     pub fn may_hold_arrays(&self, path: &str) -> bool {
         self.multikey && path_prefixes(path).any(|prefix| self.may_be_array(prefix))
     }
@@ -133,7 +133,7 @@ impl IndexEntry {
         !self.multikey || matches!(self.array_paths, ArrayPaths::Complete(_))
     }
 
-    /// Whether plans may assume what is not true of `document`, which makes the index multikey.
+    /// Whether `document`, which makes the index multikey, has arrays that plans assume are absent.
     pub(crate) fn misses_arrays_of(&self, document: &RawDocument) -> bool {
         let mut new = NewArrays::default();
         new.add(self, document);

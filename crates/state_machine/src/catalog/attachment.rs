@@ -1,21 +1,19 @@
-//! Where readers keep what they learn about a collection or an index: which plan was good, how
-//! often it was used.
+//! Member-local data that readers attach to a collection or an index, such as cached plans and
+//! usage counters.
 
 use std::any::Any;
 use std::sync::{Arc, OnceLock};
 
-/// A place for one value of a type that only its reader knows. Every member has its own, in memory:
-/// it is empty after a start, never part of the replicated state, and goes when the last version of
-/// its entry goes.
+/// A type-erased slot for one value. It exists only in this member's memory: it is empty after a
+/// restart, never replicated, and dropped with the last version of its catalog entry.
 ///
-/// All versions of an entry share it. A catalog that is read again, as of an earlier log index, has
-/// places of its own.
+/// All versions of an entry share it. A catalog that is reloaded as of an earlier log index has its
+/// own slots.
 #[derive(Debug, Clone, Default)]
 pub struct Attachment(Arc<OnceLock<Box<dyn Any + Send + Sync>>>);
 
 impl Attachment {
-    /// What is kept here; the default value of its type to begin with. Panics if it is of another
-    /// type: a place has one reader.
+    /// The attached value, initialized with its default. Panics if the slot holds another type.
     pub fn get<T: Default + Send + Sync + 'static>(&self) -> &T {
         let value = self.0.get_or_init(|| Box::new(T::default()));
         value.downcast_ref().expect("a place has one reader")

@@ -52,7 +52,7 @@ impl Cap {
         }
     }
 
-    /// A change of options from `before` to `after`, under the names that `collMod` takes.
+    /// The change of options from `before` to `after`, with the field names of `collMod`.
     pub fn as_coll_mod(after: &RawDocument, before: &RawDocument) -> RawDocumentBuf {
         let mut fields = RawDocumentBuf::new();
         for (name, value) in after.iter().flatten() {
@@ -111,7 +111,7 @@ impl Cap {
     }
 }
 
-/// What a capped collection holds.
+/// The extent and size of a capped collection's contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CappedWindow {
     /// No document has a lower record id. Scans start here, past the tombstones of evictions.

@@ -1,4 +1,4 @@
-//! How one catalog becomes the next. Pure: what is written to the engine is the caller's.
+//! Catalog updates, in memory only: the caller writes the records to the engine.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ impl Catalog {
         }
     }
 
-    /// Puts a collection in, replacing the one with its id (under its old name, if that changed).
+    /// Inserts a collection, replacing the one with the same id, even if that had another name.
     pub(crate) fn put(&mut self, collection: Arc<CollectionEntry>) {
         self.remove(collection.id);
         for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
@@ -36,7 +36,6 @@ impl Catalog {
             .insert(collection.namespace.clone(), collection);
     }
 
-    /// Takes a collection out.
     pub(crate) fn remove(&mut self, collection_id: u32) {
         self.unscanned.remove(&collection_id);
         if let Some(namespace) = self.names.remove(&collection_id) {
@@ -62,7 +61,7 @@ impl Catalog {
     }
 }
 
-/// A collection with `_id_` alone. Its uuid follows from where in the log it was created.
+/// A collection with only the `_id_` index. Its UUID is derived from the creating log position.
 pub(crate) fn new_collection(
     id: u32,
     namespace: Namespace,
@@ -102,7 +101,7 @@ impl CollectionEntry {
         self.with_index_replacing(index.id, index)
     }
 
-    /// The same where the index had the id `old_id` until now.
+    /// Like `with_index`, for an index whose id was `old_id`.
     pub(crate) fn with_index_replacing(&self, old_id: u32, index: IndexEntry) -> CollectionEntry {
         let mut changed = self.clone();
         changed.attached = Attachment::default();

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 4;
 
 /// The fields in which two documents differ. Arrays are compared as a whole.
 pub(crate) struct ChangedFields {
-    /// `None` stands for all.
+    /// `None` means that all fields count as changed.
     fields: Option<Vec<ChangedField>>,
 }
 
@@ -82,7 +82,8 @@ fn any_condition(conditions: &RawDocument, test: &impl Fn(&str) -> bool) -> bool
 }
 
 /// Pairs the elements in order and adds all that differ or stay unpaired. That is exact for fields
-/// that were set, removed or appended; a field that has moved counts as changed. `None` gives up.
+/// that were set, removed or appended; a moved field counts as changed. `None` if the changes
+/// cannot be listed.
 fn compare<'d>(
     old: &'d RawDocument,
     new: &'d RawDocument,

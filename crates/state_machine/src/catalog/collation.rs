@@ -14,10 +14,10 @@ pub(super) const OPTION: &str = "collation";
 impl Catalog {
     /// A client's collation for a command on `namespace`, [`respelled`] before it is used or logged.
     ///
-    /// The spelling that the collection, view or one of its indexes has comes first, so that queries
-    /// use those indexes and a repeated `create` or `createIndexes` succeeds. Otherwise it remains as
-    /// given if anything has it in that spelling: joins require the collation of the view that they
-    /// read, and `$merge` that of an index in any database.
+    /// The spelling used by the collection, the view or one of its indexes takes precedence, so
+    /// that queries use those indexes and a repeated `create` or `createIndexes` succeeds.
+    /// Otherwise the given spelling is kept if any collection or index uses it: joins require the
+    /// collation of the view that they read, and `$merge` that of an index in any database.
     pub fn resolve_collation(
         &self,
         namespace: &Namespace,
@@ -49,7 +49,7 @@ impl Catalog {
         }
     }
 
-    /// The same for the collation in the specification of an index.
+    /// Like `resolve_collation`, for the collation in an index specification.
     pub fn resolve_index_collation(
         &self,
         namespace: &Namespace,
@@ -81,12 +81,13 @@ pub(super) fn parse(value: RawBsonRef<'_>) -> Result<Option<Collation>, CommandE
     }
 }
 
-/// The collation among a collection's options, which were checked when they came.
+/// The collation in a collection's options, which were validated before they were stored.
 pub(crate) fn of_options(options: &RawDocument) -> Option<Collation> {
     parse(options.get(OPTION).ok()??).ok()?
 }
 
-/// That of a stored index. Without its rules the index cannot be kept: better not to start.
+/// The collation of a stored index. An invalid one is an error, because the index cannot be
+/// maintained without it.
 pub(super) fn of_specification(spec: &RawDocument) -> Result<Option<Collation>, DecodeError> {
     const DAMAGED: DecodeError = DecodeError::Damaged("index collation");
     match spec.get(OPTION).map_err(|_| DAMAGED)? {

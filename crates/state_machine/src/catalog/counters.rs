@@ -13,7 +13,7 @@ pub(crate) struct CountersCell {
     bytes: AtomicU64,
 }
 
-/// What one command does to a collection's counters.
+/// One command's change to a collection's counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CountsChange {
     pub(crate) documents: i64,

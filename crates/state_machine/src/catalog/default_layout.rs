@@ -42,7 +42,7 @@ impl DefaultLayout {
         rawdoc! { "_id": Self::SETTING, "default": self.name() }
     }
 
-    /// The current value. A malformed document counts as none.
+    /// The current value. A malformed document is treated as missing.
     pub fn read(
         catalog: &Catalog,
         read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,

@@ -1,6 +1,5 @@
-//! `expireAfterSeconds` of an index: what is valid, and where a catalog record keeps it: in the
-//! specification, which every version stores and shows whole, so that the record's format did not
-//! change for it.
+//! The `expireAfterSeconds` option of a TTL index. The catalog record stores it in the index
+//! specification, which every version preserves, so it needs no record format of its own.
 
 use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
@@ -12,8 +11,8 @@ use crate::CommandError;
 
 pub(crate) const OPTION: &str = "expireAfterSeconds";
 
-/// Reads the option's value, as in `createIndexes` and `collMod`: 0 to 2147483647, truncated to
-/// whole seconds. What is no number at all counts as the greatest, as MongoDB has it.
+/// Parses the option's value, as in `createIndexes` and `collMod`: 0 to 2147483647, truncated to
+/// whole seconds. NaN counts as the maximum, as in MongoDB.
 pub fn parse_seconds(value: RawBsonRef<'_>) -> Result<i32, CommandError> {
     let seconds = match value {
         RawBsonRef::Int32(number) => f64::from(number),
@@ -44,7 +43,7 @@ fn no_number() -> CommandError {
     cannot_create(format!("TTL index '{OPTION}' option must be numeric"))
 }
 
-/// Refuses the option where it means nothing. `specification` is what the client wrote.
+/// Rejects the option on `_id` and compound indexes. `specification` is quoted in the error.
 pub(super) fn check(
     fields: usize,
     is_id: bool,
@@ -67,7 +66,7 @@ pub(super) fn check(
     Ok(())
 }
 
-/// What a stored specification says.
+/// The option's value in a stored specification.
 pub(super) fn of_specification(spec: &RawDocument) -> Option<i32> {
     match spec.get(OPTION) {
         Ok(Some(value)) => parse_seconds(value).ok(),
@@ -76,7 +75,7 @@ pub(super) fn of_specification(spec: &RawDocument) -> Option<i32> {
 }
 
 impl IndexEntry {
-    /// This index with documents that expire so many seconds after its field.
+    /// This index with `expireAfterSeconds` set to `seconds`.
     pub(crate) fn expiring_after(&self, seconds: i32) -> IndexEntry {
         let mut spec = RawDocumentBuf::new();
         for (name, value) in self.spec.iter().flatten() {
@@ -92,7 +91,7 @@ impl IndexEntry {
         }
     }
 
-    /// This index, to be chosen by queries or not.
+    /// This index with its `hidden` option set or cleared.
     pub(crate) fn with_hidden(&self, hidden: bool) -> Result<IndexEntry, DocumentError> {
         let mut spec = RawDocumentBuf::new();
         for element in self.spec.iter() {

@@ -79,7 +79,7 @@ impl GeoIndex {
         Ok(Some(index))
     }
 
-    /// What its cells divide.
+    /// The space that its cells subdivide: the sphere or a plane.
     pub fn space(&self) -> Space {
         self.space
     }
@@ -217,7 +217,7 @@ pub(super) fn options_of(
     }
 }
 
-/// Whether this is a geospatial option of another kind of index than `spec`, which MongoDB drops.
+/// Whether this geospatial option belongs to another index type than `spec`; MongoDB drops it.
 pub(super) fn is_of_other_kind(name: &str, value: RawBsonRef<'_>, spec: &RawDocument) -> bool {
     let own = options_of(spec, Edition::LAST_FROZEN).unwrap_or_default();
     let is_mistyped = name == VERSION && Numeric::of(value).is_none();

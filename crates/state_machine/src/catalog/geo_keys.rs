@@ -92,7 +92,7 @@ impl GeoIndex {
     }
 }
 
-/// MongoDB's error code, and what is wrong with a location.
+/// MongoDB's error code and message for an invalid location.
 type Fault = (i32, String);
 
 fn is_absent(value: RawBsonRef<'_>) -> bool {

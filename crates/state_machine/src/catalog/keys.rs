@@ -1,4 +1,4 @@
-//! The keys documents have in an index.
+//! Index key generation.
 
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
@@ -16,7 +16,7 @@ type Keys = Result<(Vec<Vec<u8>>, bool), DocumentError>;
 
 impl IndexEntry {
     /// The encoded keys of `document` in full, sorted and without duplicates, and whether it makes
-    /// the index multikey. None where the index leaves the document out.
+    /// the index multikey. Empty if the index excludes the document.
     ///
     /// For documents of any command format: the last frozen edition accepts all that the earlier
     /// ones did, with the same keys. A change to the keys themselves needs a new index version. For
@@ -46,8 +46,8 @@ impl IndexEntry {
     }
 
     /// The rule by which the stored `document` was indexed. Earlier formats stemmed every word,
-    /// whatever the cost, so only the entries can tell. `id` is the document's key without its
-    /// prefix, and `get` reads an entry.
+    /// whatever the cost, so the rule must be inferred from the entries. `id` is the document's key
+    /// without its prefix, and `get` reads an entry.
     pub(crate) fn stored_stemming(
         &self,
         document: &RawDocument,
@@ -117,7 +117,7 @@ impl IndexEntry {
         Ok(keys)
     }
 
-    /// What no index takes is not worked out to its end.
+    /// Key generation rules that stop early at the limits on key size and count.
     fn rules(&self, edition: Edition, total_bytes_max: usize) -> KeyRules<'_> {
         KeyRules {
             sparse: self.sparse,
@@ -130,8 +130,8 @@ impl IndexEntry {
         }
     }
 
-    /// The one key of a document, one of whose fields is hashed; none where a sparse index leaves
-    /// it out.
+    /// The single key of a document in a hashed index; none if a sparse index excludes the
+    /// document.
     fn keys_with_hash(&self, document: &RawDocument, hashed: usize, edition: Edition) -> Keys {
         let collation = self.collation.as_ref();
         // The first key is enough: a document with several is rejected.

@@ -1,5 +1,4 @@
-//! The kinds of indexes: what an index holds of the values of its fields, and which options go with
-//! that.
+//! Index types, and the options that each supports.
 
 use std::sync::Arc;
 
@@ -13,17 +12,17 @@ use super::text::{self, TextIndex};
 use super::wildcard::{self, Wildcard};
 use crate::CommandError;
 
-/// What an index holds of the values of its fields.
+/// The type of an index, which determines how its keys are derived from its fields.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub enum IndexKind {
-    /// The values, in their order.
+    /// The field values, in sort order.
     #[default]
     Ordered,
-    /// Under every path of which it has values: the path and each value at it.
+    /// A path and a value, for each value at each indexed path.
     Wildcard(Wildcard),
     /// A wildcard index as plans see it for one path. Not in the catalog.
     WildcardPath {
-        /// Which path.
+        /// The dotted path.
         path: String,
         /// The field that holds the path's name; the next one holds its values.
         position: usize,
@@ -40,18 +39,18 @@ pub enum IndexKind {
     Text(Arc<TextIndex>),
     /// The cells of the locations in its `2d` or `2dsphere` fields, the values of the others.
     Geo(Arc<GeoIndex>),
-    /// A hash of the value of one field, the values of the others. Finds equal values; holds no
+    /// A hash of one field's value, and the values of the others. Supports equality, but not
     /// arrays.
     Hashed {
-        /// Which field.
+        /// The position of the hashed field.
         field: usize,
     },
 }
 
-/// What stands in a key pattern for a hashed field.
+/// The key pattern value of a hashed field.
 pub(super) const HASHED: &str = "hashed";
 
-/// Whether a specification asks for a kind that members of the second command format refuse.
+/// Whether a specification needs an index type that members at command format 2 reject.
 pub(super) fn is_of_format_3(spec: &RawDocument) -> bool {
     if text::is_asked_for(spec) {
         return true;
@@ -105,7 +104,7 @@ impl IndexKind {
         }
     }
 
-    /// The same kind with these stop words, if it has any. They are no part of the specification.
+    /// This kind with the given stop words, if it uses any. They are not part of the specification.
     pub(super) fn with_stop_words(self, lists: StopWords) -> IndexKind {
         match self {
             IndexKind::Text(text) => IndexKind::Text(Arc::new(text.with_stop_words(lists))),
@@ -113,12 +112,12 @@ impl IndexKind {
         }
     }
 
-    /// Whether its entries hold the values of documents and nothing else, each field's in order.
+    /// Whether this is a regular index, whose keys are only the field values, in sort order.
     pub fn is_ordered(&self) -> bool {
         *self == IndexKind::Ordered
     }
 
-    /// The name MongoDB has for it.
+    /// MongoDB's name for the index type.
     fn name(&self) -> &'static str {
         match self {
             IndexKind::Ordered => "",
@@ -131,7 +130,7 @@ impl IndexKind {
         }
     }
 
-    /// Refuses options that this kind cannot have under the rules of `edition`.
+    /// Rejects options that this kind cannot have under the rules of `edition`.
     pub(super) fn check_options(
         &self,
         unique: bool,
@@ -162,7 +161,7 @@ impl IndexKind {
         Ok(())
     }
 
-    /// Why its documents cannot expire.
+    /// The error message for a TTL option on this kind of index.
     pub(crate) fn cannot_expire(&self) -> String {
         format!("Index type '{}' cannot be a TTL index", self.name())
     }

@@ -9,7 +9,7 @@ use storage_engine::{Slice, StorageFault};
 use super::CollectionEntry;
 use crate::keyspace;
 
-/// What the keys of a collection's documents are made of. Fixed when the collection is created.
+/// The format of a collection's document keys. Fixed when the collection is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// The `_id`, so scans return `_id` order.
@@ -67,7 +67,7 @@ pub struct StoredDocument {
 }
 
 impl CollectionEntry {
-    /// The key that exists exactly if a document with this `_id` does.
+    /// The key that exists if and only if a document with this `_id` does.
     pub fn lookup_key(&self, id: &IdKey) -> Vec<u8> {
         match self.layout {
             Layout::Clustered | Layout::TimeSeries => {

@@ -1,6 +1,6 @@
-//! The catalog: which collections and indexes exist. An immutable value; a change makes a new one
-//! that shares what did not change, and is published together with the applied index, so that a
-//! reader's catalog and data always agree.
+//! The catalog of collections and indexes. It is immutable: a change creates a new catalog that
+//! shares the unchanged entries, and is published together with the applied index, so that a
+//! reader's catalog and data are always consistent.
 //!
 //! A database exists while it has a collection. Every collection has the index `_id_`. In a
 //! clustered collection that is the order of the documents themselves and has no entries of its own.
@@ -101,7 +101,7 @@ impl fmt::Display for Namespace {
 /// Whether an index can answer queries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IndexState {
-    /// Complete; kept so by every write.
+    /// Complete, and maintained by every write.
     Ready,
     /// Writes maintain it, but documents after `scanned` may be missing. Queries must not use it.
     Building {
@@ -123,19 +123,19 @@ pub struct IndexEntry {
     pub key: RawDocumentBuf,
     /// Its fields in order: dotted path and direction.
     pub fields: Vec<(Path, Direction)>,
-    /// What it holds of their values.
+    /// The index type.
     pub kind: IndexKind,
     /// No two documents share a key. True for `_id_`.
     pub unique: bool,
-    /// Documents that have none of the fields are not in it.
+    /// Excludes documents that have none of the fields.
     pub sparse: bool,
-    /// Only documents that it holds are in the index.
+    /// Only documents that match this filter are indexed.
     pub partial: Option<PartialFilter>,
-    /// How it orders strings; `None` by their bytes.
+    /// The string order; `None` compares bytes.
     pub collation: Option<Collation>,
     /// Not to be chosen by the planner.
     pub hidden: bool,
-    /// Documents are deleted so many seconds after the date in its one field; never negative.
+    /// The TTL, counted from the date in its single field; never negative.
     pub expire_after_seconds: Option<i32>,
     /// Whether queries may use it.
     pub state: IndexState,
@@ -152,23 +152,24 @@ pub struct IndexEntry {
     pub(crate) shadow: Option<Shadow>,
     /// What `listIndexes` shows: `{v: 2, key, name, …}`.
     pub spec: RawDocumentBuf,
-    /// What readers on this member keep about it.
+    /// Member-local data of readers.
     pub attached: Attachment,
 }
 
 impl IndexEntry {
-    /// Whether this is an `_id_` without entries: look in the documents themselves, by
+    /// Whether this is an `_id_` without entries; documents are then looked up directly, by
     /// [`crate::keyspace::document_key`].
     pub fn is_id(&self) -> bool {
         self.id == 0
     }
 
-    /// Whether this is `_id_`, with or without entries. It comes and goes with its collection.
+    /// Whether this is `_id_`, with or without entries. It is created and dropped with its
+    /// collection.
     pub fn is_primary_key(&self) -> bool {
         self.name == "_id_"
     }
 
-    /// Whether queries may use it at all (a hidden one only when nothing else decides).
+    /// Whether its build is complete. Does not consider `hidden`.
     pub fn is_ready(&self) -> bool {
         self.state == IndexState::Ready
     }
@@ -177,7 +178,7 @@ impl IndexEntry {
 /// One collection.
 #[derive(Debug, Clone)]
 pub struct CollectionEntry {
-    /// Never reused; what keys are made of.
+    /// Never reused; part of its documents' keys.
     pub id: u32,
     /// Its name.
     pub namespace: Namespace,
@@ -185,9 +186,9 @@ pub struct CollectionEntry {
     pub uuid: [u8; 16],
     /// The options it was created with.
     pub options: RawDocumentBuf,
-    /// The same, understood.
+    /// The parsed options.
     pub rules: Arc<Rules>,
-    /// How strings are compared where a request does not say it; `None` by their bytes.
+    /// The default collation; `None` compares bytes.
     pub collation: Option<Collation>,
     /// The order of its documents.
     pub layout: Layout,
@@ -198,10 +199,9 @@ pub struct CollectionEntry {
     /// Whether an `_id` or index key was ever longer than earlier editions allow.
     pub has_long_keys: bool,
     pub(crate) counters: Arc<CountersCell>,
-    /// What readers on this member keep about its indexes as they are: empty again when one of them
-    /// changes.
+    /// Member-local data of readers about its current indexes; reset when one of them changes.
     pub attached: Attachment,
-    /// What an operator has set for it on this member. Unlike `attached`, it outlasts its indexes.
+    /// Operator settings for it on this member. Unlike `attached`, they survive index changes.
     pub local_settings: Attachment,
 }
 
@@ -223,7 +223,7 @@ impl CollectionEntry {
         self.indexes.iter().find(|index| index.name == name)
     }
 
-    /// Whether this is a view: a question about another collection, without documents of its own.
+    /// Whether this is a view, which has no documents of its own.
     pub fn is_view(&self) -> bool {
         self.rules.view.is_some()
     }
@@ -241,7 +241,7 @@ pub struct Catalog {
     names: BTreeMap<u32, Namespace>,
     /// Building indexes and shadows, and their collections.
     building: BTreeMap<u32, u32>,
-    /// Collections with an index that has yet to learn its array paths.
+    /// Collections with an index whose array paths have not been scanned yet.
     unscanned: BTreeSet<u32>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
@@ -258,7 +258,7 @@ impl Catalog {
         self.collections.get(namespace)
     }
 
-    /// Whether this name is a view's.
+    /// Whether this namespace is a view.
     pub fn is_view(&self, namespace: &Namespace) -> bool {
         self.collection(namespace)
             .is_some_and(|collection| collection.is_view())

@@ -1,14 +1,14 @@
-//! Which names databases and collections may have.
+//! Validation of database and collection names, and the special namespaces.
 
 use super::Namespace;
 use crate::CommandError;
 use crate::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 
-/// Who may log in, and what he may do then. Made by the first write to them, never by name.
+/// The collections of users and roles. Created implicitly by the first write, never by `create`.
 const ACCESS_COLLECTIONS: [(&str, &str); 2] =
     [("admin", "system.users"), ("admin", "system.roles")];
 
-/// What the members have agreed on for all clients.
+/// The collection of cluster-wide settings.
 const SETTINGS: (&str, &str) = ("config", "settings");
 
 impl Namespace {
@@ -17,7 +17,7 @@ impl Namespace {
         Namespace::new(SETTINGS.0, SETTINGS.1)
     }
 
-    /// Whether it holds what holds for all clients.
+    /// Whether this is the collection of cluster-wide settings.
     pub fn is_about_settings(&self) -> bool {
         self.collection == SETTINGS.1 && self.database == SETTINGS.0
     }

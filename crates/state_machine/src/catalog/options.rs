@@ -1,6 +1,5 @@
-//! What a collection's options say: its validator, whether it is a view, and what it fills in by
-//! itself. The options stay the document they came as; this is the same, understood. Every
-//! option also needs a row in `option_versions`.
+//! Parsed collection options: validator, view definition and generated fields. The catalog stores
+//! the options as the original document. Every option also needs a row in `option_versions`.
 
 use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{DocumentError, Edition, work};
@@ -9,29 +8,29 @@ use query_language::filter::Filter;
 
 use super::time_series::TimeSeries;
 
-/// Under this name of `create` and `collMod` stand the options that MongoDB does not have.
+/// The field of `create` and `collMod` that holds the options that MongoDB does not have.
 pub const OWN_OPTIONS: &str = "cstore";
 
 /// To which writes a validator applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ValidationLevel {
-    /// None.
+    /// No writes.
     Off,
     /// Inserts, and updates of documents that satisfied it before.
     Moderate,
-    /// All.
+    /// All inserts and updates.
     #[default]
     Strict,
 }
 
-/// A rule for documents.
+/// A collection's document validator.
 #[derive(Debug, Clone)]
 pub struct Validator {
-    /// What documents must match.
+    /// The filter that documents must match.
     pub filter: RawDocumentBuf,
-    /// When it is asked.
+    /// The writes to which it applies.
     pub level: ValidationLevel,
-    /// Whether a document that does not match is refused; otherwise it passes.
+    /// Whether a document that does not match is rejected; false for `validationAction: "warn"`.
     pub refuses: bool,
 }
 
@@ -54,27 +53,27 @@ impl Validator {
     }
 }
 
-/// A collection that is a question about another one.
+/// A view definition.
 #[derive(Debug, Clone)]
 pub struct View {
     /// The collection or view it reads, in the same database.
     pub on: String,
-    /// What it does with those documents.
+    /// The aggregation pipeline applied to the source.
     pub pipeline: RawArrayBuf,
 }
 
-/// A field that counts up by itself.
+/// An auto-increment field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sequence {
-    /// A top-level field, given to documents that come without it.
+    /// The top-level field, which is added to documents that lack it.
     pub field: String,
     /// The first number.
     pub start: i64,
-    /// From one number to the next; greater than 0.
+    /// The increment; greater than 0.
     pub step: i64,
 }
 
-/// Fields that hold when a document was made and when it was changed last.
+/// The fields that hold a document's creation time and last update time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Timestamps {
     /// Set by the insert, kept by updates.
@@ -83,29 +82,29 @@ pub struct Timestamps {
     pub updated: Option<String>,
 }
 
-/// The options, understood.
+/// A collection's parsed options.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    /// A validator that is not off.
+    /// `None` if there is no validator or its level is `off`.
     pub validator: Option<Validator>,
     /// Set when this is a view: it has no documents of its own.
     pub view: Option<View>,
     /// Set when this is a time series collection.
     pub time_series: Option<TimeSeries>,
-    /// A field that counts up.
+    /// The auto-increment field.
     pub sequence: Option<Sequence>,
-    /// Fields of times.
+    /// The automatic timestamp fields.
     pub timestamps: Option<Timestamps>,
     /// Fields every document must have.
     pub required: Vec<String>,
-    /// Those who watch can be told documents as they were before and after a change.
+    /// Whether change streams can return pre-images and post-images.
     pub keeps_images: bool,
     /// See [`super::CollectionEntry::cap`].
     pub(super) cap: Option<super::Cap>,
 }
 
 impl Rules {
-    /// What `options` say.
+    /// Parses collection options.
     pub fn of(options: &RawDocument) -> Rules {
         let mut rules = Rules {
             validator: validator(options),
@@ -123,7 +122,7 @@ impl Rules {
         rules
     }
 
-    /// Whether writes change more than they say, or are refused for what they say.
+    /// Whether writes are subject to generated fields, required fields or a validator.
     pub fn touch_documents(&self) -> bool {
         self.validator.is_some()
             || self.sequence.is_some()

@@ -1,8 +1,8 @@
 //! `partialFilterExpression`: which documents a partial index holds.
 //!
-//! The expression may use what MongoDB allows there: equality, `$exists: true`, `$gt $gte $lt
-//! $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of it can be
-//! decided on the document alone, so every member keeps the same entries.
+//! The expression may use the operators that MongoDB allows there: equality, `$exists: true`,
+//! `$gt $gte $lt $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of
+//! them depend only on the document, so every member keeps the same entries.
 //!
 //! The filter is part of the index's format: it is always evaluated in [`Edition::LAST_FROZEN`], and
 //! gives the same answer on a client's thread as in apply.
@@ -20,13 +20,13 @@ use crate::CommandError;
 /// The option's name.
 pub(super) const OPTION: &str = "partialFilterExpression";
 
-/// Conditions nest this deep at most.
+/// The maximum nesting depth of conditions.
 const NESTING_MAX: usize = 10;
 
 /// Allowed since the third edition.
 const GEOSPATIAL: [&str; 3] = ["$geoIntersects", "$geoWithin", "$within"];
 
-/// The documents of a partial index.
+/// The filter of a partial index.
 #[derive(Debug, Clone)]
 pub struct PartialFilter {
     document: RawDocumentBuf,
@@ -60,7 +60,7 @@ impl PartialFilter {
         })
     }
 
-    /// That of a stored specification, which was checked when it came.
+    /// The filter of a stored specification, which was validated before it was stored.
     pub(super) fn of_specification(
         spec: &RawDocument,
         collation: Option<&Collation>,
@@ -69,7 +69,7 @@ impl PartialFilter {
         parsed.in_collation(collation).ok()
     }
 
-    /// The same with strings compared by the index's collation.
+    /// This filter with strings compared by the index's collation.
     pub(super) fn in_collation(
         self,
         collation: Option<&Collation>,
@@ -161,7 +161,7 @@ fn check_conditions(
     Ok(())
 }
 
-/// `operators` may also be a document to be equal to.
+/// `operators` may also be a literal document in an equality match.
 fn check_operators(
     operators: &RawDocument,
     whole: &RawDocument,

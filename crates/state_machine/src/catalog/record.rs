@@ -19,12 +19,12 @@ use crate::keyspace;
 use crate::reader::CollectionCounts;
 
 const VERSION: u8 = 1;
-/// A collection with an index that programs of the first version would keep wrongly: a partial or
-/// collated one. Only the byte differs: it makes them stop.
+/// A collection with a partial or collated index, which version 1 readers would maintain
+/// incorrectly. Only the version byte differs; it makes them stop.
 const VERSION_OF_PARTIAL_INDEXES: u8 = 2;
-/// The same for programs that know no index but those in the order of values.
+/// Likewise for readers that support only ordered indexes.
 const VERSION_OF_KINDS: u8 = 3;
-/// The same for programs that know no unique text indexes and none on the fields of references.
+/// Likewise for readers that support neither unique text indexes nor indexes on DBRef fields.
 const VERSION_OF_SECOND_EDITION: u8 = 4;
 /// Ends with a flag: whether the collection has a write journal.
 const VERSION_OF_WRITE_JOURNALS: u8 = 5;
@@ -38,14 +38,14 @@ pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
 /// languages.
 const VERSION_OF_BUILDS: u8 = 8;
 
-/// In the place of an index's state: its shadow comes first.
+/// Tags an index's shadow, which precedes its state.
 const SHADOW_TAG: u8 = 2;
-/// The same for its build id, which precedes the shadow.
+/// Tags an index's build id, which precedes the shadow.
 const BUILD_TAG: u8 = 3;
-/// The same for its array paths, which precede the build id.
+/// Tags an index's array paths, which precede the build id.
 const ARRAY_PATHS_TAG: u8 = 4;
 
-/// What this machine stored cannot be what was written.
+/// The fault for corrupt data in the local engine.
 pub(crate) fn damaged(action: &'static str, detail: impl ToString) -> StorageFault {
     StorageFault::Damaged {
         dir: PathBuf::from("engine"),
@@ -132,7 +132,7 @@ fn version_of(collection: &CollectionEntry) -> u8 {
         .unwrap_or(VERSION)
 }
 
-/// The oldest version whose programs keep `index` rightly.
+/// The oldest version whose readers maintain `index` correctly.
 fn version_for(index: &IndexEntry) -> u8 {
     if index.build.is_some()
         || index.array_paths != ArrayPaths::Unrecorded

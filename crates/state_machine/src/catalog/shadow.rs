@@ -54,7 +54,7 @@ impl Shadow {
         Shadow { id, state }
     }
 
-    /// Whether writes must repeat here what they do to the index entry at `key`.
+    /// Whether writes to the index entry at `key` must be mirrored in this shadow.
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
         match &self.state {
             ShadowState::Copying { last } => key <= last.as_slice(),

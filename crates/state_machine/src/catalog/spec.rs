@@ -1,5 +1,4 @@
-//! Index specifications as clients write them: parsing, names, what is not supported, and how two
-//! of them collide.
+//! Index specifications: parsing, unsupported options, and conflicts with existing indexes.
 
 use std::cmp::Ordering;
 
@@ -17,7 +16,7 @@ use super::{
 use crate::CommandError;
 use crate::limits::INDEX_FIELDS_MAX;
 
-/// Options MongoDB knows and this version does not serve: refused by name, never ignored.
+/// Unsupported MongoDB options, which are rejected with an explicit error, never ignored.
 const UNSUPPORTED: &[&str] = &[
     "storageEngine",
     "2dsphereIndexVersion",
@@ -28,11 +27,11 @@ const UNSUPPORTED: &[&str] = &[
     "clustered",
 ];
 
-/// Options that came with the second format of `CreateIndexes`. A command of the first format that
-/// has one was refused by the members that applied it when it was new, and is refused for ever.
+/// Options introduced by format 2 of `CreateIndexes`. Older members rejected a format 1 command
+/// with one of them, so replay must always reject it too.
 const OF_FORMAT_2: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTION];
 
-/// The oldest command format whose members do not refuse what `spec` asks for.
+/// The oldest command format whose members accept `spec`.
 pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     let filter = spec.get_document(partial::OPTION);
     if filter.is_ok_and(partial::is_geospatial) {
@@ -69,12 +68,12 @@ pub(crate) struct IndexRequest {
     pub(crate) shows_sparse: bool,
     pub(crate) partial: Option<PartialFilter>,
     pub(crate) collation: Option<Collation>,
-    /// Otherwise it is the collection's.
+    /// If false, the index inherits the collection's default collation.
     pub(crate) collation_given: bool,
     pub(crate) hidden: bool,
-    /// Shown again by `listIndexes`, without effect: no build blocks writes.
+    /// Only echoed by `listIndexes`: no build blocks writes.
     pub(crate) background: Option<bool>,
-    /// Documents expire so long after the field's date.
+    /// The TTL, counted from the field's date.
     pub(crate) expire_after_seconds: Option<i32>,
 }
 
@@ -134,13 +133,13 @@ pub(crate) fn parse_index_spec(
                 collation = collation::parse(value)?;
                 collation_given = true;
             }
-            // Understood together with the key.
+            // Parsed together with the key pattern.
             (option, _) if text::OPTIONS.contains(&option) || geo_options.contains(&option) => {}
             (wildcard::PROJECTION, value) => {
                 wildcard_projection = value.as_document().map(ToOwned::to_owned);
             }
             (partial::OPTION, value) => partial = Some(PartialFilter::parse(value, edition)?),
-            // The version is ours to choose; dropDups and ns are MongoDB's past.
+            // The server chooses the version; `dropDups` and `ns` are obsolete.
             ("v" | "dropDups" | "ns", _) => {}
             (option, _) if UNSUPPORTED.contains(&option) => {
                 return Err(CommandError::NotSupported {
@@ -282,7 +281,7 @@ pub(super) fn parse_fields(key: &RawDocument) -> Result<Vec<(Path, Direction)>, 
     Ok(fields)
 }
 
-/// The fields of a reference to a document may stand below another field.
+/// The DBRef fields `$ref`, `$id` and `$db` are allowed below the top level.
 fn is_field_name((depth, name): (usize, &str)) -> bool {
     let is_of_reference = depth > 0 && matches!(name, "$ref" | "$id" | "$db");
     !name.is_empty() && (is_of_reference || !name.starts_with('$'))
@@ -294,8 +293,7 @@ fn no_field_name(name: &str) -> CommandError {
     ))
 }
 
-/// The first path that goes through a field of a reference. Indexes on such came with the second
-/// edition.
+/// The first path through a DBRef field. Such paths can be indexed from the second edition on.
 pub(super) fn reference_path(fields: &[(Path, Direction)]) -> Option<&Path> {
     let is_one = |path: &&Path| {
         let mut below = path.components().skip(1);
@@ -367,7 +365,7 @@ impl IndexRequest {
         self.is_id() && collection.time_series().is_none()
     }
 
-    /// What `listIndexes` shows.
+    /// The specification that `listIndexes` shows.
     fn spec(&self) -> RawDocumentBuf {
         let mut spec = RawDocumentBuf::new();
         spec.append(cstr!("v"), 2i32);
@@ -411,7 +409,7 @@ impl IndexRequest {
         spec
     }
 
-    /// The catalog's entry for this.
+    /// Converts the request to a catalog entry.
     pub(crate) fn into_entry(self, id: u32, state: IndexState) -> IndexEntry {
         IndexEntry {
             id,
@@ -436,7 +434,7 @@ impl IndexRequest {
         }
     }
 
-    /// The same with all that it leaves to its collection.
+    /// This request with the collection's default collation applied.
     pub(crate) fn of_collection(
         mut self,
         collection: &CollectionEntry,
@@ -460,8 +458,8 @@ impl IndexRequest {
         Ok(self)
     }
 
-    /// The id of the same index, if `collection` has it. Refuses what its other indexes leave no
-    /// place for.
+    /// The id of an identical index in `collection`, if any. Fails on a conflict with an existing
+    /// one.
     pub(crate) fn existing(
         &self,
         collection: &CollectionEntry,
@@ -527,8 +525,7 @@ impl IndexRequest {
                         ),
                     });
                 }
-                // Same key, other options, other name: MongoDB too lets both be, if uniqueness or
-                // sparseness differ.
+                // As in MongoDB, indexes on one key can coexist if their names and options differ.
                 (false, true, false) | (false, false, _) => {}
             }
         }
@@ -551,7 +548,7 @@ impl IndexRequest {
     }
 }
 
-/// The fields of `index` with the values they have in `key_pattern`'s order, for error replies.
+/// The duplicate key error for `values`, which are in the order of the key pattern of `index`.
 pub(crate) fn duplicate_key(
     namespace: &Namespace,
     index: &IndexEntry,

@@ -1,5 +1,5 @@
-//! What `createIndexes` asks for, checked before it is proposed. Applying checks it again, by the
-//! rules of the command's edition: refusals that came later than those stand here.
+//! Validates `createIndexes` specifications before they are proposed. Apply validates them again,
+//! by the rules of the command's edition; checks that are newer than those rules belong here.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::number::Numeric;
@@ -11,11 +11,10 @@ use crate::CommandError;
 
 /// The options that a specification of the `_id` index may have.
 const OF_ID: &[&str] = &["key", "name", "ns", "v", "collation"];
-/// Kinds of indexes that MongoDB has and this program does not.
+/// MongoDB index types that are not supported.
 const FOREIGN_KINDS: &[&str] = &["2dsphere_bucket", "columnstore"];
 
-/// The specifications as they are to be proposed. `ignores_unknown` leaves out options that no
-/// index has.
+/// Validates and normalizes specifications for proposal. `ignores_unknown` drops unknown options.
 pub fn check_index_specs(
     specs: &[&RawDocument],
     ignores_unknown: bool,
@@ -48,8 +47,8 @@ fn only(
     Ok(wanted)
 }
 
-/// Whether an option that no index here has would change nothing: tuning of MongoDB's engine, and
-/// what is switched off. Mappers and dumps bring them along.
+/// Whether an option has no effect and can be dropped: WiredTiger tuning, `bucketSize` and disabled
+/// flags. Object mappers and dumps include them.
 fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
     match (name, value) {
         ("storageEngine", RawBsonRef::Document(engine)) => engine
@@ -142,14 +141,14 @@ fn check_name(request: &IndexRequest, spec: &RawDocument) -> Result<(), CommandE
             "The index name '_id_' is reserved for the _id index, which must have key pattern {{_id: 1}}, found {}",
             spec.get_document("key").map(describe).unwrap_or_default()
         ),
-        // It stands for all indexes where they are dropped.
+        // `dropIndexes` uses this name for all indexes.
         "*" => "The index name '*' is not valid.".to_owned(),
         _ => return Ok(()),
     };
     Err(DocumentError::bad_value(message).into())
 }
 
-/// The version is ours to choose, but it has to be one that could be asked for.
+/// The server chooses the index version, but a requested one must be valid.
 fn check_version(spec: &RawDocument) -> Result<(), CommandError> {
     let version = match spec.get("v").map_err(DocumentError::from)? {
         None => return Ok(()),

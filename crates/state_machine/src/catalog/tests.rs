@@ -1,4 +1,4 @@
-//! Specifications, records, and the catalog as a value.
+//! Tests of index specifications, catalog records and catalog updates.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
-//! Text indexes: an entry for each term of a document, between the values of the fields that stand
-//! before and behind the text fields in the key pattern.
+//! Text indexes: one entry for each term of a document, between the values of the key pattern's
+//! prefix and suffix fields.
 //!
-//! The key pattern that is stored and shown is MongoDB's: all text fields become `_fts: "text",
-//! _ftsx: 1`, and their names stand in `weights`. What is text, and what its terms are, says
-//! [`document::text`].
+//! The key pattern is stored and listed as in MongoDB: all text fields become
+//! `_fts: "text", _ftsx: 1`, and their names move to `weights`. [`document::text`] extracts the
+//! terms.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use super::{CollectionEntry, IndexEntry, IndexKind, IndexRequest};
 use crate::CommandError;
 use crate::limits::KEY_BYTES_MAX;
 
-/// What stands in a key pattern for a text field.
+/// The key pattern value of a text field.
 pub(super) const TEXT: &str = "text";
-/// The field of a key pattern in place of the text fields.
+/// The key pattern field that replaces the text fields.
 const TERMS: &str = "_fts";
-/// What MongoDB puts behind it; no field of entries here.
+/// Follows `_fts` in MongoDB's key pattern; not a field of the entries here.
 const TERMS_WEIGHT: &str = "_ftsx";
-/// The key, or the weight, of every field.
+/// The wildcard for all fields, in a key pattern or in `weights`.
 const EVERY_FIELD: &str = "$**";
 /// The options that only a text index has.
 pub(super) const OPTIONS: &[&str] = &[
@@ -36,16 +36,16 @@ pub(super) const OPTIONS: &[&str] = &[
     "language_override",
     "textIndexVersion",
 ];
-/// Weights lie above 0 and below this.
+/// Weights must be greater than 0 and less than this.
 const WEIGHT_END: f64 = 1e9;
-/// The only version here, MongoDB's newest.
+/// The only supported `textIndexVersion`, MongoDB's newest.
 const VERSION: i32 = 3;
 
-/// A text index, understood.
+/// A parsed text index.
 #[derive(Debug, Clone)]
 pub struct TextIndex {
     rules: Arc<TextRules>,
-    /// Which field of the index is the terms'.
+    /// The position of the term among the index's fields.
     terms_at: usize,
     /// The key pattern as it is stored.
     key: RawDocumentBuf,
@@ -73,8 +73,8 @@ fn has_text_field(key: Option<&RawDocument>) -> bool {
     fields.any(|(_, kind)| kind == RawBsonRef::String(TEXT))
 }
 
-/// The fields of a key pattern that stand in for others in what is stored: the path that entries
-/// have them under, or `None` where they have none.
+/// Maps a text field of a key pattern to its path in the entries: `Some(None)` if it has no field
+/// of its own there, and `None` for a regular field.
 pub(super) fn stands_for(
     name: &str,
     kind: RawBsonRef<'_>,
@@ -88,7 +88,7 @@ pub(super) fn stands_for(
 }
 
 impl TextIndex {
-    /// Reads a specification with this key pattern. `None` if it is none of a text index.
+    /// Parses a specification with this key pattern. `None` if it is not a text index.
     pub(super) fn parse(
         key: &RawDocument,
         specification: &RawDocument,
@@ -146,12 +146,12 @@ impl TextIndex {
         }
     }
 
-    /// What is text.
+    /// The rules for extracting terms.
     pub fn rules(&self) -> &Arc<TextRules> {
         &self.rules
     }
 
-    /// Which field of the index is the terms'.
+    /// The position of the term among the index's fields.
     pub fn terms_at(&self) -> usize {
         self.terms_at
     }
@@ -185,7 +185,7 @@ impl TextIndex {
         let behind = rest.get(1..).unwrap_or_default();
         let before = encoded(document, before)?;
         let behind = encoded(document, behind)?;
-        // Every term would stand between them.
+        // The prefix and suffix alone make every key too long.
         if long_keys.is_none() && before.len() + behind.len() > KEY_BYTES_MAX {
             return Ok((vec![[before, behind].concat()], true));
         }
@@ -213,7 +213,7 @@ impl TextIndex {
     }
 }
 
-/// The values of fields other than the text, of which each document has one.
+/// Encodes the prefix or suffix fields, which must not be arrays.
 fn encoded(document: &RawDocument, fields: &[(Path, Direction)]) -> Result<Vec<u8>, DocumentError> {
     let mut key = Vec::new();
     if fields.is_empty() {
@@ -235,11 +235,11 @@ fn encoded(document: &RawDocument, fields: &[(Path, Direction)]) -> Result<Vec<u
     Ok(key)
 }
 
-/// A key pattern taken apart.
+/// A parsed key pattern.
 struct Fields {
-    /// Text fields; none where the pattern is a stored one.
+    /// The text fields; empty if the pattern is already in its stored form.
     named: Vec<String>,
-    /// As it is stored.
+    /// The stored form of the pattern.
     key: RawDocumentBuf,
     terms_at: usize,
 }
@@ -397,7 +397,7 @@ fn name_of(name: &str) -> Result<CString, CommandError> {
         .map_err(|_| cannot_create("the name of a text field contains a null character"))
 }
 
-/// A collection has one text index, so that `$text` need not say which.
+/// A collection has at most one text index, because `$text` does not name one.
 pub(super) fn check_only_one(
     request: &IndexRequest,
     collection: &CollectionEntry,
@@ -436,7 +436,7 @@ impl CollectionEntry {
         })
     }
 
-    /// What is text in it, if it has such an index.
+    /// The rules of that text index, if there is one.
     pub fn text_rules(&self) -> Option<Arc<TextRules>> {
         let (_, text) = self.text_index()?;
         Some(Arc::clone(text.rules()))

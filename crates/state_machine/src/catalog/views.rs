@@ -1,4 +1,4 @@
-//! Views: what they read in the end, and that none reads itself.
+//! View resolution, and the checks for cycles and nesting depth.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use crate::CommandError;
 use crate::limits::VIEW_DEPTH_MAX;
 
 impl Catalog {
-    /// The collection behind a view and the pipeline that makes the view's documents of that
-    /// collection's; `None` if this is no view.
+    /// The underlying collection of a view and the combined pipeline that produces the view's
+    /// documents; `None` if `namespace` is not a view.
     pub fn resolve_view(
         &self,
         namespace: &Namespace,
@@ -42,8 +42,7 @@ impl Catalog {
         self.collection(namespace)?.rules.view.as_ref()
     }
 
-    /// Refuses a view of this name that would read itself, or views beyond the depth that can be
-    /// read.
+    /// Rejects a view that would form a cycle or exceed the depth limit.
     pub(crate) fn check_view(
         &self,
         namespace: &Namespace,
@@ -58,9 +57,8 @@ impl Catalog {
         walk.follow(view)
     }
 
-    /// For planning: refuses a view of this name that would read itself, or make any view deeper
-    /// than can be read. Applying looks only at what the view itself reads, not at the views that
-    /// read it.
+    /// For planning: rejects a view that would form a cycle, or make any view exceed the depth
+    /// limit. Apply checks only the view's sources, not the views that depend on it.
     pub fn check_views_with(&self, namespace: &Namespace, view: &View) -> Result<(), CommandError> {
         self.check_view(namespace, view)?;
         let mut read_by: BTreeMap<String, Vec<&str>> = BTreeMap::new();
@@ -74,7 +72,7 @@ impl Catalog {
                 }
             }
         }
-        // Level by level, from this view to those that read it; there are no cycles, so this ends.
+        // Breadth-first over the dependent views; this terminates because there are no cycles.
         let mut depth = self.depth(&namespace.database, view);
         let mut level = BTreeSet::from([namespace.collection.as_str()]);
         while !level.is_empty() {
@@ -88,7 +86,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// How many views stand above one another, this one with them.
+    /// The nesting depth of `view`, including itself.
     fn depth(&self, database: &str, view: &View) -> usize {
         let mut depth = 0;
         let mut level = BTreeSet::from_iter(reads(view));
@@ -135,7 +133,7 @@ impl Walk<'_> {
     }
 }
 
-/// The collections a view names: the one it is on, and those its stages look into.
+/// The collections that a view reads: its source, and those that its stages join or union.
 fn reads(view: &View) -> Vec<String> {
     let mut names = vec![view.on.clone()];
     members(&view.pipeline, &mut names);

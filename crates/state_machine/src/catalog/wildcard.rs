@@ -1,9 +1,9 @@
 //! Wildcard indexes: one entry for each value at each path below a prefix, so that a filter on any
-//! of those paths has an index. An entry's key is the path, then the value. Members of arrays stand
-//! under the path of the array.
+//! of those paths has an index. An entry's key is the path, then the value. Array elements are
+//! indexed under the path of the array.
 //!
-//! The index has no entry for what is missing, and none for embedded documents other than empty
-//! ones: only conditions that hold for neither can use it.
+//! Missing fields and non-empty embedded documents have no entry, so only conditions that match
+//! neither can use the index.
 //!
 //! In a compound index, the values of the regular fields surround the path and its value. They
 //! cannot be arrays. If regular fields come first, a document without any wildcard value has one
@@ -25,28 +25,27 @@ use super::{IndexEntry, IndexKind, path_prefixes};
 use crate::CommandError;
 use crate::limits::KEY_BYTES_MAX;
 
-/// Which paths such an index has.
+/// The set of paths that a wildcard index covers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Wildcard {
     /// Only paths below this one; all when empty.
     prefix: String,
-    /// `wildcardProjection`: paths, and whether they are those that are in it or those that are
-    /// not.
+    /// The paths of `wildcardProjection`, and whether they are included rather than excluded.
     projection: Option<(BTreeSet<String>, bool)>,
-    /// Whether `_id` is in it where the projection does not name it.
+    /// Whether `_id` is indexed; it is treated separately from the projection's other paths.
     has_id: bool,
     /// The number of regular fields before the wildcard term.
     position: usize,
 }
 
-/// The option that chooses among all paths.
+/// The option that selects the indexed paths.
 pub(super) const PROJECTION: &str = "wildcardProjection";
-/// Objects within one another in a projection.
+/// The maximum nesting depth of a projection.
 const PROJECTION_NESTING_MAX: usize = 100;
 /// The name under which plans show the path.
 const PATH_FIELD: &str = "$_path";
 
-/// Whether a field of a key pattern stands for any path.
+/// Whether a key pattern field is a wildcard term.
 pub(super) fn is_wildcard(name: &str) -> bool {
     name == "$**" || name.ends_with(".$**")
 }
@@ -58,7 +57,8 @@ pub(super) fn is_compound(key: &RawDocument) -> bool {
 }
 
 impl Wildcard {
-    /// Reads a key pattern and the projection, if there is one. `None` for a key of other fields.
+    /// Parses a key pattern and its optional projection. `None` if the pattern has no wildcard
+    /// term.
     pub(super) fn parse(
         key: &RawDocument,
         projection: Option<RawBsonRef<'_>>,
@@ -323,8 +323,8 @@ pub(super) fn lies_at(path: &str, above: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
-/// `{a: {b: 1}}` and `{"a.b": 1}` are the same. `None` where something else is said of a path than
-/// whether it is in.
+/// Flattens a projection to dotted paths: `{a: {b: 1}}` becomes `{"a.b": 1}`. `None` if a path is
+/// invalid or its value is not an inclusion or exclusion flag.
 fn flatten(
     projection: &RawDocument,
     above: &str,
@@ -381,11 +381,11 @@ struct KeyCollector<'w> {
     /// Values indexed so far, including duplicates.
     values: usize,
     multikey: bool,
-    /// Of the value that is looked at.
+    /// The path of the current value.
     path: String,
     long_keys: Option<&'w LongKeyBudget>,
-    /// A long key that does not fit: it ends the work, for every value below a long name has that name
-    /// in its key.
+    /// A long key that exceeds the budget. It stops key generation, because every value below a
+    /// long field name repeats that name in its key.
     too_long: Option<Vec<u8>>,
 }
 
@@ -457,13 +457,13 @@ impl KeyCollector<'_> {
 }
 
 impl IndexEntry {
-    /// A wildcard index as one over `path`: the path's name, which is fixed, and the path take the
-    /// place of the wildcard term. `None` for another kind of index, or if the path is not in it.
+    /// A view of a wildcard index for one `path`: the constant path name and the path's value
+    /// replace the wildcard term. `None` for another kind of index, or if the path is not indexed.
     pub fn over_path(&self, path: &str) -> Option<Arc<IndexEntry>> {
         self.over(path, false)
     }
 
-    /// The same with the paths below, so that it has every document with anything at `path`.
+    /// Like `over_path`, including subpaths, so that it has every document with a value at `path`.
     pub fn over_subtree(&self, path: &str) -> Option<Arc<IndexEntry>> {
         self.over(path, true)
     }
@@ -483,7 +483,7 @@ impl IndexEntry {
         let IndexKind::Wildcard(wildcard) = &self.kind else {
             return None;
         };
-        // A number in a path may be a position, which entries do not tell.
+        // A numeric component may be an array position, which entries do not record.
         if !wildcard.has(path) || Path::parse(path).has_positions() {
             return None;
         }
@@ -502,7 +502,7 @@ impl IndexEntry {
         self.view(position, Some(path), kind)
     }
 
-    /// A compound wildcard index as one over the regular fields that it starts with, if any.
+    /// A view of a compound wildcard index for its leading regular fields, if it has any.
     pub fn over_prefix(&self) -> Option<Arc<IndexEntry>> {
         match self.kind {
             IndexKind::Wildcard(Wildcard { position, .. }) if position > 0 => {

@@ -1,5 +1,6 @@
-//! What a write command carries for its *claims*: statements that change the first match in a sort
-//! order. Apply uses it to check the planner's choice against later writes (`apply::claim`).
+//! The data that a write command carries for its *claims*: statements that change the first match
+//! in a sort order. Apply checks the planner's choice against later writes
+//! (`apply::legacy::claim`).
 //!
 //! Written from format 6 on. Older formats omit it, and their claims take the first candidate that
 //! still matches.

@@ -1,13 +1,13 @@
-//! The command's bytes: a version byte, a kind byte, then fields in order. Integers are
-//! little-endian; byte strings and documents are preceded by their length, u32. Raw BSON travels
-//! verbatim.
+//! The binary encoding of commands: a version byte, a kind byte, then fields in order. Integers are
+//! little-endian; byte strings are preceded by their length, u32. Documents are raw BSON, which
+//! begins with its own length.
 //!
 //! A decoder of version n reads versions up to n. Fields are added at the end of a kind under a new
 //! version; numbers of kinds are never reused. Decoding checks lengths and frames, never panics,
 //! and allocates no more than the input has.
 //!
-//! The version also says under which [`document::Edition`] of the rules the command is applied,
-//! and who reads it: see `format`.
+//! The version also determines the [`document::Edition`] under which the command is applied, and
+//! the feature level that can read it: see `format`.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use super::{
     SessionStamp, Statement, Upsert, WriteCommand, WriteTerms, claims, results, transaction,
 };
 
-/// From here on a write may carry [`WriteTerms`].
+/// From this version on, a write may carry [`WriteTerms`].
 const VERSION_OF_TERMS: u8 = 2;
-/// From here on a write ends with its claims.
+/// From this version on, a write ends with its claims.
 const VERSION_OF_CLAIMS: u8 = 6;
-/// From here on there is [`Command::SetClock`].
+/// The first version with [`Command::SetClock`].
 const VERSION_OF_CLOCK: u8 = 6;
-/// From here on an [`IndexChange`] ends with the changes of its uniqueness.
+/// From this version on, an [`IndexChange`] ends with the changes of its uniqueness.
 pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
 mod kind {
@@ -232,8 +232,8 @@ impl Command {
         output.bytes
     }
 
-    /// Whether this build reads a command of its version. A member that does not must not apply it:
-    /// it would do something else than the others.
+    /// Checks that this build can read the command's version. A member that cannot must not apply
+    /// the command, or it would diverge from the others.
     ///
     /// # Errors
     /// [`DecodeError::Version`] when a newer build wrote it.
@@ -286,8 +286,8 @@ impl Command {
         }
     }
 
-    /// Reads what [`Command::encode`] of this or an earlier version wrote. Documents are framed,
-    /// not validated.
+    /// Decodes the output of [`Command::encode`] of this or an earlier version. Documents are
+    /// framed, not validated.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut input = Input::new(bytes);
         let version = input.u8("version")?;
@@ -297,8 +297,8 @@ impl Command {
         let kind = input.u8("kind")?;
         let command = decode_kind(&mut input, kind, version)?;
         input.finish()?;
-        // Members that knew version 1 only refused it: so must everybody, whenever it is applied.
-        // Writes to users and roles they read, and refused each statement.
+        // Version 1 members rejected such a command, so replay must always reject it too. They did
+        // decode writes to users and roles, and rejected each statement.
         if command.oldest_version() > version && !command.is_about_access() {
             return Err(DecodeError::NewerContent(version));
         }
@@ -451,7 +451,7 @@ fn encode_write(output: &mut Output, write: &WriteCommand, version: u8) {
     }
 }
 
-/// What stands before the statements of a write.
+/// Decodes the fields that precede a write's statements.
 fn decode_write_head(input: &mut Input<'_>) -> Result<WriteCommand, DecodeError> {
     let namespace = input.namespace()?;
     let session = input.optional("session", |input| {
@@ -578,7 +578,7 @@ fn decode_operation(input: &mut Input<'_>) -> Result<Operation, DecodeError> {
     })
 }
 
-/// A document goes as it is, anything else wrapped.
+/// A document is written as is; any other value is wrapped in one.
 fn encode_update(output: &mut Output, update: &RawBson) {
     match update {
         RawBson::Document(document) => {

@@ -96,7 +96,7 @@ struct Matcher<'a> {
     new: &'a [u8],
     /// The offset in `old` less the offset in `new`, at the last match between them.
     shift: isize,
-    /// What searches may still read.
+    /// The remaining search budget.
     search_bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! What an entry requires of its collections when it is one of several of an operation.
+//! The preconditions on collections of an entry that is part of a multi-entry operation.
 //!
 //! Another client can drop, rename or replace a collection between two entries. From format 7 on,
 //! an entry carries its expectations and apply checks them. Older formats omit them, so the leader

@@ -1,4 +1,4 @@
-//! Fields of the crate's binary records: appended to an [`Output`], taken off an [`Input`].
+//! Field encoding for the crate's binary records: written to an [`Output`], read from an [`Input`].
 //! Integers are little-endian; byte strings and lists are preceded by their length or count, u32;
 //! documents carry their own length.
 //!
@@ -9,27 +9,27 @@ use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 
 use crate::catalog::Namespace;
 
-/// Bytes that are not a command of a version this build reads.
+/// A command or record that this build cannot decode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Written by a newer version.
     #[error("format version {0} is newer than this member supports; upgrade it")]
     Version(u8),
-    /// It holds what came only with a later version than its own.
+    /// The content requires a later format version than the command declares.
     #[error("the content is not valid in format version {0}")]
     NewerContent(u8),
     /// The input ends inside a field.
     #[error("truncated in {0}")]
     Truncated(&'static str),
-    /// A field has a value that means nothing.
+    /// A field has an unknown value.
     #[error("{field} has the unknown value {value}")]
     UnknownValue {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What it holds.
+        /// The unknown value.
         value: u8,
     },
-    /// A field that should be BSON or text is not.
+    /// A field is not valid BSON or UTF-8.
     #[error("{0} is corrupt")]
     Damaged(&'static str),
     /// Bytes are left after the last field.
@@ -107,7 +107,7 @@ impl Output {
     }
 
     pub(crate) fn owned_value(&mut self, value: &Bson) {
-        // Only values that came out of raw BSON get here, and those can be written again.
+        // Only values decoded from raw BSON reach this point, so they can be encoded again.
         let raw = RawBson::try_from(value.clone()).unwrap_or(RawBson::Null);
         self.value(raw.as_raw_bson_ref());
     }
@@ -126,7 +126,7 @@ impl Output {
     }
 }
 
-/// Takes fields off the front of a buffer.
+/// Reads fields from the front of a buffer.
 pub(crate) struct Input<'a> {
     rest: &'a [u8],
 }

@@ -1,8 +1,8 @@
-//! Which members read which command formats: one table, by which alone a command is written for a
-//! cluster. So a new format reaches no member that cannot read it, whoever proposes.
+//! The table of command formats and the feature levels that can read them. Every proposer encodes
+//! through this table, so no member receives a format that it cannot read.
 //!
-//! A cluster's *feature level* is the least of its members': it names the newest formats that all
-//! of them read.
+//! A cluster's *feature level* is the minimum of its members' levels: it determines the newest
+//! formats that all of them can read.
 
 use bson::RawDocument;
 use document::Edition;
@@ -16,7 +16,7 @@ use crate::catalog::option_versions;
 /// One version of [`Command::encode`]'s bytes.
 pub(super) struct Format {
     pub(super) version: u8,
-    /// Members of this feature level read it, and all above.
+    /// The lowest feature level that can read it.
     pub(super) feature_level: u32,
     /// The rules under which its commands are applied.
     pub(super) edition: Edition,
@@ -35,8 +35,7 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 0,
         edition: Edition::First,
     },
-    // Indexes whose documents expire, validators and views, and writes that carry what concerns all
-    // of their statements.
+    // TTL indexes, validators, views, and writes with `WriteTerms`.
     Format {
         version: 2,
         feature_level: 3,
@@ -48,7 +47,7 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 4,
         edition: Edition::First,
     },
-    // The second rules. What they do not know is written in a later format.
+    // The second edition. Features that it lacks need a later format.
     Format {
         version: 4,
         feature_level: 5,
@@ -60,7 +59,7 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 6,
         edition: Edition::Second,
     },
-    // The third rules.
+    // The third edition.
     Format {
         version: 6,
         feature_level: 7,
@@ -95,13 +94,13 @@ const _: () = {
     }
 };
 
-/// A command can only be written in a format that some member does not read.
+/// A command needs a format that some member cannot read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the command needs feature level {needed}, and a member has {present}")]
 pub struct FormatTooNew {
-    /// The feature level whose members read it.
+    /// The feature level that the command needs.
     pub needed: u32,
-    /// The cluster's.
+    /// The cluster's feature level.
     pub present: u32,
 }
 
@@ -192,7 +191,7 @@ impl Command {
         versions.max().unwrap_or(1)
     }
 
-    /// The least feature level of a cluster that can be given this command.
+    /// The lowest feature level at which this command can be proposed.
     pub fn feature_level(&self) -> u32 {
         format(self.version_in(Edition::First)).feature_level
     }

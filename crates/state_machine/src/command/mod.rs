@@ -35,7 +35,7 @@ pub use results::{Digest, Ending, EvaluatedStatement, MatchChange, WriteResults,
 pub use statements::{DocumentVersion, EventOrder, StatementEvent, UpdateEvent};
 pub use transaction::{CollectionChanges, DocumentChange, KnownCollection, TransactionCommit};
 
-/// Which retryable write of which session this is.
+/// Identifies a retryable write or a transaction of a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionStamp {
     /// The session's id as the client gave it: 16 bytes.
@@ -47,7 +47,7 @@ pub struct SessionStamp {
 /// Statements on one collection, evaluated in order under one log index.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WriteCommand {
-    /// The collection; created by the first document that goes in.
+    /// The collection; created implicitly by the first insert.
     pub namespace: Namespace,
     /// Set for retryable writes: each statement then happens at most once.
     pub session: Option<SessionStamp>,
@@ -55,15 +55,15 @@ pub struct WriteCommand {
     pub ordered: bool,
     /// The planner's time, milliseconds since the epoch.
     pub now_ms: i64,
-    /// What else holds for all statements.
+    /// Options shared by all statements.
     pub terms: WriteTerms,
     /// In order of execution; ids are unique within a session's transaction number.
     pub statements: Vec<Statement>,
 }
 
 impl WriteCommand {
-    /// What the filters of the statements know besides the document, save how the collection compares
-    /// and searches text: enough to see which `_id`s they name.
+    /// The context of the statements' filters, without the collection's collation and text index.
+    /// It suffices to extract the `_id`s that they list.
     pub(crate) fn filter_context(&self) -> Context {
         Context::at(self.now_ms, 0)
             .without_random()
@@ -84,11 +84,10 @@ impl WriteCommand {
     }
 }
 
-/// What holds for all statements of a write command besides; the default for most. Read since
-/// version 2.
+/// Options shared by all statements of a write command; usually the default. (Version 2.)
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WriteTerms {
-    /// The collection's validator is not asked.
+    /// Skip document validation.
     pub bypass_validation: bool,
     /// The values of the client's `let`, for filters and pipelines; empty for none.
     pub variables: RawDocumentBuf,
@@ -98,7 +97,8 @@ pub struct WriteTerms {
     /// The collation of each statement, in their order, empty where it names none; empty when no
     /// statement does.
     pub collations: Vec<RawDocumentBuf>,
-    /// An upsert inserts the `new` of its constants, not what its filter and its pipeline make.
+    /// An upsert inserts the `new` document of its constants instead of deriving one from its
+    /// filter and pipeline.
     pub supplied: bool,
     /// Set if a statement changes the first match in a sort order. (Version 6.)
     pub claims: Option<Claims>,
@@ -139,23 +139,23 @@ impl WriteTerms {
     }
 }
 
-/// One write and the id under which its result is remembered.
+/// One write operation and the id under which its result is recorded.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Statement {
     /// The client's statement id.
     pub statement_id: i32,
-    /// What to do.
+    /// The operation.
     pub operation: Operation,
 }
 
 /// Which image of the document goes into the result (`findAndModify`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Image {
-    /// None.
+    /// No image.
     None,
-    /// As it was before.
+    /// The pre-image.
     Before,
-    /// As it is afterwards.
+    /// The post-image.
     After,
 }
 
@@ -169,7 +169,7 @@ pub struct Upsert {
 /// A write of one statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
-    /// Put one document in; it has its `_id` first.
+    /// Insert one document, whose first field is `_id`.
     Insert {
         /// The document.
         document: RawDocumentBuf,
@@ -192,7 +192,7 @@ pub enum Operation {
         multi: bool,
         /// Insert when nothing matches.
         upsert: Option<Upsert>,
-        /// What to give back.
+        /// The image to return.
         image: Image,
     },
     /// Remove documents; `candidates` as for `Update`.
@@ -203,7 +203,7 @@ pub enum Operation {
         candidates: Vec<RawBson>,
         /// All candidates that match; otherwise the first one.
         multi: bool,
-        /// What to give back; `After` gives nothing.
+        /// The image to return; `After` returns none.
         image: Image,
     },
 }
@@ -213,7 +213,7 @@ pub enum Operation {
 pub enum IndexSelection {
     /// All but `_id_`.
     All,
-    /// Those of these names.
+    /// The indexes with these names.
     Names(Vec<String>),
     /// The one with this key pattern.
     Key(RawDocumentBuf),
@@ -224,9 +224,9 @@ pub enum IndexSelection {
 pub struct IndexChange {
     /// Its name.
     pub name: String,
-    /// Whether queries may not choose it from now on.
+    /// Whether to hide it from the planner.
     pub hidden: Option<bool>,
-    /// Seconds after its field's date at which documents expire from now on.
+    /// Its new `expireAfterSeconds`.
     pub expire_after_seconds: Option<i32>,
     /// Whether it rejects new duplicates while it is not unique. (Version 6.)
     pub prepare_unique: Option<bool>,
@@ -252,12 +252,12 @@ pub enum Command {
     ModifyCollection {
         /// Its name.
         namespace: Namespace,
-        /// Options that replace those of the same name; null takes one away.
+        /// Options that replace those of the same name; null removes an option.
         changes: RawDocumentBuf,
-        /// What becomes of one of its indexes.
+        /// A change to one of its indexes.
         index: Option<IndexChange>,
     },
-    /// Drop a collection; its data goes with later `Reclaim`s.
+    /// Drop a collection; later `Reclaim` commands delete its data.
     DropCollection {
         /// Its name.
         namespace: Namespace,
@@ -269,9 +269,9 @@ pub enum Command {
     },
     /// Rename within one database.
     RenameCollection {
-        /// The name it has.
+        /// The current name.
         from: Namespace,
-        /// The name it gets.
+        /// The new name.
         to: Namespace,
         /// Drop the collection that has the new name.
         drop_target: bool,
@@ -300,7 +300,7 @@ pub enum Command {
     },
     /// Drop the indexes of a build, unless they are ready. (Version 7.)
     AbortIndexBuild {
-        /// One of them.
+        /// Any index of the build.
         index_id: u32,
     },
     /// Create indexes; on a collection with documents each starts as a build of its own.
@@ -313,7 +313,7 @@ pub enum Command {
     /// Index the next documents of a building index. From the third edition on, the collection's
     /// other builds that are at the same document advance with it.
     IndexBuildChunk {
-        /// Which index.
+        /// The index to build.
         index_id: u32,
         /// Documents at most; capped by [`crate::limits::SORTED_BUILD_CHUNK_MAX`] or, in earlier
         /// editions, [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
@@ -321,29 +321,28 @@ pub enum Command {
     },
     /// Make the indexes of a build ready, if all of them are complete.
     IndexBuildFinish {
-        /// Which index.
+        /// Any index of the build.
         index_id: u32,
     },
-    /// Examine the next documents for the multikey indexes that do not know their array paths.
-    /// (Version 7.)
+    /// Scan the next documents for the multikey indexes whose array paths are unknown. (Version 7.)
     ScanForArrays {
-        /// Which collection.
+        /// The collection to scan.
         collection_id: u32,
     },
     /// Drop indexes.
     DropIndexes {
         /// The collection.
         namespace: Namespace,
-        /// Which of its indexes.
+        /// The indexes to drop.
         indexes: IndexSelection,
     },
-    /// Forget sessions unused since a time; a bounded part of them per command.
+    /// Delete idle sessions, a bounded number per command.
     ExpireSessions {
-        /// Milliseconds since the epoch; sessions last used before this go.
+        /// Sessions last used before this time, in milliseconds since the epoch, are deleted.
         last_used_before_ms: i64,
         /// Where the previous command stopped ([`crate::Reply::SessionsExpired`]); empty to start.
         after: Vec<u8>,
-        /// Sessions to look at, at most.
+        /// The maximum number of sessions to examine.
         limit: u32,
     },
     /// Remove data of dropped collections and indexes.
@@ -353,24 +352,23 @@ pub enum Command {
     },
     /// Delete documents whose date in an index with `expireAfterSeconds` has passed.
     ExpireDocuments {
-        /// Which index.
+        /// The TTL index.
         index_id: u32,
         /// The time by which they have expired, milliseconds since the epoch.
         now_ms: i64,
-        /// Entries of the index, without its prefix: those that have gone or do not expire by then
-        /// are passed over.
+        /// Keys of index entries, without the prefix. Missing and unexpired entries are skipped.
         entries: Vec<Vec<u8>>,
     },
-    /// End a transaction: all that it has written. (Version 5.)
+    /// Commit all writes of a transaction. (Version 5.)
     CommitTransaction(TransactionCommit),
-    /// Take the next numbers of a collection whose documents are counted, for documents of a
-    /// transaction: they are gone also if it is aborted. (Version 5.)
+    /// Reserve auto-increment values for a transaction's documents. They stay consumed even if the
+    /// transaction aborts. (Version 5.)
     DrawNumbers {
         /// The collection.
         namespace: Namespace,
-        /// None below this: the transaction has brought higher ones itself.
+        /// The lowest value to reserve: the transaction has already advanced the sequence this far.
         least: i64,
-        /// How many.
+        /// The number of values.
         count: u32,
     },
     /// Advance the cluster time by more than an ordinary command may. (Version 6.)
@@ -384,8 +382,8 @@ pub enum Command {
 const NO_INDEX: u32 = 0;
 
 impl Command {
-    /// Changes nothing and says when it was planned ([`Command::planned_ms`]): documents that
-    /// expire by no index.
+    /// A no-op that only carries a planning time ([`Command::planned_ms`]), encoded as an
+    /// `ExpireDocuments` for no index.
     pub fn time_mark(now_ms: i64) -> Command {
         Command::ExpireDocuments {
             index_id: NO_INDEX,
@@ -394,8 +392,7 @@ impl Command {
         }
     }
 
-    /// Its kind and what it is about, for whoever has to tell which one it was; nothing of what is
-    /// stored.
+    /// The command's kind and target, for diagnostics. Contains no document data.
     pub fn summary(&self) -> String {
         match self {
             Command::Write(write) => {
@@ -513,7 +510,7 @@ impl Command {
             }
             Command::ExpireDocuments { .. } | Command::ModifyCollection { .. } => 2,
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,
-            // Made by the first write to it, since the second rules.
+            // The first write creates such a collection only from the second edition on.
             Command::Write(write) if write.namespace.is_about_access() => 4,
             Command::Write(write) if !write.terms.fit_first_version() => 2,
             Command::CreateIndexes { specs, .. } | Command::StartIndexBuild { specs, .. } => {

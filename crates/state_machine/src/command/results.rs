@@ -1,5 +1,5 @@
-//! What a write outside a transaction puts into the log: the changes that the leader has computed,
-//! and what it has read to compute them.
+//! The log entry of a write outside a transaction: the changes that the leader has computed, and
+//! the reads that they depend on.
 //!
 //! The leader evaluates on a *prediction* of the state at the entry's position. Each step states
 //! its part of that prediction, and apply stops at the first that is wrong. So correctness does not
@@ -64,20 +64,20 @@ pub enum Ending {
 pub enum WriteStep {
     /// Inserts a document. Unique indexes may still reject it.
     Insert(RawDocumentBuf),
-    /// A document that the statement passed over.
+    /// A document that the statement read but did not match.
     Skip {
         /// Its `_id`.
         id: IdKey,
-        /// Its contents; `None` if it did not exist.
+        /// The digest of its contents; `None` if it did not exist.
         digest: Option<Digest>,
     },
     /// A document that the statement matched.
     Match {
         /// Its `_id`.
         id: IdKey,
-        /// Its contents.
+        /// The digest of its contents.
         digest: Digest,
-        /// What becomes of it.
+        /// The change to apply.
         change: MatchChange,
     },
     /// A lookup of an `_id` under the collection's collation.
@@ -96,7 +96,7 @@ pub enum WriteStep {
     },
 }
 
-/// What becomes of a matching document.
+/// The change to a matching document.
 #[derive(Debug, Clone, PartialEq)]
 pub enum MatchChange {
     /// The update changes nothing.
@@ -122,7 +122,7 @@ impl Digest {
         Digest(xxh3_64_with_seed(document, now_ms.cast_unsigned()))
     }
 
-    /// Of all that evaluation knows of a collection: its id, options and text index.
+    /// The digest of all collection metadata that evaluation uses: id, options and text index.
     pub(crate) fn of_definition(collection: &CollectionEntry) -> Digest {
         let text_index = collection.text_index().map_or(0, |(index, _)| index.id);
         let ids = u64::from(collection.id) << 32 | u64::from(text_index);

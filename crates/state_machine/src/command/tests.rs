@@ -1,4 +1,4 @@
-//! The codec: whatever is encoded comes back; whatever else comes in is refused without a panic.
+//! Codec tests: every command round-trips, and invalid input is rejected without a panic.
 
 use bson::oid::ObjectId;
 use bson::{Bson, Document, RawBson, RawDocumentBuf, doc};
@@ -316,7 +316,7 @@ fn results() -> impl Strategy<Value = Command> {
         )
 }
 
-/// What only format 7 holds in full.
+/// Commands that only format 7 can encode in full.
 fn command_with_identity() -> impl Strategy<Value = Command> {
     let specs = || prop::collection::vec(document(), 0..3);
     let definition = (document(), specs())
@@ -412,7 +412,7 @@ fn a_newer_version_is_told_apart_from_damage() {
     assert_eq!(Command::decode(&bytes), Err(DecodeError::TrailingBytes(1)));
 }
 
-/// Members that read only the first format must be able to read whatever they can do.
+/// Members that read only format 1 must be able to decode every command that they support.
 #[test]
 fn a_command_is_written_in_the_oldest_format_that_holds_it() {
     let index = |options: Document| {
@@ -440,7 +440,7 @@ fn a_command_is_written_in_the_oldest_format_that_holds_it() {
     let newest = encode(&hashed);
     assert_eq!(newest[0], 3);
     assert_eq!(Command::decode(&newest), Ok(hashed));
-    // What members of the first format refused stays refused when a newer one replays the log.
+    // A command that format 1 members rejected stays rejected when a newer member replays the log.
     bytes[0] = 1;
     assert_eq!(Command::decode(&bytes), Err(DecodeError::NewerContent(1)));
 }
@@ -472,8 +472,7 @@ fn one_of_each_format() -> Vec<(u8, Command)> {
     ]
 }
 
-/// A member of a feature level reads the formats up to it and no other, whatever is proposed to its
-/// cluster.
+/// No command is encoded in a format above the cluster's feature level.
 #[test]
 fn no_member_is_sent_a_format_that_it_does_not_read() {
     let newest_read_by = |level: u32| {
@@ -501,8 +500,7 @@ fn no_member_is_sent_a_format_that_it_does_not_read() {
     }
 }
 
-/// What has to be so when a format is added: the levels in the documentation of upgrades, and which
-/// rules come with it.
+/// When adding a format, update this table and the feature levels in the upgrade documentation.
 #[test]
 fn formats_stay_what_they_were() {
     let table = FORMATS.iter();

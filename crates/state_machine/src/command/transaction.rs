@@ -1,4 +1,4 @@
-//! What a transaction's end puts into the log: its results, not the statements that led to them.
+//! The log entry of a transaction's commit: its results, not the statements that produced them.
 
 use bson::RawDocumentBuf;
 
@@ -7,13 +7,13 @@ use super::fields::{DecodeError, Input, Output};
 use super::statements::{self, EventOrder};
 use crate::catalog::Namespace;
 
-/// Everything that one transaction has written. It happens whole, or is refused whole.
+/// All writes of one transaction, which are applied atomically or rejected as a whole.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TransactionCommit {
-    /// Whose transaction it is. Applied again, it is answered from the session's record.
+    /// The transaction's session. A repeated commit is answered from the session's record.
     pub session: SessionStamp,
-    /// The term of the leader under which it began. No other leader has kept writers off the
-    /// documents in it, so it is refused in any other term.
+    /// The term in which the transaction began. Only that term's leader held its document locks, so
+    /// the commit is rejected in any other term.
     pub term: u64,
     /// The leader's time, milliseconds since the epoch.
     pub now_ms: i64,
@@ -28,7 +28,7 @@ pub struct TransactionCommit {
 pub struct CollectionChanges {
     /// The collection.
     pub namespace: Namespace,
-    /// What the transaction knows of it.
+    /// Its identity or, if the transaction created it, its definition.
     pub collection: KnownCollection,
     /// One change per document, in key order. With record ids, inserts therefore come last and in
     /// insertion order, and one may reuse the `_id` of a delete before it. For a new collection they
@@ -39,7 +39,7 @@ pub struct CollectionChanges {
 /// The collection as the transaction has seen it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum KnownCollection {
-    /// It was there, under this id.
+    /// It already existed, with this id.
     Present(u32),
     /// The transaction has created it.
     Created {
@@ -50,14 +50,14 @@ pub enum KnownCollection {
     },
 }
 
-/// What becomes of one document.
+/// The net change to one document.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DocumentChange {
-    /// There was none with its `_id`.
+    /// Inserts a document whose `_id` did not exist.
     Insert(RawDocumentBuf),
-    /// It takes the place of the one with its `_id`.
+    /// Replaces the document with the same `_id`.
     Replace(RawDocumentBuf),
-    /// The one with this [`crate::IdKey`] goes.
+    /// Deletes the document with this [`crate::IdKey`].
     Delete(Vec<u8>),
 }
 

@@ -28,7 +28,7 @@ use crate::command::ClaimOrder;
 use crate::keyspace;
 use crate::reader::ReadableState;
 
-/// A claim's choice, and what it rests on.
+/// A claim's choice and its preconditions.
 pub(super) struct Pick {
     /// `None` if no document matches.
     pub first: Option<(IdKey, Contents)>,
@@ -159,7 +159,7 @@ pub(super) fn pick(
         if !is_first && !order.may_precede(&versions, place(&id), rank.as_ref()) {
             continue;
         }
-        // A precondition tells versions apart by their contents, not by their keys.
+        // A precondition distinguishes versions by their contents, not by their keys.
         let is_twin = |it: &Version| it.document == predicted.document && it.key != predicted.key;
         if is_natural && predicted.document.is_some() && versions.iter().any(is_twin) {
             return Ok(None);
@@ -221,7 +221,8 @@ impl Order {
         let state = state.get();
         let mut written = Versions::new();
         for ((entry, is_settled), position) in entries.iter().zip(settled).zip(start as u64..) {
-            // Above all the claim's own attempt that met a lock, which must not outdate its candidate.
+            // In particular, the claim's own attempt that hit a lock must not invalidate its
+            // candidate.
             if entry.is_rejected() {
                 continue;
             }
@@ -254,7 +255,8 @@ impl Order {
                         continue;
                     }
                     let key = self.new_key(&id, arrival);
-                    // Beside an existing document it is most likely a duplicate, or applied by now.
+                    // If the document exists, the insert is most likely a duplicate, or already
+                    // applied.
                     let exists = versions.last().is_some_and(|it| it.document.is_some());
                     let at = if exists { 0 } else { versions.len() };
                     versions.insert(at, Version { key, document });

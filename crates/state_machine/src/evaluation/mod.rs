@@ -41,7 +41,7 @@ pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer
 use statement::Evaluator;
 use view::{LatestState, Source, View};
 
-/// How often a claim considers the writes that were proposed while it considered the ones before.
+/// The maximum number of rounds in which a claim catches up with concurrently proposed writes.
 const CATCH_UPS_MAX: usize = 8;
 
 /// The result of [`Writer::evaluate`].
@@ -128,7 +128,7 @@ impl Writer {
 }
 
 impl Evaluated {
-    /// What goes into the log.
+    /// The command to propose.
     pub fn command(&self) -> &Command {
         &self.command
     }
@@ -202,7 +202,7 @@ fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluatio
                 Ending::Rejected
             }
             Err(Halt::Busy(latch)) if position == 0 => return Ok(Evaluation::Busy(latch)),
-            // The earlier statements go ahead, and so release their latches.
+            // Propose the earlier statements now, which releases their latches.
             Err(Halt::Busy(_)) => {
                 evaluator.view.writes.versions.truncate(versions);
                 evaluator.guards.truncate(guards);

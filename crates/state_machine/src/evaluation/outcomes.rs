@@ -38,7 +38,7 @@ impl Outcomes {
         self.warning.take()
     }
 
-    /// `None` if no statement got anywhere, so that the command must be evaluated again.
+    /// `None` if no statement made progress, so that the command must be evaluated again.
     pub fn resolve(mut self, reply: Reply) -> Option<Reply> {
         let Reply::Results(reply) = reply else {
             return Some(reply);
@@ -99,7 +99,7 @@ impl Continuation {
         })
     }
 
-    /// What is left once the first `done` candidates are finished.
+    /// The candidates that remain once the first `done` are finished.
     fn remaining(&self, done: usize) -> Vec<RawBson> {
         let vanished = self.vanished.iter().filter(|place| **place < done);
         let vanished = vanished.filter_map(|place| {

@@ -45,7 +45,7 @@ struct State {
     latches: BTreeMap<LatchKey, Latch>,
     latest: BTreeMap<LatchKey, Latest>,
     in_flight: BTreeMap<Ticket, Arc<PendingEntry>>,
-    /// Of the versions in `in_flight`.
+    /// The size of the versions in `in_flight`.
     bytes: usize,
     watches: BTreeMap<Ticket, Watched>,
 }
@@ -68,7 +68,7 @@ struct Latest {
     versions: usize,
     /// One of them was not applied, so the document is unknown until the others are settled.
     is_broken: bool,
-    /// Called then. At most one per connection.
+    /// Woken once the chain is settled. At most one per connection.
     waiters: Vec<Wake>,
 }
 
@@ -296,8 +296,8 @@ impl PendingWrites {
         enqueue(self.register(&mut state, writes.0.clone(), Vec::new()));
     }
 
-    /// Registers statements that are proposed as they are, which may overlap the change of the
-    /// feature level. Sorted writes are stale beside them.
+    /// Registers statements that are proposed unevaluated, which may overlap a change of the
+    /// feature level. Concurrent sorted writes become stale.
     pub fn register_statements(&self, namespace: &Namespace) -> InFlight {
         let writes = CollectionWrites {
             is_opaque: true,
@@ -458,7 +458,7 @@ impl Writer {
     }
 
     /// Waits for a busy latch, and calls `wake` when evaluation can continue. The writer keeps only
-    /// its latches with lower keys: that order prevents deadlocks, and each wait gets it further.
+    /// its latches with lower keys: that order prevents deadlocks, and each wait makes progress.
     pub fn await_latch(&mut self, key: LatchKey, wake: Box<dyn FnOnce() + Send>) {
         self.release_from(key);
         let mut state = self.pending.0.lock();
@@ -474,7 +474,7 @@ impl Writer {
         wake();
     }
 
-    /// Forgets that earlier reads were outdated. Call before evaluating.
+    /// Clears the outdated flags of earlier reads. Call before evaluating.
     pub(super) fn begin(&mut self) {
         if self.keys.is_empty() {
             return;

@@ -60,7 +60,7 @@ struct Change {
 #[derive(Default)]
 struct Candidates {
     keys: Vec<IdKey>,
-    /// The same as the planner names them. Empty unless the statement changes all of its matches.
+    /// `keys` in the planner's form. Empty unless the statement changes all of its matches.
     names: Vec<RawBson>,
     /// The version of the only key, if a claim has predicted it.
     picked: Option<Contents>,
@@ -123,7 +123,7 @@ impl<'a> Evaluator<'a> {
         };
         let context = self.context(position, named)?;
         let seed = write.terms.seed_of(write.statements[position].statement_id);
-        // The search has drawn the same numbers for each document.
+        // The filter must see the same random numbers for each document as the search did.
         let filter_context = context.clone().with_repeatable_random(seed);
         let change = Change {
             filter: Filter::parse_in(filter, &filter_context)?,
@@ -149,7 +149,7 @@ impl<'a> Evaluator<'a> {
         Ok(ending)
     }
 
-    /// What the statement's expressions may know.
+    /// The statement's expression context.
     fn context(&self, position: usize, named: &[RawBson]) -> Result<Context, DocumentError> {
         let (write, collection) = (self.write, self.view.collection.as_deref());
         let collation = match write.terms.collations.get(position) {
@@ -206,7 +206,7 @@ impl<'a> Evaluator<'a> {
         context: &Context,
     ) -> Result<Option<Candidates>, Halt> {
         if self.series().is_some() {
-            // Without candidates, the planner took the filter's `_id`s for keys.
+            // Without candidates, the planner treated the filter's `_id`s as keys.
             let is_searched = !named.is_empty() || change.update.is_some();
             return Ok(is_searched.then(|| Candidates::of_measurements(named)));
         }
@@ -331,7 +331,7 @@ impl<'a> Evaluator<'a> {
                 self.change_if_match(change, id, document)
             });
             match outcome {
-                // What is done so far goes into the log, and so releases its latches.
+                // Propose the steps so far, which releases their latches.
                 Err(Halt::Busy(_)) if may_stop => return Ok(None),
                 outcome => matched += u64::from(outcome?),
             }

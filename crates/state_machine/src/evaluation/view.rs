@@ -19,7 +19,7 @@ use crate::reader::{ReadableState, Reader, Snapshot};
 /// Interruption steps for each document, besides one for every 64 bytes.
 const STEPS_PER_DOCUMENT: usize = 64;
 
-/// What lies below a writer's own changes.
+/// The state underneath a writer's own changes.
 pub(super) enum Source<'a> {
     /// A transaction's view, which no other writer changes.
     Isolated(&'a dyn ReadableState),
@@ -59,7 +59,7 @@ pub(super) struct View<'a> {
     pub writes: CollectionWrites,
     /// The position of each changed document's last version in `writes`.
     own: BTreeMap<IdKey, usize>,
-    /// Of the documents that were read and written.
+    /// The size of the documents that were read and written.
     pub bytes: usize,
 }
 
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
         self.read_or_assume(id, None)
     }
 
-    /// The same, but takes `assumed` for the applied version, if there is one.
+    /// Like `read`, but uses `assumed`, if given, as the applied version.
     pub(super) fn read_or_assume(
         &mut self,
         id: &IdKey,

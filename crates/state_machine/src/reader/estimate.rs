@@ -1,4 +1,4 @@
-//! What can be said about sizes without reading everything.
+//! Size estimates from samples, without a full scan.
 
 use std::sync::Arc;
 
@@ -8,16 +8,16 @@ use super::Snapshot;
 use crate::catalog::{CollectionEntry, IndexEntry};
 use crate::keyspace;
 
-/// Entries that are looked at per index.
+/// Entries sampled per index.
 const SAMPLE: usize = 100;
 
 impl Snapshot {
-    /// About how many bytes the entries of each of a collection's indexes have, before compression:
-    /// the mean of the first entries of each, times the number of documents. Exact for small ones;
-    /// too high for sparse indexes, too low for indexed arrays. A clustered `_id_` has no entries.
+    /// The estimated uncompressed size of each of a collection's indexes: the mean size of its
+    /// first entries times the number of documents. Exact for small indexes; too high for sparse
+    /// ones, too low for multikey ones. A clustered `_id_` has no entries.
     ///
     /// # Errors
-    /// This machine's storage.
+    /// Fails on a local storage fault.
     pub fn estimated_index_sizes(
         &self,
         collection: &CollectionEntry,
@@ -45,7 +45,7 @@ impl Snapshot {
     /// The sum of [`Snapshot::estimated_index_sizes`].
     ///
     /// # Errors
-    /// This machine's storage.
+    /// Fails on a local storage fault.
     pub fn estimated_index_bytes(&self, collection: &CollectionEntry) -> Result<u64, StorageFault> {
         Ok(self.estimated_index_sizes(collection)?.iter().sum())
     }

@@ -1,5 +1,5 @@
-//! A snapshot with one collection more: documents that one member has in memory, which are no part
-//! of the replicated state. Readers plan and search it as any other.
+//! A snapshot with an additional virtual collection, whose documents are in this member's memory
+//! and not replicated. Readers plan and query it like any other collection.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -11,22 +11,22 @@ use super::{CollectionCounts, EntryScan, ReadableState, Snapshot};
 use crate::catalog::{Catalog, Namespace, new_collection};
 use crate::keyspace;
 
-/// Collections of the log have ids from 1 on, each of which took an entry.
+/// Replicated collections count up from 1, so their ids do not reach this one.
 const COLLECTION_ID: u32 = u32::MAX;
 
-/// What [`Snapshot::with_collection`] gives. Cheap to clone.
+/// The result of [`Snapshot::with_collection`]. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ExtendedSnapshot {
     below: Snapshot,
     catalog: Arc<Catalog>,
     namespace: Namespace,
-    /// Keys and documents, in the order of both.
+    /// Keys and documents; key order is the documents' original order.
     documents: Arc<[(Slice, Slice)]>,
 }
 
 impl Snapshot {
-    /// The same state with a collection more, which has no index, not even one on `_id`: its
-    /// documents may lack that. They stay in their order. Takes time for each collection there is.
+    /// Adds a virtual collection without any index, so its documents need no `_id`. They keep their
+    /// order. The cost is linear in the number of existing collections.
     pub fn with_collection(
         self,
         namespace: Namespace,
@@ -98,7 +98,7 @@ impl ReadableState for ExtendedSnapshot {
         }
     }
 
-    /// Nobody reads documents of two collections in one go.
+    /// Assumes that no range spans the documents of two collections.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
         let places = self.places(from, to);
         if places.is_empty() {

@@ -1,6 +1,6 @@
-//! Why recent index builds failed. A failed build leaves nothing in the catalog, and the step that
-//! meets the error need not come from the client that waits for it. Local to this member: no entry
-//! reads it.
+//! The errors of recently failed index builds. A failed build leaves nothing in the catalog, and
+//! the step that hits the error need not come from the client that waits for it. Local to this
+//! member: no entry reads it.
 
 use std::collections::VecDeque;
 

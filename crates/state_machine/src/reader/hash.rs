@@ -1,4 +1,4 @@
-//! A hash of what a collection holds, the same on every member at the same log index.
+//! A hash of a collection's contents, identical on every member at the same log index.
 
 use md5::{Digest, Md5};
 use storage_engine::StorageFault;

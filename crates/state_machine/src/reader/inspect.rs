@@ -100,7 +100,7 @@ impl Snapshot {
                 found.bytes += document.len() as u64;
             }
         };
-        // `None` once a document has shown that the index needs a closer look.
+        // `None` once a document has shown that the index needs entry-by-entry verification.
         let required = Mutex::new(vec![Some(EntrySum::default()); indexes.len()]);
         let has_misfiled = AtomicBool::new(false);
         let check = |batch: &Batch| {

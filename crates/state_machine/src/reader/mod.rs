@@ -42,7 +42,7 @@ use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 use crate::error::CommandError;
 
-/// How much a collection holds.
+/// The size of a collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectionCounts {
     /// Documents.
@@ -51,7 +51,7 @@ pub struct CollectionCounts {
     pub bytes: u64,
 }
 
-/// Hands out snapshots. Cheap to clone; lives independently of the [`crate::StateMachine`].
+/// Provides snapshots. Cheap to clone; lives independently of the [`crate::StateMachine`].
 #[derive(Clone)]
 pub struct Reader {
     shared: Arc<Shared>,
@@ -83,13 +83,13 @@ impl Reader {
         snapshot::time_at(&self.shared, index)
     }
 
-    /// The last log index that may have changed users or roles: what was read of them in a snapshot
-    /// from after this was asked holds as long as it stays the same.
+    /// The last log index that may have changed users or roles. Data read from a snapshot taken
+    /// after this call stays valid as long as the value is unchanged.
     pub fn access_since(&self) -> u64 {
         self.shared.access_since.load(Ordering::Acquire)
     }
 
-    /// The last log index that may have changed the collection `config.settings`, in the same sense.
+    /// Like `access_since`, for the collection `config.settings`.
     pub fn settings_since(&self) -> u64 {
         self.shared.settings_since.load(Ordering::Acquire)
     }
@@ -131,9 +131,9 @@ impl Reader {
         }
     }
 
-    /// Keeps the state as of `index` readable: for an index whose versions the engine is known to
-    /// hold still, though this reader was opened after it; the caller has kept them from being
-    /// dropped in an earlier run. To be called before anything is applied or released.
+    /// Keeps the state as of `index` readable, although this reader was opened at a later index.
+    /// The caller must have kept that version from being dropped in the previous run, and must call
+    /// this before anything is applied or released.
     pub fn retain(&self, index: u64) -> RetainedVersion {
         RetainedVersion::new(&self.shared, index)
     }
@@ -143,14 +143,14 @@ impl Reader {
         self.shared.readable_since()
     }
 
-    /// Gives up the readable window, except for leased versions: for a time when nothing is
-    /// written, which would otherwise move it.
+    /// Releases the readable window, except for leased versions. For idle periods, in which no
+    /// write advances the window.
     pub fn close_window(&self) {
         let applied = self.applied_index();
         self.shared.release(|versions| versions.shorten(applied));
     }
 
-    /// Gives up every old version that is not held, leased ones too.
+    /// Releases every old version that is not held, including leased ones.
     pub fn release_old_versions(&self) {
         self.shared.versions.lock().end_leases();
         self.close_window();
@@ -163,17 +163,17 @@ impl Reader {
         self.shared.release(|versions| versions.expire(now));
     }
 
-    /// Sizes and counts of the engine under it.
+    /// Statistics of the storage engine.
     pub fn engine_stats(&self) -> EngineStats {
         self.shared.engine.stats()
     }
 
-    /// The engine under it, for what operators do with its files.
+    /// The storage engine, for administrative operations on its files.
     pub fn engine(&self) -> &Arc<dyn Engine> {
         &self.shared.engine
     }
 
-    /// Sorted runs of recent writes that the engine has not merged yet.
+    /// Sorted runs of recent writes that await compaction.
     pub fn runs_waiting(&self) -> u64 {
         self.shared.engine.runs_waiting()
     }
@@ -184,22 +184,21 @@ impl Reader {
         prefetch::keys(&self.shared, command)
     }
 
-    /// Looks a key up, so that what the engine reads for it is in memory when it is looked up
-    /// again.
+    /// Looks up a key to warm the engine's cache for the next lookup.
     ///
     /// # Errors
-    /// The engine's. It has been told to the engine's host as well, as every fault of a read.
+    /// A storage fault, which the engine has also reported to its host, as for every read.
     pub fn prefetch(&self, key: &PrefetchKey) -> Result<(), StorageFault> {
         key.look_ahead(&*self.shared.engine)
     }
 
-    /// Work that the leader should propose when it has nothing better to do: the next step of an
-    /// index build, or the reclaiming of dropped data. `None` when there is none.
+    /// The next background command for the leader to propose: a step of an index build, or the
+    /// reclaiming of dropped data. `None` when there is none.
     pub fn background_command(&self) -> Option<Command> {
         self.shared.background_command()
     }
 
-    /// The next step of the scan by which older multikey indexes learn their array paths. It needs
+    /// The next step of the scan that records the array paths of older multikey indexes. It needs
     /// feature level 9, and nothing waits for it.
     pub fn array_scan_command(&self) -> Option<Command> {
         let collection_id = self.catalog().unscanned_collection()?;

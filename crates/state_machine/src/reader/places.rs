@@ -1,5 +1,5 @@
-//! Where indexes and documents disagree: names for what [`super::IndexVerification`] counts, and
-//! data that nothing leads to.
+//! Describes the individual inconsistencies that [`super::IndexVerification`] counts, and finds
+//! orphaned data.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use super::{IndexVerification, Snapshot};
 use crate::catalog::{CollectionEntry, IdKey, IndexEntry};
 use crate::keyspace::{self, DroppedSpace};
 
-/// Places named of one kind.
+/// The maximum number of inconsistencies listed per kind.
 const PLACES_MAX: usize = 5;
 
 fn name(place: String, of_kind: &str, places: &mut Vec<String>) {
@@ -104,7 +104,7 @@ impl Snapshot {
         Ok(Some((kind, format!("{what} {kind}: {}", digits(key)))))
     }
 
-    /// Names entries of an index that no document calls for.
+    /// Lists the entries of an index that match no document.
     pub(super) fn find_superfluous(
         &self,
         collection: &CollectionEntry,
@@ -157,8 +157,8 @@ impl Snapshot {
         }))
     }
 
-    /// Ids of collections and indexes that have data though neither the catalog knows them nor are
-    /// they waiting to be reclaimed, as sentences.
+    /// Messages about orphaned data: ids of collections and indexes that have keys but are neither
+    /// in the catalog nor awaiting reclamation.
     pub fn stray_data(&self) -> Result<Vec<String>, StorageFault> {
         let (mut collections, mut indexes) = (BTreeSet::new(), BTreeSet::new());
         for collection in self.catalog().collections() {
@@ -190,7 +190,7 @@ impl Snapshot {
         Ok(strays)
     }
 
-    /// The ids that keys of a space have, without reading the keys between.
+    /// The distinct ids in a key space, found with one seek per id.
     fn ids_in(&self, space: u8) -> Result<Vec<u32>, StorageFault> {
         let mut ids = Vec::new();
         let mut from = Bound::Included(vec![space]);

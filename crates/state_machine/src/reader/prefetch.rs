@@ -1,6 +1,6 @@
-//! What applying a command will read of documents, said before it is applied.
+//! Predicts the documents that applying a command will read, so that they can be prefetched.
 //!
-//! A guess: commands before it may change what it reads. Nothing but memory depends on it.
+//! Earlier commands may invalidate the prediction, which affects only cache contents.
 
 use query_language::filter::Filter;
 use storage_engine::{Engine, StorageFault};
@@ -39,12 +39,12 @@ impl PrefetchKey {
     }
 }
 
-/// The documents that an encoded command names by their `_id`s; those that are to be inserted,
-/// too: whether they are there already is looked up.
+/// The lookups for the `_id`s in an encoded command, including those of inserts, which need a
+/// duplicate check.
 pub(super) fn keys(shared: &Shared, command: &[u8]) -> Vec<PrefetchKey> {
     let mut keys = Vec::new();
     let catalog = shared.published.read().catalog.clone();
-    // What cannot be read is refused when it is applied.
+    // Apply rejects a command that cannot be decoded.
     match Command::decode(command) {
         Ok(Command::Results(results)) => {
             if let Some(collection) = catalog.collection(&results.namespace)

@@ -1,4 +1,4 @@
-//! What the apply thread and the readers share.
+//! State shared between the apply thread and the readers.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -14,7 +14,7 @@ use crate::cluster_time::Clock;
 use crate::command::Command;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, RECLAIM_KEYS_MAX};
 
-/// What changes as one with every applied entry.
+/// The state that is published atomically after every applied entry.
 #[derive(Clone)]
 pub(crate) struct PublishedState {
     pub(crate) index: u64,
@@ -22,7 +22,7 @@ pub(crate) struct PublishedState {
     pub(crate) membership: Arc<[u8]>,
     pub(crate) checksum: Option<Checksum>,
     pub(crate) catalog: Arc<Catalog>,
-    /// The log index since which `catalog` holds.
+    /// The log index since which `catalog` is unchanged.
     pub(crate) catalog_since: u64,
     pub(crate) clock: Clock,
     pub(crate) reclaim_pending: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) published: RwLock<PublishedState>,
     pub(crate) versions: Mutex<Versions>,
-    /// The last log index that may have changed who may do what.
+    /// The last log index that may have changed users or roles.
     pub(crate) access_since: AtomicU64,
     /// The last log index that may have changed the settings.
     pub(crate) settings_since: AtomicU64,
@@ -61,13 +61,13 @@ impl Shared {
         (versions.snapshots(), versions.first_from(0))
     }
 
-    /// Lets the engine drop what neither a snapshot nor the readable window needs. Called by the
-    /// apply thread.
+    /// Lets the engine drop the versions that neither a snapshot nor the readable window needs.
+    /// Called by the apply thread.
     pub(crate) fn slide_window(&self, applied: u64) {
         self.release(|versions| versions.slide(applied));
     }
 
-    /// Changes which versions are needed, and tells the engine.
+    /// Changes the set of needed versions, and reports it to the engine.
     pub(super) fn release(&self, change: impl FnOnce(&mut Versions)) {
         let mut versions = self.versions.lock();
         change(&mut versions);

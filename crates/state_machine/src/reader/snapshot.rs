@@ -107,7 +107,7 @@ struct PinnedVersion {
     position: Option<Position>,
 }
 
-/// What [`AppliedPosition`] holds beside the index, in a form that is cheap to copy.
+/// The fields of [`AppliedPosition`] other than the index, in a form that is cheap to copy.
 struct Position {
     term: u64,
     membership: Arc<[u8]>,
@@ -302,9 +302,8 @@ impl Snapshot {
         self.range(Bound::Included(prefix), end.as_ref().map(Vec::as_slice))
     }
 
-    /// How much a collection holds *now* (not as of the snapshot), without reading it: what is
-    /// published, which is never older than this snapshot. `None` if it does not exist in this
-    /// snapshot.
+    /// A collection's *current* counters, which are never older than this snapshot but may be
+    /// newer. `None` if it does not exist in this snapshot.
     pub fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts> {
         let collection = self.collection(namespace)?;
         let _published = self.pinned.registration.shared.published.read();

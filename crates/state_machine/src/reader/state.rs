@@ -1,4 +1,4 @@
-//! What planners and searches may know of the data.
+//! The read interface for planners and scans.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::catalog::{Catalog, Namespace};
 pub type EntryScan =
     Box<dyn DoubleEndedIterator<Item = Result<(Slice, Slice), StorageFault>> + Send>;
 
-/// A database as of one version: ordered keys and values, as [`crate::keyspace`] lays them out, and
-/// the catalog that says what they are. All that reads does so through this, and works alike on a
-/// member's [`super::Snapshot`] and on whatever else shows a state that does not change, such as a
-/// snapshot with the writes of one client on top.
+/// A database as of one version: ordered keys and values in the layout of [`crate::keyspace`], and
+/// the catalog that describes them. All reads go through this trait, so they work alike on a
+/// member's [`super::Snapshot`] and on any other immutable state, such as a snapshot with a
+/// transaction's writes on top.
 ///
-/// Readers take a `&dyn ReadableState`, and keep what [`ReadableState::pin`] gives if they go on
-/// later, as a cursor does. A type parameter would save one indirect call beside the one into the
-/// engine that every access makes anyway; for that, each planner, scan and cursor would exist once
-/// for every kind of state, and name it in its type and in its callers'.
+/// Readers take a `&dyn ReadableState`, and keep the result of [`ReadableState::pin`] if they
+/// continue later, as a cursor does. A type parameter would save one of two indirect calls per
+/// access (the other is into the engine), but each planner, scan and cursor would be monomorphized
+/// for every kind of state, and the parameter would spread to all callers.
 pub trait ReadableState: Send + Sync {
     /// The log index whose effects this shows.
     fn as_of(&self) -> u64;
@@ -37,8 +37,8 @@ pub trait ReadableState: Send + Sync {
         None
     }
 
-    /// Access to the column blocks of time series, if this state has any. It is like a lookup in
-    /// what it holds.
+    /// Access to the column blocks of time series, if this state has any. It holds engine resources
+    /// as a lookup does.
     fn column_scan(&self) -> Option<Box<dyn ColumnScan>> {
         None
     }
@@ -52,8 +52,8 @@ pub trait ReadableState: Send + Sync {
         self.range(from, to)
     }
 
-    /// How much a collection holds, without reading it; `None` if it does not exist. May count
-    /// writes that are newer than this state, and leaves out none that it shows.
+    /// A collection's counters; `None` if it does not exist. They include every write that this
+    /// state shows, and may include newer ones.
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts>;
 
     /// Whether other threads may read keys that the query then turns out not to need.

@@ -1,4 +1,4 @@
-//! Whether indexes say what the documents say.
+//! Verifies that indexes are consistent with the documents.
 
 use std::collections::BTreeMap;
 
@@ -9,28 +9,28 @@ use super::{Snapshot, places};
 use crate::catalog::{CollectionEntry, IndexEntry, damaged};
 use crate::keyspace;
 
-/// What [`Snapshot::verify_indexes`] found.
+/// The result of [`Snapshot::verify_indexes`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct IndexVerification {
     /// Documents read.
     pub documents: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// Documents that stand under another key than their `_id`'s, or are no BSON.
+    /// Documents that are stored under the wrong key or are not valid BSON.
     pub misfiled: u64,
     /// Entries expected and found.
     pub entries: u64,
     /// Entries that each secondary index has, by index name.
     pub keys: BTreeMap<String, u64>,
-    /// Entries the documents call for that are not there, by index name.
+    /// Missing entries, by index name.
     pub missing: BTreeMap<String, u64>,
-    /// Entries no document calls for, by index name.
+    /// Entries that match no document, by index name.
     pub superfluous: BTreeMap<String, u64>,
     /// Indexes that lack the multikey flag or an array path that they need.
     pub not_multikey: Vec<String>,
     /// Whether the stored count, size or head of a capped collection contradicts its documents.
     pub is_cap_miscounted: bool,
-    /// Where it is wrong: the first few places of each kind and index, as sentences.
+    /// Messages for the first few inconsistencies of each kind and index.
     pub places: Vec<String>,
 }
 
@@ -53,7 +53,7 @@ impl IndexVerification {
 }
 
 impl IndexVerification {
-    /// What is wrong, as sentences: how much of each kind, then where.
+    /// The error messages: the totals of each kind, then the individual inconsistencies.
     pub fn errors(&self) -> Vec<String> {
         let mut errors = Vec::new();
         if self.misfiled > 0 {
@@ -82,8 +82,7 @@ impl IndexVerification {
 }
 
 impl Snapshot {
-    /// Every key a document calls for is looked up; that no other entry is there then follows from
-    /// the number.
+    /// Looks up every key of every document; extra entries are then detected by comparing counts.
     pub(super) fn verify_index(
         &self,
         collection: &CollectionEntry,

@@ -1,4 +1,4 @@
-//! Whether the shadow of an index with `prepareUnique` agrees with the index.
+//! Verifies that the shadow of an index with `prepareUnique` is consistent with the index.
 
 use storage_engine::StorageFault;
 
@@ -7,7 +7,7 @@ use crate::catalog::{Holders, IndexEntry};
 use crate::keyspace;
 
 impl Snapshot {
-    /// Counts what is wrong in the shadow as missing or extra entries of `index`.
+    /// Counts errors in the shadow as missing or extra entries of `index`.
     pub(super) fn verify_shadow(
         &self,
         index: &IndexEntry,

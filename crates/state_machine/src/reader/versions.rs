@@ -125,7 +125,7 @@ impl Versions {
         self.is_declared &= expired.count() == 0;
     }
 
-    /// Tells the engine which versions are readable, if that has changed.
+    /// Reports the readable versions to the engine, if they have changed.
     pub(super) fn declare(&mut self, engine: &dyn Engine) {
         let held = self.ranges.keys().next();
         let since = held.map_or(self.window, |held| self.window.min(*held));

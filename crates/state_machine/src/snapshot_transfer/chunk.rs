@@ -1,4 +1,4 @@
-//! The bytes of a chunk: a header, then entries, as one LZ4 block where that saves an eighth.
+//! The chunk format: a header, then entries, compressed as one LZ4 block if that saves an eighth.
 //!
 //! ```text
 //!  0         1       2          4        8       12        16      24         28
@@ -26,7 +26,7 @@ const CHECKSUM_AT: usize = INDEX_AT + 8;
 /// Bytes of a chunk before its body.
 pub const CHUNK_HEADER_BYTES: usize = CHECKSUM_AT + 4;
 
-/// Longest body: one entry with the largest document, and what stands around it.
+/// The maximum body size, which fits a full chunk plus an entry with the largest document.
 const BODY_BYTES_MAX: usize = 24 << 20;
 /// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
 const LZ4_EXPANSION_MAX: usize = 255;
@@ -35,43 +35,43 @@ const _: () = assert!(
     crate::limits::DOCUMENT_BYTES_MAX + crate::limits::EXPORT_CHUNK_BYTES_MAX < BODY_BYTES_MAX
 );
 
-/// Why bytes are not a chunk of this snapshot.
+/// A chunk that is invalid or belongs to another snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChunkError {
-    /// Made by a newer version.
+    /// Written in an unsupported format version.
     #[error("unsupported snapshot format version {0}; upgrade the older member")]
     Version(u8),
-    /// Shorter than it says, or longer.
+    /// Its length differs from the declared one.
     #[error("a chunk of the snapshot is {found} bytes long, not {announced}")]
     Length {
-        /// What it says.
+        /// The declared length.
         announced: usize,
-        /// What it is.
+        /// The actual length.
         found: usize,
     },
-    /// Its bytes are not those that were written.
+    /// Its checksum does not match.
     #[error("a snapshot chunk is corrupt: the checksum does not match")]
     Checksum,
-    /// Of another snapshot.
+    /// It belongs to another snapshot.
     #[error("a chunk belongs to the snapshot at index {found}, not {expected}")]
     Index {
-        /// What it says.
+        /// The log index in the chunk.
         found: u64,
         /// The snapshot being imported.
         expected: u64,
     },
-    /// Its body is not made of entries.
+    /// Its flags or body are invalid.
     #[error("a chunk of the snapshot is malformed: {0}")]
     Malformed(&'static str),
 }
 
-/// What a chunk holds.
+/// The decoded body of a chunk.
 pub(super) enum Content {
     Entries { count: u32, plain: Vec<u8> },
     Last { entries: u64, digest: u32 },
 }
 
-/// How long the chunk is that starts with this header; `None` if none can.
+/// The total length of the chunk with this header; `None` if the header is invalid.
 pub fn chunk_bytes(header: &[u8; CHUNK_HEADER_BYTES]) -> Option<usize> {
     let stored = u32_at(header, STORED_AT) as usize;
     (header[0] == VERSION && stored <= BODY_BYTES_MAX).then_some(CHUNK_HEADER_BYTES + stored)
@@ -106,7 +106,7 @@ fn seal(index: u64, flags: u8, entries: u32, plain: usize, stored: &[u8]) -> Vec
     chunk
 }
 
-/// Checks a chunk of the snapshot at `index` whole and opens it.
+/// Validates and decodes a chunk of the snapshot at `index`.
 pub(super) fn open(index: u64, chunk: &[u8]) -> Result<Content, ChunkError> {
     let Some((header, stored)) = chunk.split_first_chunk::<CHUNK_HEADER_BYTES>() else {
         return Err(ChunkError::Length {
@@ -176,7 +176,7 @@ pub(super) fn push_entry(plain: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     }
 }
 
-/// Takes an entry off the front: key, value, rest.
+/// Splits off the first entry: key, value, rest.
 fn split_entry(plain: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let (key, rest) = split_part(plain)?;
     let (value, rest) = split_part(rest)?;

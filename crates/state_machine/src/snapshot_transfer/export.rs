@@ -18,7 +18,7 @@ pub struct Export {
     snapshot: Snapshot,
     applied: AppliedPosition,
     stage: Stage,
-    /// Everything handed out, this chunk included.
+    /// Covers all entries exported so far, including the current chunk.
     progress: Progress,
     plain: Vec<u8>,
     /// Entries in `plain`.
@@ -38,14 +38,14 @@ enum Stage {
 }
 
 impl Export {
-    /// Exports the state as of the applied index; `None` for a snapshot of an earlier one, whose
-    /// term and membership it does not know: see [`Export::at`].
+    /// Exports the state as of the applied index; `None` for a snapshot of an earlier index, whose
+    /// term and membership are unknown: see [`Export::at`].
     pub fn new(snapshot: Snapshot) -> Option<Export> {
         let applied = snapshot.position()?;
         Some(Export::at(snapshot, applied))
     }
 
-    /// Exports the state as of the applied index without the members it had: for another cluster.
+    /// Exports the state as of the applied index without its membership, for another cluster.
     /// `None` as for [`Export::new`].
     pub fn without_members(snapshot: Snapshot) -> Option<Export> {
         let applied = AppliedPosition {
@@ -55,8 +55,8 @@ impl Export {
         Some(Export::at(snapshot, applied))
     }
 
-    /// Exports the state as of an index whose position the caller has kept. Panics if it is another
-    /// index's.
+    /// Exports the state at a position that the caller has saved. Panics unless the position is at
+    /// the snapshot's index.
     pub fn at(snapshot: Snapshot, applied: AppliedPosition) -> Export {
         assert_eq!(
             snapshot.as_of(),
@@ -77,7 +77,7 @@ impl Export {
         }
     }
 
-    /// Begins where an importer of the same snapshot has come to.
+    /// Resumes after the progress of an importer of the same snapshot.
     pub fn after(mut self, progress: Progress) -> Export {
         assert_eq!(
             progress.index, self.applied.index,
@@ -170,7 +170,7 @@ impl Export {
         self.count += 1;
     }
 
-    /// Adds one entry to the chunk, or moves the stage on.
+    /// Adds one entry to the chunk, or advances to the next stage.
     fn step(&mut self) -> Result<(), StorageFault> {
         match self.stage {
             Stage::Before([]) => self.stage = Stage::End,

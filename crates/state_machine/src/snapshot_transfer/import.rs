@@ -12,33 +12,33 @@ use crate::keyspace;
 use crate::machine::{AppliedPosition, decode_applied};
 use crate::reader::CollectionCounts;
 
-/// Why a snapshot could not be taken in.
+/// A failed snapshot import.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// Writing the new engine failed.
     #[error(transparent)]
     Storage(#[from] StorageFault),
-    /// A chunk is not one of this snapshot. Nothing of it was taken in; the import can go on with
-    /// the right one.
+    /// A chunk is invalid or belongs to another snapshot. None of it was imported, so the import
+    /// can continue with the correct chunk.
     #[error(transparent)]
     Chunk(#[from] ChunkError),
-    /// An entry stands after one that should follow it: chunks were exchanged.
+    /// Entries are out of key order: chunks were reordered.
     #[error("the snapshot's entries are not in order")]
     Order,
-    /// The stream ended before its end mark, or goes on after it.
+    /// The stream is truncated, or continues after its end marker.
     #[error("the snapshot is incomplete: {0}")]
     Incomplete(&'static str),
-    /// The entries are not those the sender has.
+    /// The count or digest of the received entries differs from the sender's.
     #[error(
         "the snapshot's entries do not match its summary ({announced} declared, {received} received)"
     )]
     Content {
-        /// What the last chunk says.
+        /// The number of entries that the last chunk declares.
         announced: u64,
-        /// What came.
+        /// The number of entries received.
         received: u64,
     },
-    /// The applied position in it is missing or not that of its head.
+    /// Its applied position is missing or differs from the snapshot's index.
     #[error("the snapshot's applied position is missing or wrong")]
     Position,
     /// The applied position in it cannot be read.
@@ -70,18 +70,18 @@ impl SnapshotImport {
         }
     }
 
-    /// How far it has come: what the next chunk must begin after.
+    /// The position after which the next chunk must begin.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Whether the end mark has come: nothing may follow.
+    /// Whether the end marker was received; nothing may follow it.
     pub fn is_whole(&self) -> bool {
         self.ended
     }
 
-    /// Takes the next chunk. After an error other than [`ImportError::Chunk`] the import is of no
-    /// more use.
+    /// Imports the next chunk. After an error other than [`ImportError::Chunk`], the import must be
+    /// discarded.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         let content = chunk::open(self.progress.index, chunk)?;
         if self.ended {
@@ -104,7 +104,7 @@ impl SnapshotImport {
         }
     }
 
-    /// Makes the engine durable. The state in it is applied as returned.
+    /// Makes the engine durable, and returns the applied position of the imported state.
     pub fn finish(self) -> Result<AppliedPosition, ImportError> {
         if !self.ended {
             return Err(ImportError::Incomplete("the end marker is missing"));

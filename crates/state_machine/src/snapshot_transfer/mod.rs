@@ -1,14 +1,13 @@
-//! A whole state as a stream of chunks: exported from a snapshot while writes go on, imported into
-//! a new engine whose durable state then says exactly how far the log is applied.
+//! Snapshot transfer: the whole state as a stream of chunks, exported concurrently with writes and
+//! imported into a new engine, whose durable state then records the exact applied position.
 //!
-//! The state as of one log index is the same sequence of entries on every member, in key
-//! order. A chunk holds whole entries ([`chunk`] gives the bytes) and is checked by
-//! itself; [`Progress`] says how far an importer has come, by key, so that any member that can read
-//! that version may go on from there. The last chunk holds the number of all entries and a digest
-//! over them. Everything of the state is an entry: documents, index entries, sessions, the catalog,
-//! counters, and the applied position. Counters stand in the tree as of another index, so their
-//! values are counted by the importer. A [`Survey`] reads a stream without keeping it: what is in
-//! it, and the hash of each collection.
+//! The state as of one log index is the same sequence of entries on every member, in key order. A
+//! chunk holds whole entries ([`chunk`] defines the format) and has its own checksum. [`Progress`]
+//! records an importer's position by key, so any member that can read that version can resume the
+//! transfer. The last chunk holds the number of entries and their digest. All state is sent as
+//! entries: documents, index entries, sessions, the catalog, counters, and the applied position.
+//! The stored counters belong to another index, so the importer recomputes them. A [`Survey`] reads
+//! a stream without storing it, and reports the size and hash of each collection.
 
 mod chunk;
 mod export;

@@ -1,20 +1,20 @@
-//! How far an import has come: what its next chunk has to begin after, whoever sends it.
+//! The resume position of an import, which is valid for any sender.
 
 use super::ChunkError;
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 1 + 8 + 8 + 4;
 
-/// The entries taken in so far, of one snapshot.
+/// The entries of one snapshot that were transferred so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Log index of the snapshot.
     pub index: u64,
-    /// The last key taken in; empty before the first.
+    /// The last key transferred; empty before the first.
     pub after: Vec<u8>,
-    /// How many entries.
+    /// The number of entries.
     pub entries: u64,
-    /// CRC-32C over all of them, as they stand in chunks.
+    /// CRC-32C over all entries, in their chunk encoding.
     pub digest: u32,
 }
 
@@ -26,7 +26,7 @@ impl Progress {
         self.digest = crc32c::crc32c_append(self.digest, entry);
     }
 
-    /// Version, index, entries, digest, key. Nothing at all stands for nothing taken in.
+    /// Encodes version, index, entries, digest and key; empty if nothing was transferred.
     pub fn encode(&self) -> Vec<u8> {
         if self.entries == 0 {
             return Vec::new();
@@ -40,7 +40,7 @@ impl Progress {
         bytes
     }
 
-    /// Reads what the importer of the snapshot at `index` wrote.
+    /// Decodes the progress of an importer of the snapshot at `index`.
     pub fn decode(index: u64, bytes: &[u8]) -> Result<Progress, ChunkError> {
         let nothing = Progress {
             index,

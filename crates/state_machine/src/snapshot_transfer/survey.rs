@@ -1,6 +1,5 @@
-//! Reads the chunks of a state without keeping it: checks each as an import does, counts, and
-//! computes the same hash of each collection that [`crate::Snapshot::collection_hash`] gives for
-//! it.
+//! Reads an exported state without storing it: validates each chunk as an import does, counts the
+//! documents, and computes the same collection hashes as [`crate::Snapshot::collection_hash`].
 //!
 //! Works in one pass because the catalog comes before the documents, and documents come in the
 //! order of their collections.
@@ -22,7 +21,7 @@ use crate::reader::{CollectionCounts, begin_digest};
 pub struct CollectionSummary {
     /// Its name.
     pub namespace: Namespace,
-    /// What it holds.
+    /// Its document count and size.
     pub counts: CollectionCounts,
     /// As [`crate::Snapshot::collection_hash`].
     pub hash: [u8; 16],
@@ -32,7 +31,7 @@ pub struct CollectionSummary {
 pub struct Survey {
     progress: Progress,
     collections: BTreeMap<u32, Tally>,
-    /// Of all documents so far, those of dropped collections left out.
+    /// The totals of all documents so far, excluding those of dropped collections.
     total: CollectionCounts,
     positioned: bool,
     ended: bool,
@@ -45,7 +44,7 @@ struct Tally {
 }
 
 impl Survey {
-    /// Of the state at `index`.
+    /// Starts a survey of the state at `index`.
     pub fn new(index: u64) -> Survey {
         Survey {
             progress: Progress {
@@ -59,7 +58,7 @@ impl Survey {
         }
     }
 
-    /// Takes the next chunk. After an error the survey is of no more use.
+    /// Reads the next chunk. After an error, the survey must be discarded.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         let content = chunk::open(self.progress.index, chunk)?;
         if self.ended {
@@ -85,7 +84,7 @@ impl Survey {
         }
     }
 
-    /// Whether the end mark has come: nothing may follow.
+    /// Whether the end marker was received; nothing may follow it.
     pub fn is_whole(&self) -> bool {
         self.ended
     }
@@ -129,7 +128,8 @@ impl Survey {
                 self.collections.insert(id, tally);
             }
             (Some(&keyspace::DOCUMENTS), Some(id)) => {
-                // Without a tally: of a dropped collection, still to be reclaimed.
+                // A document without a tally belongs to a dropped collection that awaits
+                // reclamation.
                 if let Some(tally) = self.collections.get_mut(&id) {
                     tally.digest.update(value);
                     for counts in [&mut tally.counts, &mut self.total] {

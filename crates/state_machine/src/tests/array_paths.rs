@@ -1,4 +1,4 @@
-//! The paths at which an index has met arrays: recorded by writes, builds and the scan.
+//! The array paths of an index, as recorded by writes, builds and the scan.
 
 use bson::{Document, doc};
 
@@ -6,7 +6,7 @@ use super::host::{Host, create_index, insert, places, update, write};
 use crate::catalog::{encode_collection, load};
 use crate::{Edition, Reply};
 
-/// Which of the paths the index `i` takes for arrays, also after its record was read again.
+/// The `paths` that index `i` treats as arrays, after its catalog record is reloaded.
 fn arrays<'p>(host: &Host, paths: &[&'p str]) -> Vec<&'p str> {
     let snapshot = host.snapshot();
     let collection = snapshot.collection(&places()).expect("exists");

@@ -1,4 +1,4 @@
-//! The running checksum: equal for equal logs, whatever happened to a member in between.
+//! The running checksum: equal for equal logs, across restarts and snapshot transfers.
 
 use std::collections::BTreeSet;
 

@@ -13,7 +13,7 @@ use crate::changes::ChangeRecord;
 use crate::reader::EntryScan;
 use crate::{Command, CommandError, Edition, StatementResult};
 
-/// What a command has read from the engine.
+/// A command's reads from the engine.
 pub(super) struct Reads {
     pub(super) lookups: usize,
     /// Entries that range scans have returned.

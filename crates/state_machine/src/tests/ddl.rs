@@ -1,4 +1,4 @@
-//! Commands on the catalog.
+//! Catalog commands (DDL).
 
 use bson::doc;
 
@@ -285,7 +285,8 @@ fn a_partial_index_holds_the_documents_of_its_filter_and_no_others() {
     };
     assert_eq!(entries(&host), 1);
     host.check();
-    // The same again is the same; a different filter is a different index, under a name of its own.
+    // Repeating the request is a no-op; a different filter is a different index and needs another
+    // name.
     host.apply(&create_index(doc! { "name": 1 }, "name_1", adults));
     let children = doc! { "partialFilterExpression": { "age": { "$lt": 18 } } };
     assert!(matches!(

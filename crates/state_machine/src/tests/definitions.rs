@@ -1,4 +1,4 @@
-//! Validators and index options: what the leader checks, and what apply stores.
+//! Validators and index options: the leader's checks, and the form that apply stores.
 
 use std::sync::Arc;
 

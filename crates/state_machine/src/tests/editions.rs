@@ -1,5 +1,5 @@
-//! Rules that changed what an entry does: each with its outcome under both editions. What updates
-//! make of documents is told by the golden scripts of `document`.
+//! Rules that differ between editions, each with its outcome under both. The golden scripts of
+//! `document` cover the results of updates.
 
 use bson::{Bson, Document, doc};
 
@@ -22,8 +22,7 @@ fn run(host: &mut Host, edition: Edition, operations: Vec<Operation>) -> Vec<Sta
     }
 }
 
-/// The last result of the operations under each edition, all after `commands`, and the documents
-/// then.
+/// For each edition, the last result and the documents after `commands` and then `operations`.
 fn under_both(
     commands: &[Command],
     operations: &[Operation],
@@ -134,7 +133,7 @@ fn the_positional_operator_takes_no_position_of_a_path() {
     assert_eq!(second, [doc! { "_id": 1, "a": [5, 7], "b": [9] }]);
 }
 
-/// So many statements on a large document would hold everything else up.
+/// This many statements on a large document would block all other writes.
 #[test]
 fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
     const DOCUMENT_BYTES: usize = 8 << 20;
@@ -155,7 +154,7 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
     }
 }
 
-/// Every key of the array would hold the long value beside it.
+/// Every key of the array would repeat the long value of the other field.
 #[test]
 fn keys_that_no_index_takes_are_not_worked_out() {
     let long = "x".repeat(1 << 20);
@@ -194,7 +193,7 @@ fn keys_that_no_index_takes_are_not_worked_out() {
     }
 }
 
-/// The build fails when it comes to such a document; until then it may go away.
+/// The build fails when it reaches such a document; until then the document can be deleted.
 #[test]
 fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
     let mut host = Host::new();
@@ -205,7 +204,7 @@ fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
     assert!(host.documents().is_empty());
 }
 
-/// Entries of older logs that asked for it have come to nothing, and still do.
+/// Such writes failed in older logs, and must still fail on replay.
 #[test]
 fn users_are_kept_since_the_second_edition() {
     let mut host = Host::new();

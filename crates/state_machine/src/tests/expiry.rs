@@ -1,5 +1,5 @@
-//! Documents that expire: which ones are found, that each is looked at again when the command is
-//! applied, and what `expireAfterSeconds` may be.
+//! TTL expiry: finding expired documents, the re-check in apply, and valid values of
+//! `expireAfterSeconds`.
 
 use bson::{Bson, DateTime, Document, RawDocumentBuf, doc};
 
@@ -12,7 +12,7 @@ fn at(ms: i64) -> Bson {
     Bson::DateTime(DateTime::from_millis(ms))
 }
 
-/// A collection whose index `at` lets documents expire after 10 seconds.
+/// A collection with a TTL index `at` of 10 seconds.
 fn host(direction: i32, options: Document) -> Host {
     let mut host = Host::new();
     let mut all = doc! { "expireAfterSeconds": 10 };
@@ -100,7 +100,7 @@ fn a_unique_index_expires_as_well() {
     host.check();
 }
 
-/// Between the search and its command anything may be applied.
+/// Any command may be applied between the scan and its `ExpireDocuments`.
 #[test]
 fn each_document_is_looked_at_again() {
     let mut host = host(1, doc! {});
@@ -142,7 +142,7 @@ fn without_its_index_nothing_expires() {
         indexes: IndexSelection::Names(vec!["at".to_owned()]),
     });
     assert_eq!(apply(&mut host, &batch.command), 0);
-    // Another index in its place that lets nothing expire has another id.
+    // A non-TTL index that replaces it has another id.
     host.apply(&create_index(doc! { "at": 1 }, "at", doc! {}));
     assert_eq!(apply(&mut host, &batch.command), 0);
     let other = Command::ExpireDocuments {
@@ -169,7 +169,7 @@ fn a_search_goes_on_where_the_last_one_ended() {
     }
     assert_eq!(found, [10, 10, 5]);
     assert!(ids(&host).is_empty());
-    // One that expires earlier than where the search stands is found from the start.
+    // An entry before the resume position is found only by a scan from the start.
     host.one(insert(doc! { "_id": 1, "at": at(-5) }));
     assert_eq!(find(&host, after.as_deref(), 10), None);
     assert_eq!(expire(&mut host), 1);
@@ -249,7 +249,7 @@ fn another_time_for_the_same_index_is_a_conflict() {
     }
 }
 
-/// What `collMod` does: the specification says what the index does.
+/// As after `collMod`, the specification matches the index's new TTL.
 #[test]
 fn the_time_can_be_changed() {
     let host = host(-1, doc! { "sparse": true });

@@ -1,4 +1,4 @@
-//! A snapshot with a collection that one member has in memory.
+//! A snapshot with a virtual, in-memory collection.
 
 use std::ops::Bound;
 
@@ -12,7 +12,7 @@ fn what_is_added_is_read_beside_what_is_there() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "stored": true }));
     let own = Namespace::new("shop", "system.profile");
-    // Without ids, and two of them alike.
+    // No `_id`s, and two identical documents.
     let added = [doc! { "n": 2 }, doc! { "n": 1 }, doc! { "n": 2 }].map(raw);
     let bytes = added
         .iter()
@@ -41,7 +41,7 @@ fn what_is_added_is_read_beside_what_is_there() {
     assert_eq!(rows().rev().map(number).next(), Some(2));
     assert_eq!(rows().skip(1).map(number).next(), Some(1));
 
-    // The others are as before, and the snapshot knows nothing of it.
+    // Other collections and the original snapshot are unaffected.
     let stored = extended.catalog().collection(&places()).expect("stored");
     let key = keyspace::record_key(stored.id, 1);
     assert!(extended.get_key(&key).expect("sound").is_some());

@@ -102,12 +102,12 @@ pub(super) fn create_index(key: Document, name: &str, options: Document) -> Comm
 pub(super) struct Host {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) machine: StateMachine,
-    /// Of its commands, unless a call names another.
+    /// The default edition of its commands.
     edition: Edition,
 }
 
 impl Host {
-    /// The command is refused where it claims to be of an older format than its own.
+    /// Asserts that the command is rejected if it declares the older `format`.
     pub(super) fn refuses_in_format(&mut self, format: u8, command: &Command) {
         let mut bytes = command.encode();
         bytes[0] = format;
@@ -238,13 +238,13 @@ impl Host {
         }
     }
 
-    /// Everything in the tree but counters and the applied record, which depend on when memtables
-    /// rotated.
+    /// All keys and values except the counters and the applied record, which depend on when
+    /// memtables rotated.
     pub(super) fn contents(&self) -> Vec<(Vec<u8>, Vec<u8>)> {
         contents(&*self.engine, self.machine.applied().index)
     }
 
-    /// An engine as a crash leaves it: what was durable, and nothing later.
+    /// The engine after a crash: only its durable state.
     pub(super) fn durable_copy(&self) -> Arc<dyn Engine> {
         let copy = MemoryEngine::new();
         if let Some(version) = self.engine.durable_version() {

@@ -1,4 +1,4 @@
-//! Commands of format 7, and what takes their place in older formats.
+//! Commands of format 7, and their fallbacks in older formats.
 
 use bson::doc;
 

@@ -1,4 +1,4 @@
-//! Building indexes beside writes.
+//! Index builds with concurrent writes.
 
 use bson::doc;
 
@@ -46,7 +46,7 @@ fn writes_go_on_while_an_index_is_built() {
     );
     let mut round = 0;
     loop {
-        // Behind, at and ahead of where the build is.
+        // Behind, at and ahead of the build's position.
         for place in [round * 10, round * 10 + 5, 99 - round] {
             host.write(write(vec![update(
                 doc! { "_id": place },

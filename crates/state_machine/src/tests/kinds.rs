@@ -1,5 +1,4 @@
-//! Indexes that hold something else than values in their order: what they refuse, and how they are
-//! stored.
+//! Special index types: the options and documents that they reject, and their stored format.
 
 use bson::{Bson, doc};
 
@@ -9,7 +8,7 @@ use crate::{
     Command, CommandError, Edition, IndexChange, IndexSelection, Reply, StatementResult, keyspace,
 };
 
-/// The code of a refusal that MongoDB knows by number.
+/// The MongoDB error code of a document error.
 fn code(error: &CommandError) -> Option<i32> {
     match error {
         CommandError::Document(error) => Some(error.kind.code()),
@@ -43,8 +42,7 @@ fn record_version(host: &Host) -> u8 {
     records.next().expect("there is a collection").1[0]
 }
 
-/// A command that asks for an index of another kind is refused where it claims to be of the second
-/// format.
+/// Asserts that a command for a special index type needs format 3, and is rejected in format 2.
 fn check_format(host: &mut Host, command: &Command) {
     assert_eq!(command.encode_in(Edition::First)[0], 3);
     host.refuses_in_format(2, command);
@@ -308,7 +306,7 @@ fn indexes_that_came_with_the_second_edition_are_refused_under_the_first() {
             "{command:?}: {created:?}"
         );
         assert_eq!(record_version(&host), 4);
-        // What is stored can be read again.
+        // The stored record can be reloaded.
         host.rotate();
         let host = Host::on(host.durable_copy());
         let snapshot = host.snapshot();
@@ -342,7 +340,7 @@ fn a_term_with_one_score_is_in_one_document_of_a_unique_text_index() {
         ),
         "{another:?}"
     );
-    // Two of two words are more than one of two.
+    // The term scores higher as the only word than as one of two.
     let other_score = host.one(insert(doc! { "_id": 3, "t": "tea" }));
     assert!(
         matches!(other_score, StatementResult::Inserted),

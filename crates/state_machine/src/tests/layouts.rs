@@ -1,4 +1,4 @@
-//! Insertion order, with and without transactions, and what else depends on a collection's layout.
+//! Insertion order, with and without transactions, and other behavior that depends on the layout.
 
 use bson::{Document, RawBsonRef, doc};
 use proptest::prelude::*;

@@ -1,5 +1,5 @@
-//! Random commands against a plain model: documents, results, unique indexes and retries agree,
-//! whatever is rotated, crashed and replayed in between.
+//! Random commands against a simple model: documents, results, unique indexes and retries must
+//! agree across rotations, crashes and replays.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -67,7 +67,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What a document should be.
+/// The expected fields of a document.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Expected {
     unique: Option<i32>,
@@ -81,7 +81,7 @@ struct Model {
     documents: BTreeMap<i32, Expected>,
 }
 
-/// What a statement should give.
+/// The expected result of a statement.
 #[derive(Debug, PartialEq)]
 enum Outcome {
     Is(StatementResult),
@@ -226,7 +226,7 @@ fn shown(document: &Document) -> (i32, Expected) {
     (document.get_i32("_id").expect("an id"), expected)
 }
 
-/// Where a machine's engine lives, and so how it crashes.
+/// The storage of a machine's engine, which determines how it crashes.
 trait Place {
     fn start(&mut self) -> Host;
     fn rotate(&mut self, host: &mut Host) {
@@ -342,7 +342,7 @@ impl<P: Place> Run<P> {
         assert_eq!(results.next(), None);
     }
 
-    /// The last command again, if all of it succeeded: nothing may happen.
+    /// Retries the last command if all of it succeeded; the retry must have no effect.
     fn retry(&mut self) {
         let Some((bytes, Reply::Write(reply))) = self.log.last().cloned() else {
             return;

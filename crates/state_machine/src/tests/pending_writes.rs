@@ -270,7 +270,7 @@ fn a_latch_delays_only_writers_of_its_document_and_passes_in_order() {
     assert!(leader.pending.is_idle());
 }
 
-/// Each latch goes from one short writer straight to the next, so neither is ever free.
+/// Each latch passes directly from one short writer to the next, so neither is ever free.
 #[test]
 fn a_statement_that_needs_two_hot_latches_gets_both() {
     let leader = Leader::with([doc! {"_id": 1}, doc! {"_id": 2}]);
@@ -427,7 +427,7 @@ struct Client {
 }
 
 impl Client {
-    /// A claim is alone in its command, as the planner would have it among these statements.
+    /// A claim is alone in its command, as the planner would arrange for these statements.
     fn plan(leader: &Leader, mut requests: Vec<Request>) -> Client {
         let watch = leader
             .pending

@@ -1,4 +1,4 @@
-//! What a command is expected to look up.
+//! The keys that are prefetched for a command.
 
 use bson::{doc, rawdoc};
 
@@ -7,7 +7,7 @@ use crate::{
     Command, IdKey, Namespace, Operation, PrefetchKey, SessionStamp, Transaction, WriteCommand,
 };
 
-/// Keys that applying this is expected to look up, of a collection that is there.
+/// The prefetch keys of these operations on an existing collection.
 fn keys(operations: Vec<Operation>) -> Vec<Vec<u8>> {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));
@@ -76,7 +76,7 @@ fn so_are_those_that_a_transaction_has_changed() {
     let commit = transaction.commit(session, 1, 0).expect("sound");
     let commit = Command::CommitTransaction(commit.expect("it has written"));
     let reader = host.machine.reader();
-    // Of a collection that is yet to be made nothing can be there.
+    // A collection that is yet to be created has nothing to prefetch.
     assert_eq!(
         bytes(reader.keys_to_apply(&commit.encode())),
         keys_of(&[1, 2, 3])
@@ -87,7 +87,7 @@ fn so_are_those_that_a_transaction_has_changed() {
 fn of_what_cannot_be_applied_nothing_is_expected() {
     let host = Host::new();
     let reader = host.machine.reader();
-    // The collection is not there.
+    // The collection does not exist.
     let command = Command::Write(write(vec![insert(doc! { "_id": 2 })]));
     assert!(reader.keys_to_apply(&command.encode()).is_empty());
     assert!(reader.keys_to_apply(b"nonsense").is_empty());

@@ -1,4 +1,4 @@
-//! Restarts: the state is what the engine had durable, and replay brings back the rest.
+//! Restarts: the machine opens at the engine's durable state, and replay restores the rest.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -1,4 +1,4 @@
-//! What a collection's options do: validators, fields that are filled in, views.
+//! Collection options: validators, generated fields and views.
 
 use bson::{Bson, Document, doc};
 use storage_engine::{LsmEngine, Options};
@@ -32,7 +32,7 @@ fn with(options: Document) -> Host {
     host
 }
 
-/// The reason that the reply gives for a document that was refused.
+/// The error details of a document that failed validation.
 fn refusal(result: StatementResult) -> Document {
     match result {
         StatementResult::Failed(CommandError::DocumentValidation { info }) => {
@@ -142,7 +142,7 @@ fn a_sequence_counts_once_for_a_write_that_is_sent_twice() {
     host.write(first);
     host.one(insert(doc! { "_id": 2 }));
     host.one(upsert(doc! { "_id": 3 }, doc! { "$set": { "x": 1 } }, None));
-    // A number that comes along moves the sequence on; one below it does not.
+    // An explicit value advances the sequence, unless it is below the counter.
     host.one(insert(doc! { "_id": 4, "n": 100 }));
     host.one(insert(doc! { "_id": 5, "n": 7 }));
     host.one(insert(doc! { "_id": 6 }));
@@ -218,7 +218,7 @@ fn times_are_the_commands() {
         host.documents(),
         [doc! { "_id": 1, "x": 1, "made": at(1_000), "changed": at(2_000) }]
     );
-    // What changes nothing does not count.
+    // A no-op update does not change the timestamp.
     host.write(WriteCommand {
         now_ms: 3_000,
         ..write(vec![update(

@@ -1,4 +1,4 @@
-//! Exactly once.
+//! Exactly-once semantics of retryable writes.
 
 use bson::{Bson, RawBson, doc};
 
@@ -29,7 +29,7 @@ fn a_retry_is_answered_not_repeated() {
     let first = host.write(command.clone());
     assert_eq!(first.len(), 4);
     assert_eq!(host.write(command.clone()), first);
-    // A restart forgets the cache, not the record.
+    // A restart clears the cache, but the record is durable.
     host.rotate();
     let mut restarted = Host::on(host.engine.clone());
     assert_eq!(restarted.write(command), first);

@@ -1,4 +1,4 @@
-//! What a transaction takes from its cluster, and the memory that its commit needs.
+//! The edition under which a transaction runs, and the memory that its commit needs.
 
 use std::ops::Bound;
 

@@ -1,5 +1,5 @@
-//! What a transaction sees, against a map: the snapshot with its own writes on top, from whichever
-//! end it is read.
+//! A transaction's view against a map as the model: the snapshot with its own writes on top,
+//! scanned from either end.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,7 +16,7 @@ const IDS: i32 = 12;
 
 #[derive(Debug, Clone)]
 enum Change {
-    /// In, or another value where it is.
+    /// Inserts the document, or updates it if it exists.
     Set(i32, i32),
     Delete(i32),
 }
@@ -49,7 +49,7 @@ fn bound() -> impl Strategy<Value = Bound<i32>> {
 }
 
 fn scan() -> impl Strategy<Value = Scan> {
-    // More steps than documents: a scan that is over stays over, at both ends.
+    // More steps than documents: an exhausted scan stays exhausted at both ends.
     let steps = prop::collection::vec(any::<bool>(), IDS as usize + 4);
     (bound(), bound(), steps).prop_map(|(from, to, from_the_end)| Scan {
         from,
@@ -60,7 +60,7 @@ fn scan() -> impl Strategy<Value = Scan> {
 
 type Model = BTreeMap<i32, i32>;
 
-/// The statement for a change of what the model shows.
+/// Applies a change to the model, and returns the equivalent statement.
 fn statement(model: &mut Model, change: &Change) -> Operation {
     match change {
         Change::Set(id, value) => match model.insert(*id, *value) {
@@ -81,7 +81,7 @@ fn shown(bytes: &[u8]) -> (i32, i32) {
     (field("_id"), field("n"))
 }
 
-/// Whether a map may be asked for such a range.
+/// Whether `BTreeMap::range` accepts these bounds.
 fn is_range(scan: &Scan) -> bool {
     match (scan.from, scan.to) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
@@ -135,7 +135,7 @@ fn run(engine: Arc<dyn Engine>, before: &[Change], own: &[Vec<Change>], scans: &
         }
     }
     let mut transaction = Transaction::new(host.snapshot());
-    // What others write from now on is not seen.
+    // Later writes by other clients are invisible.
     host.one(delete(doc! { "_id": -1 }, vec![]));
     for id in 0..IDS {
         host.one(update(

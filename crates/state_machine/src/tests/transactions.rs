@@ -1,5 +1,5 @@
-//! The end of a transaction in the log: all that it has written, or nothing and a conflict, the same
-//! on every member.
+//! Transaction commits: all writes are applied, or none and the reply is a conflict, identically on
+//! every member.
 
 use bson::{Bson, DateTime, Document, doc};
 
@@ -12,7 +12,7 @@ use crate::{
     SessionStamp, StatementResult, Transaction, TransactionCommit, WriteCommand, WriteSet,
 };
 
-/// The term of all that a [`Host`] applies.
+/// The term of every entry that a [`Host`] applies.
 const TERM: u64 = 1;
 const NOW_MS: i64 = 1_000_000;
 
@@ -80,7 +80,7 @@ pub(super) fn commit(host: &mut Host, transaction: &Transaction) -> Reply {
     host.apply(&Command::CommitTransaction(commit))
 }
 
-/// Applies what is refused whole.
+/// Applies a commit that must be rejected without any effect.
 fn refused(host: &mut Host, commit: TransactionCommit) -> CommandError {
     let before = host.contents();
     let error = host.refused(&Command::CommitTransaction(commit));
@@ -108,7 +108,7 @@ fn all_that_it_wrote_comes_under_one_index() {
             insert(doc! { "_id": 3 }),
             set(1, "n", 5),
             delete(doc! { "_id": 2 }, vec![]),
-            // These come to nothing.
+            // These cancel each other.
             insert(doc! { "_id": 4 }),
             delete(doc! { "_id": 4 }, vec![]),
         ],
@@ -147,7 +147,7 @@ fn writes_that_cancel_out_get_an_entry() {
     assert_eq!(host.documents(), [doc! { "_id": 1, "n": 1 }]);
 }
 
-/// What others did while a transaction ran that cannot stand beside it.
+/// A transaction and a concurrent change that conflicts with it.
 struct Conflict {
     what: &'static str,
     transaction: fn(&mut Transaction),
@@ -250,7 +250,7 @@ const CONFLICTS: &[Conflict] = &[
 
 const INSERTED: StatementResult = StatementResult::Inserted;
 
-/// Two documents, and values that only one may have.
+/// Two documents and a unique index.
 fn with_unique_values() -> Host {
     let mut host = Host::new();
     let options = doc! { "unique": true, "sparse": true };
@@ -332,7 +332,7 @@ fn a_collection_comes_with_its_options_and_indexes() {
 fn documents_may_exchange_values_that_only_one_may_have() {
     let mut host = with_unique_values();
     let mut transaction = begin(&host);
-    // The one that takes the place of a deleted one comes before it in the order of keys.
+    // The document that takes over a deleted one's unique key precedes it in `_id` order.
     for step in [set(1, "u", 9), set(2, "u", 1), set(1, "u", 2)] {
         change(&mut transaction, places(), vec![step]);
     }
@@ -422,7 +422,7 @@ pub(super) fn counting() -> Host {
     host
 }
 
-/// Draws the numbers that a write of the transaction needs, and runs it.
+/// Reserves the sequence values that a write of the transaction needs, and runs it.
 pub(super) fn count_in(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
     let draw = transaction.draw_numbers(&write(operations.clone()));
     let draw = draw.expect("sound").expect("it needs some");
@@ -443,7 +443,7 @@ fn fields_that_count_up_give_no_number_twice() {
     host.one(new(4));
     count_in(&mut host, &mut one, vec![new(5)]);
     assert_eq!(commit(&mut host, &one), Reply::Committed);
-    // The other one is given up: its number is nobody's.
+    // The other transaction aborts, so its value stays unused.
     drop(two);
     host.one(new(6));
     let numbers = host.documents();
@@ -514,7 +514,7 @@ fn numbers_are_drawn_only_where_others_count_as_well() {
     assert_eq!(needed(&begin(&host), new()), 1);
     let deletion = delete(doc! { "_id": 2 }, vec![]);
     assert_eq!(needed(&begin(&host), deletion), 0);
-    // One that the transaction has made counts for it alone.
+    // A collection that the transaction has created has a private sequence.
     let host = Host::new();
     let mut transaction = begin(&host);
     let options = doc! { "cstore": { "autoIncrement": { "field": "n" } } };
@@ -542,7 +542,7 @@ fn a_commit_that_is_sent_again_is_answered_not_repeated() {
         let latest = host.snapshot().latest_transaction(&[7; 16]);
         latest.expect("the engine is sound")
     };
-    // A restart forgets the cache, not the record; nor does the term matter any longer.
+    // The record survives a restart, and answers a retry in any term.
     host.rotate();
     for mut host in [Host::on(host.durable_copy()), host] {
         assert_eq!(known(&host), Some((4, true)));
@@ -564,7 +564,7 @@ fn a_commit_that_is_sent_again_is_answered_not_repeated() {
             refused(&mut host, older),
             CommandError::TransactionTooOld { given, latest }
         );
-        // A retryable write under the next number takes the record over.
+        // A retryable write with the next transaction number replaces the record.
         host.write(under_session(write(vec![insert(doc! { "_id": 2 })]), 5));
         assert_eq!(known(&host), Some((5, false)));
     }
@@ -605,7 +605,7 @@ fn members_of_older_formats_are_sent_neither_command() {
     assert_eq!(host.documents(), Vec::<Document>::new());
 }
 
-/// The leader keeps writers off each other by what their commands name.
+/// The leader detects conflicts by the write sets of commands.
 #[test]
 fn a_write_names_every_document_that_it_may_change() {
     let mut host = Host::new();

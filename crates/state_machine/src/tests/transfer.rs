@@ -17,7 +17,7 @@ pub fn import_into(staging: &Path, index: u64) -> SnapshotImport {
     SnapshotImport::new(Box::new(loader), index)
 }
 
-/// An import that goes nowhere.
+/// A bulk loader that discards its input.
 struct Nowhere;
 
 impl BulkLoad for Nowhere {
@@ -71,7 +71,7 @@ fn an_imported_state_is_the_exported_one() {
     let snapshot = host.snapshot();
     let export = Export::new(snapshot.clone()).expect("a snapshot of the applied index");
     let announced = export.applied().clone();
-    // Writes go on meanwhile, and are not in it.
+    // Concurrent writes are not part of the export.
     let late = Command::Write(write(vec![update(
         doc! { "_id": 5 },
         doc! { "$set": { "a": -1 } },
@@ -224,7 +224,7 @@ fn a_damaged_chunk_is_refused_and_the_right_one_taken_after_it() {
     );
 }
 
-/// Exports again from every place an import can have come to, while the state moves on.
+/// Resumes the export after every chunk, while the state keeps changing.
 #[test]
 fn a_stream_goes_on_from_any_chunk() {
     let mut host = filled();
@@ -270,8 +270,7 @@ fn a_stream_goes_on_from_any_chunk() {
     assert!(Progress::decode(1, &[1, 2, 3]).is_err());
 }
 
-/// A process that ends keeps a version readable over its restart by naming it before anything is
-/// applied.
+/// A version stays readable across a restart if it is retained before anything is applied.
 #[test]
 fn a_retained_version_is_exported_after_a_restart() {
     let engine = std::sync::Arc::new(storage_engine::MemoryEngine::new());

@@ -62,7 +62,7 @@ fn start(host: &mut Host, command: &Command) -> Option<u32> {
     }
 }
 
-/// Does what a leader's housekeeping would, and checks the result.
+/// Applies the leader's background commands until none is left, and checks the result.
 fn settle(host: &mut Host) {
     while let Some(command) = host.machine.reader().background_command() {
         host.apply(&command);

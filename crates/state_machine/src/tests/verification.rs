@@ -1,5 +1,4 @@
-//! What a verification finds when indexes, documents and catalog do not agree: planted straight
-//! into the engine.
+//! Verification of inconsistent indexes, documents and catalog, injected directly into the engine.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -31,7 +30,7 @@ fn collection(host: &Host) -> (u32, u32) {
     (collection.id, collection.index("a").expect("made").id)
 }
 
-/// Writes past the state machine, at the applied index.
+/// Writes directly to the engine at the applied index, bypassing the state machine.
 fn plant(host: &Host, key: Vec<u8>, value: Option<Vec<u8>>) {
     let index = host.machine.applied().index;
     host.engine.write(index, &[(key, value)]);
@@ -59,8 +58,7 @@ fn a_sound_state_has_nothing_to_name() {
     assert!(host.snapshot().stray_data().expect("readable").is_empty());
 }
 
-/// A name that came as a string and held a zero byte: the byte ended the name, and what follows is
-/// no value.
+/// A field name with an embedded NUL byte: the name ends there, and the rest is not a valid value.
 #[test]
 fn a_document_that_is_no_valid_bson_is_named() {
     let host = host();

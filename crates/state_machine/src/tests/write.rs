@@ -217,7 +217,7 @@ fn upserts_insert_once() {
             doc! { "_id": 77, "kind": "x", "n": 2 }
         ]
     );
-    // Candidates were found when planning and none is left: somebody has to look again.
+    // No planned candidate is left, so the planner must search again.
     let stale = Operation::Update {
         filter: raw(doc! { "kind": "y" }),
         update: RawBson::Document(raw(doc! { "$set": { "n": 3 } })),
@@ -284,7 +284,7 @@ fn unique_indexes_hold_within_and_across_commands() {
     };
     assert_eq!(index, "ab");
     assert_eq!(*key_value, raw(doc! { "a": 1.0, "b": "x" }));
-    // Leaving the key frees it for the next statement of the same command.
+    // Releasing the key frees it for the next statement of the same command.
     let results = host.write(write(vec![
         update(doc! { "_id": 1 }, doc! { "$set": { "b": "y" } }, vec![]),
         insert(doc! { "_id": 2, "a": 1, "b": "x" }),

@@ -1,18 +1,18 @@
-//! A set of stretches of keys.
+//! A set of key ranges.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::keyspace::PREFIX_BYTES;
 
-/// Stretches that are kept apart. Of more, those within one collection or index are taken together.
+/// Above this number of ranges, those within one collection or index are merged.
 const RANGES_MAX: usize = 4_096;
 
-/// Disjoint: first key, and the first one behind; `None` where all that follow are in it.
+/// Disjoint ranges, as inclusive start and exclusive end; `None` is unbounded.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct KeyRanges(BTreeMap<Vec<u8>, Option<Vec<u8>>>);
 
-/// The next key in the order of keys.
+/// The smallest key greater than `key`.
 fn successor(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key
@@ -38,7 +38,7 @@ impl KeyRanges {
         {
             from.clone_from(start);
         }
-        // All that touch the new one become a part of it.
+        // Merge all ranges that overlap or adjoin the new one.
         loop {
             let next = self.0.range(from.clone()..).next();
             let touches = |start: &Vec<u8>| to.as_ref().is_none_or(|to| start <= to);
@@ -76,7 +76,7 @@ impl KeyRanges {
         last.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| key < end.as_slice()))
     }
 
-    /// Whether anything was read among the keys that begin so.
+    /// Whether any range includes a key with this prefix.
     pub fn touch(&self, prefix: &[u8]) -> bool {
         let begins_there = self
             .0

@@ -1,4 +1,4 @@
-//! A transaction's own writes and what lies below them, as one ordered scan from either end.
+//! A double-ended scan that merges a transaction's own writes with its snapshot.
 
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
@@ -8,8 +8,8 @@ use storage_engine::{Slice, StorageFault};
 use super::view::Writes;
 use crate::reader::EntryScan;
 
-/// The writes between two keys that have not been given yet. Keeps them as they were when the scan
-/// began, and finds each anew: cheaper than to copy them all.
+/// The writes in a key range that have not been returned yet. It keeps the map as of the start of
+/// the scan and seeks for each write, which is cheaper than copying them all.
 pub(super) struct OwnWrites {
     writes: Arc<Writes>,
     from: Bound<Vec<u8>>,
@@ -17,7 +17,7 @@ pub(super) struct OwnWrites {
 }
 
 impl OwnWrites {
-    /// `None` where there are none.
+    /// `None` if the range has no writes.
     pub(super) fn between(
         writes: &Arc<Writes>,
         from: Bound<&[u8]>,
@@ -31,7 +31,7 @@ impl OwnWrites {
         (!own.is_over() && own.range().next().is_some()).then_some(own)
     }
 
-    /// Whether no key can lie between the bounds: such a range of a map is a panic.
+    /// Whether the bounds are empty or inverted, for which `BTreeMap::range` can panic.
     fn is_over(&self) -> bool {
         match (&self.from, &self.to) {
             (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
@@ -75,7 +75,7 @@ enum End {
 
 type Entry = Result<(Slice, Slice), StorageFault>;
 
-/// What is next at either end of one of the two, once it was looked at.
+/// The peeked item at each end of one input.
 struct Ends<T> {
     first: Option<T>,
     last: Option<T>,
@@ -87,8 +87,7 @@ impl<T> Ends<T> {
         last: None,
     };
 
-    /// Looks at an end. When nothing is left between them, what was seen at the other end is next
-    /// at this one, too.
+    /// Peeks at one end. Once the input is exhausted, the item peeked at the other end is next.
     fn fill(&mut self, end: End, next: impl FnOnce() -> Option<T>) {
         let (near, far) = match end {
             End::First => (&mut self.first, &mut self.last),
@@ -107,7 +106,7 @@ impl<T> Ends<T> {
     }
 }
 
-/// Own writes hide what lies at the same keys below.
+/// Own writes hide the snapshot's values at the same keys.
 pub(super) struct MergedScan {
     own: OwnWrites,
     below: EntryScan,

@@ -1,15 +1,15 @@
-//! A transaction that is under way: a snapshot with the writes of one client on top.
+//! An open transaction: a snapshot with the writes of one client on top.
 //!
 //! ```text
 //! let mut transaction = Transaction::new(snapshot);
 //! query::find(transaction.view(), …)                    its reads, which see its own writes
 //! let executed = transaction.execute(command, edition)?; a write, evaluated and applied to the view
-//! transaction.keep(executed);                           once nobody else holds what it names
-//! transaction.commit(session, term, now_ms)?            what goes into the log
+//! transaction.keep(executed);                           once its documents are locked
+//! transaction.commit(session, term, now_ms)?            the log entry
 //! ```
 //!
-//! Lives on the leader alone, in memory. Knows nothing of others' writes: `node` keeps them off the
-//! documents that [`Executed::written`] names.
+//! It exists only in the leader's memory, and does not track concurrent writes: `node` locks the
+//! documents in [`Executed::written`].
 
 mod contended;
 mod events;
@@ -60,7 +60,7 @@ pub struct Transaction {
     undo: savepoint::UndoLog,
 }
 
-/// What a command comes to, before it is a part of the transaction.
+/// The result of a command, before it becomes part of the transaction.
 pub struct Executed {
     /// The answer to the client.
     pub reply: Reply,
@@ -78,7 +78,7 @@ impl Executed {
 }
 
 impl Transaction {
-    /// One that has written nothing, and reads this.
+    /// Starts a transaction that reads `snapshot`.
     pub fn new(snapshot: Snapshot) -> Transaction {
         Transaction::on(TransactionView::new(snapshot))
     }
@@ -96,17 +96,18 @@ impl Transaction {
         }
     }
 
-    /// The same, which notes what it reads: so that it can be as if no other had run meanwhile.
+    /// Starts a transaction that also records its read set, for serializability.
     pub fn strict(snapshot: Snapshot) -> Transaction {
         Transaction::on(TransactionView::noting_reads(snapshot))
     }
 
-    /// What has to be as it was read, where that is noted.
+    /// The read set that must be unchanged at commit; `None` unless the transaction is strict.
     pub fn reads(&self) -> Option<TransactionReads> {
         self.view.reads()
     }
 
-    /// Whether a document that came, went, or was like this is in what was read of its collection.
+    /// Whether a document version, before or after a concurrent write, is in a range or index entry
+    /// that the transaction has read.
     pub fn has_met(
         &self,
         namespace: &Namespace,
@@ -115,12 +116,12 @@ impl Transaction {
         self.view.has_met(namespace, document)
     }
 
-    /// What it sees: the snapshot, and its own writes.
+    /// The snapshot with the transaction's own writes on top.
     pub fn view(&self) -> &TransactionView {
         &self.view
     }
 
-    /// Bytes of the documents and index entries that it has written, each time counted.
+    /// Bytes of the documents and index entries that it has written, counting every write.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -136,7 +137,7 @@ impl Transaction {
         self.bytes + self.event_bytes + OVERHEAD_BYTES_PER_WRITE * self.events.len()
     }
 
-    /// How many documents it has changed, each time counted.
+    /// The number of documents that it has changed, counting every write.
     pub fn documents(&self) -> usize {
         self.documents
     }
@@ -223,7 +224,7 @@ impl Transaction {
         Ok(false)
     }
 
-    /// Makes what was executed last a part of the transaction.
+    /// Adds the last executed command to the transaction.
     pub fn keep(&mut self, mut executed: Executed) {
         let events = std::mem::take(&mut executed.effect.changes).into_pending();
         self.record_undo(executed.effect.batch.iter().map(|(key, _)| key));
@@ -237,8 +238,8 @@ impl Transaction {
         self.keep_events(events);
     }
 
-    /// What takes the numbers that a write may need from a sequence that others draw from as well;
-    /// `None` if it needs none. Its answer is for [`Transaction::use_numbers`].
+    /// The command that reserves the values a write may need from a shared sequence; `None` if it
+    /// needs none. Pass the reply to [`Transaction::use_numbers`].
     pub fn draw_numbers(&self, write: &WriteCommand) -> Result<Option<Command>, StorageFault> {
         let is_shared = |collection: &&std::sync::Arc<CollectionEntry>| {
             collection.rules.sequence.is_some() && self.view.is_of_snapshot(collection)
@@ -264,7 +265,7 @@ impl Transaction {
         }))
     }
 
-    /// The numbers from `first` on are this transaction's.
+    /// Continues the transaction's sequence from the reserved value `first`.
     pub fn use_numbers(&mut self, namespace: &Namespace, first: i64) {
         if let Some(collection) = self.view.catalog().collection(namespace) {
             let key = keyspace::sequence_key(collection.id);
@@ -272,9 +273,9 @@ impl Transaction {
         }
     }
 
-    /// What the end of the transaction puts into the log; `None` if no statement changed anything.
-    /// Writes that cancel each other still get an entry: clients use them to lock a document, and
-    /// the entry's index decides which other transactions conflict with them.
+    /// Builds the commit entry; `None` if no statement changed anything. Writes that cancel each
+    /// other still get an entry: clients use them to lock a document, and the entry's index decides
+    /// which other transactions conflict with them.
     pub fn commit(
         &self,
         session: SessionStamp,
@@ -359,7 +360,7 @@ impl Transaction {
 }
 
 fn document(bytes: &Slice) -> Option<RawDocumentBuf> {
-    // Only what is a document was written there.
+    // Only valid documents are written to these keys.
     RawDocumentBuf::from_bytes(bytes.to_vec()).ok()
 }
 

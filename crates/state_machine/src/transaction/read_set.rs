@@ -1,8 +1,8 @@
-//! What a transaction has read, for those that are to be as if they had run one after the other.
+//! The read set of a strict (serializable) transaction.
 //!
-//! Everything that a query does comes down to keys that are looked up and stretches of keys that are
-//! read through, so that nothing is forgotten: not what was absent, nor what other collections were
-//! asked for. A stretch is as long as it was read, not as it was asked for.
+//! Every query reduces to point lookups and range scans, so recording those covers all reads,
+//! including absent keys and other collections. A scan records only the range that it actually
+//! read, not the range that was requested.
 //!
 //! A plan also depends on the array paths of the indexes, which are in the catalog. The write that
 //! adds one conflicts with every search of its collection; that happens once for each path.
@@ -36,7 +36,7 @@ pub(super) struct ReadSet {
 pub(super) type ReadLog = Arc<Mutex<ReadSet>>;
 
 impl ReadSet {
-    /// A key was looked up. Only documents and entries of indexes are anything that clients see.
+    /// Records a point lookup. Only documents and index entries are visible to clients.
     pub fn look_up(&mut self, key: &[u8], value: Option<&[u8]>) {
         match (key.first(), keyspace::catalog_id(key)) {
             (Some(&keyspace::DOCUMENTS), Some(collection_id)) => {
@@ -80,7 +80,8 @@ impl ReadSet {
                 .any(|id| self.ranges.touch(&keyspace::index_prefix(id)) || has_looked_up(id))
     }
 
-    /// Whether a document that came, went, or was like this lies in what was read through.
+    /// Whether a document version, before or after a concurrent write, is in a range or index entry
+    /// that was read.
     pub fn has_met(&self, collection: &CollectionEntry, id: &[u8], document: &[u8]) -> bool {
         let Ok(document) = RawDocument::from_bytes(document) else {
             return true;
@@ -104,7 +105,7 @@ impl ReadSet {
     }
 }
 
-/// A scan that notes how far it was read from either end.
+/// A scan that records how far it was read from either end.
 pub(super) struct NotedScan {
     scan: EntryScan,
     log: ReadLog,

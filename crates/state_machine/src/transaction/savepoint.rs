@@ -23,7 +23,7 @@ pub struct Savepoint {
 
 #[derive(Debug, Default)]
 pub(super) struct UndoLog {
-    /// Shared with each savepoint, so its reference count tells whether any exists.
+    /// Shared with each savepoint, so its reference count shows whether any exists.
     owner: Arc<()>,
     /// Identifies the current state. A rollback restores it; a change takes an unused number.
     version: u64,
@@ -84,7 +84,7 @@ impl Transaction {
         }
     }
 
-    /// Moves a transaction that has kept no statement to a newer snapshot, and forgets its reads.
+    /// Moves a transaction that has kept no statement to a newer snapshot, and clears its read set.
     /// Its savepoints stay valid.
     pub fn restart(&mut self, snapshot: Snapshot) {
         assert_eq!(self.undo.versions_used, 0, "no statement was kept");

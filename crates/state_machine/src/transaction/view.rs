@@ -1,4 +1,4 @@
-//! What a transaction sees.
+//! A transaction's view: its snapshot and its own writes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use crate::catalog::{Catalog, CollectionEntry, CountsChange, Namespace, StoredDo
 use crate::keyspace;
 use crate::reader::{CollectionCounts, EntryScan, ReadableState, RetainedVersion, Snapshot};
 
-/// Keys and their new values; `None` where there is nothing any more.
+/// Keys and their new values; `None` for a deletion.
 pub(super) type Writes = BTreeMap<Vec<u8>, Option<Slice>>;
 
 /// A snapshot with the writes of one client on top. Clones share them until one of them writes.
@@ -24,9 +24,9 @@ pub struct TransactionView {
     catalog: Arc<Catalog>,
     writes: Arc<Writes>,
     counts: BTreeMap<u32, CountsChange>,
-    /// Where it is noted what is read, if it is.
+    /// The read set, if reads are recorded.
     log: Option<ReadLog>,
-    /// Noted reads are checked against the documents before and after each later entry.
+    /// Recorded reads are checked against the documents before and after each later entry.
     _later_versions: Option<Arc<RetainedVersion>>,
 }
 
@@ -39,13 +39,13 @@ pub(super) struct ViewUndo {
     writes: Vec<(Vec<u8>, Option<Option<Slice>>)>,
 }
 
-/// What a transaction has read, as [`WriteSet`] names what commands write to.
+/// A transaction's read set, as the same hashes that [`WriteSet`] uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionReads {
     /// Documents and collection names that were looked up, and the wildcards of commands that may
     /// change either without naming it.
     pub documents: Vec<u64>,
-    /// Collections that were read through, in whole or in part.
+    /// Collections that were scanned, in whole or in part.
     pub places: Vec<u64>,
 }
 
@@ -61,7 +61,7 @@ impl TransactionView {
         }
     }
 
-    /// One that notes what is read.
+    /// A view that records its read set.
     pub(super) fn noting_reads(snapshot: Snapshot) -> Self {
         let mut catalog = Catalog::clone(snapshot.catalog());
         catalog.looked_up = Some(Arc::default());
@@ -73,7 +73,7 @@ impl TransactionView {
         }
     }
 
-    /// An empty view of `snapshot` that notes reads if this one does.
+    /// An empty view of `snapshot` that records reads if this one does.
     pub(super) fn restarted(&self, snapshot: Snapshot) -> Self {
         match self.log {
             Some(_) => TransactionView::noting_reads(snapshot),
@@ -114,7 +114,7 @@ impl TransactionView {
         }
         let scanned = self.catalog.collections().filter(|it| log.has_scanned(it));
         for collection in scanned {
-            // No change event tells which measurements were written, so every write conflicts.
+            // Writes to measurements have no change events to check, so every write conflicts.
             let hashes = match collection.time_series() {
                 Some(_) => &mut reads.documents,
                 None => &mut reads.places,
@@ -135,7 +135,7 @@ impl TransactionView {
         let mut id = keyspace::id_part(&document.key);
         let first_own;
         if collection.id_map().is_some() {
-            // What others insert after the snapshot will precede this transaction's own inserts.
+            // Concurrent inserts after the snapshot will precede this transaction's own inserts.
             first_own = next_record_id(collection.id, |key| self.before(key))?.to_be_bytes();
             id = id.min(&first_own[..]);
         }
@@ -151,7 +151,7 @@ impl TransactionView {
         self.snapshot.get_key(key)
     }
 
-    /// The log index up to which it sees what others have written.
+    /// The log index of its snapshot.
     pub fn read_index(&self) -> u64 {
         self.snapshot.as_of()
     }
@@ -166,7 +166,7 @@ impl TransactionView {
         self.snapshot.collection(namespace).is_some()
     }
 
-    /// Whether the collection was there before the transaction.
+    /// Whether the collection existed before the transaction.
     pub(super) fn is_of_snapshot(&self, collection: &CollectionEntry) -> bool {
         let catalog = self.snapshot.catalog();
         catalog.collection_by_id(collection.id).is_some()

@@ -1,5 +1,5 @@
-//! What commands write to, as numbers that the leader compares: while a transaction is open,
-//! nobody else may write to what it has written.
+//! Write sets, as hashes that the leader compares to detect conflicts: an open transaction locks
+//! the documents that it has written against all other writers.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -24,11 +24,11 @@ use crate::keyspace;
 pub struct WriteSet {
     /// Documents, by collection and `_id`.
     pub documents: Vec<u64>,
-    /// Collections that get another name or other options, or have been dropped. For a statement
-    /// of a transaction: the collections that it writes to.
+    /// Collections that are renamed, modified or dropped. For a statement of a transaction: the
+    /// collections that it writes to.
     pub collections: Vec<u64>,
-    /// Where anything may have changed: the collections, or one of [`WriteSet::EXPIRY`] and
-    /// [`WriteSet::CATALOG`] that stand for what is not known by name. Asked by those who have read
+    /// Coarse scopes of the changes: whole collections, or the wildcards [`WriteSet::EXPIRY`] and
+    /// [`WriteSet::CATALOG`] for changes not known by name. Checked for transactions that have read
     /// more than single documents.
     pub places: Vec<u64>,
 }
@@ -45,19 +45,19 @@ impl Hashes {
         Hashes(hasher)
     }
 
-    /// Of the collection itself.
+    /// The hash of the collection's name and options.
     fn collection(&self) -> u64 {
         self.0.finish()
     }
 
-    /// Of all that is in it.
+    /// The hash that stands for all of its documents.
     fn place(&self) -> u64 {
         let mut hasher = self.0.clone();
         hasher.write_u8(b'*');
         hasher.finish()
     }
 
-    /// Of the document with this [`IdKey`].
+    /// The hash of the document with this [`IdKey`].
     fn document(&self, id: &[u8]) -> u64 {
         let mut hasher = self.0.clone();
         hasher.write(id);
@@ -66,12 +66,12 @@ impl Hashes {
 }
 
 impl WriteSet {
-    /// The place of documents that expire, in whatever collection.
+    /// The wildcard for TTL deletions in any collection.
     pub const EXPIRY: u64 = 1;
-    /// The place of what is known of collections.
+    /// The wildcard for catalog changes.
     pub const CATALOG: u64 = 2;
 
-    /// What a command names.
+    /// The write set that a command declares before it is applied.
     pub fn of(command: &Command) -> WriteSet {
         let at = |place| WriteSet {
             places: vec![place],
@@ -115,7 +115,7 @@ impl WriteSet {
             Command::ModifyCollection { namespace, .. } => collections(&[namespace]),
             Command::RenameCollection { from, to, .. }
             | Command::PublishCollection { from, to, .. } => collections(&[from, to]),
-            // The others change no document that is there, nor what may become of one.
+            // Other commands change neither existing documents nor the rules for writing them.
             _ => WriteSet::default(),
         }
     }
@@ -130,14 +130,15 @@ impl WriteSet {
         ids.map(|id| hashes.document(id.as_bytes())).collect()
     }
 
-    /// [`WriteSet::of`] an encoded command; of what is none, nothing: it is refused when it is applied.
+    /// [`WriteSet::of`] an encoded command; empty if it cannot be decoded, because apply rejects
+    /// it.
     pub fn of_encoded(command: &[u8]) -> WriteSet {
         Command::decode(command)
             .map(|command| WriteSet::of(&command))
             .unwrap_or_default()
     }
 
-    /// What an applied entry has changed, given its batch and the catalog before and after it.
+    /// The write set of an applied entry, given its batch and the catalog before and after it.
     pub(crate) fn of_applied(batch: &Batch, before: &Catalog, after: &Catalog) -> WriteSet {
         let mut written = WriteSet::of_batch(batch, after);
         written.collections.clear();
@@ -223,7 +224,7 @@ impl WriteSet {
         Hashes::of(namespace).collection()
     }
 
-    /// What stands for all that is in a collection.
+    /// The hash that stands for all documents of a collection.
     pub fn place(namespace: &Namespace) -> u64 {
         Hashes::of(namespace).place()
     }
@@ -278,7 +279,7 @@ pub(super) fn documents(write: &WriteCommand) -> Vec<u64> {
     documents
 }
 
-/// The document that an upsert puts in if it finds none; its update may give the `_id`.
+/// The document that an upsert inserts if nothing matches; its update may supply the `_id`.
 fn upserted(write: &WriteCommand, position: usize, filter: &Filter) -> Option<RawDocumentBuf> {
     let Operation::Update {
         update,

@@ -38,7 +38,7 @@ pub(super) struct Claim<'c> {
 
 /// The document that a claim takes.
 pub(super) enum Pick {
-    /// The one with this `_id`.
+    /// The document with this `_id`.
     Document(IdKey),
     /// No document of the collection matches.
     NoMatch,

@@ -17,7 +17,7 @@ use crate::command::{Image, Operation};
 use crate::keyspace;
 use crate::reply::StatementResult;
 
-/// The collection that a statement writes, and what its expressions may know.
+/// The collection that a statement writes, and the context of its expressions.
 pub(super) struct Target<'a> {
     pub collection: &'a CollectionEntry,
     pub series: &'a TimeSeries,

@@ -10,7 +10,7 @@ use crate::apply::{Stop, ValidationWarning, sequences};
 use crate::catalog::{CollectionEntry, ValidationLevel, Validator};
 use crate::document_rules::validation_failure;
 
-/// What the command says besides its documents.
+/// The command's parameters that affect the rules.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RuleContext {
     pub(super) now_ms: i64,
@@ -29,7 +29,7 @@ pub(super) fn inserted(
     complete(overlay, collection, document, None, circumstances)
 }
 
-/// The document to store in the place of `before`, for the result of an update.
+/// The document to store for an update of `before`.
 pub(super) fn replaced(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -56,7 +56,7 @@ fn complete(
     Ok(document)
 }
 
-/// Asks what documents must satisfy.
+/// Checks the required fields and the validator.
 fn check(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -115,7 +115,7 @@ fn check(
     Err(validation_failure(document, details).into())
 }
 
-/// A moderate validator leaves documents alone that did not satisfy it before.
+/// At the `moderate` level, an update of an already invalid document is not validated.
 fn is_excused(validator: &Validator, filter: &Filter, before: Option<&RawDocument>) -> bool {
     validator.level == ValidationLevel::Moderate
         && before.is_some_and(|before| !filter.matches(before))

@@ -1,4 +1,4 @@
-//! Statements of a write command: candidates are checked again, then changed.
+//! Applies the statements of a write command: re-checks each candidate, then changes it.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub(in crate::apply) fn run(
         Some(stamp) => Some(Session::begin(overlay, sessions, stamp, now_ms)?),
         None => None,
     };
-    // Time and seed come with the command, so that every replica computes the same.
+    // The time and the seed come from the command, so every member computes the same result.
     let context = Context::at(now_ms, now_ms as u64)
         .in_edition(overlay.edition)
         .with_constants(&terms.variables);
@@ -54,7 +54,7 @@ pub(in crate::apply) fn run(
     };
     let mut results = Vec::with_capacity(statements.len());
     for (position, statement) in statements.into_iter().enumerate() {
-        // Whoever planned the command plans what has no result again.
+        // The proposer plans the statements that have no result again.
         if overlay.has_done_enough() {
             break;
         }
@@ -96,7 +96,7 @@ pub(in crate::apply) fn run(
     Ok(WriteReply { results })
 }
 
-/// What holds for all statements of one command.
+/// The context shared by all statements of one command.
 struct Execution<'c> {
     namespace: &'c Namespace,
     context: Context,
@@ -140,8 +140,7 @@ impl Execution<'_> {
         self.execute(overlay, collection, operation, constants, claim, &context)
     }
 
-    /// What the statement's expressions may know, with the collation it names, or that of the
-    /// collection.
+    /// The statement's expression context, with its own collation or else the collection's default.
     fn in_collation(
         &self,
         collection: Option<&CollectionEntry>,
@@ -233,7 +232,7 @@ fn supplied(constants: &RawDocumentBuf) -> Option<RawDocumentBuf> {
 /// How a statement selects its documents.
 struct Selection<'c> {
     filter: Filter,
-    /// As the client wrote it: a positional update asks which array member it matched.
+    /// The original filter, from which a positional update finds the matched array element.
     filter_document: RawDocumentBuf,
     named: Vec<RawBson>,
     claim: Option<Claim<'c>>,
@@ -318,7 +317,7 @@ struct Candidates {
     keys: Vec<IdKey>,
     /// The `_id`s of `keys`, if there are several and they come from the filter.
     filter_ids: Vec<RawBson>,
-    /// The filter cannot match any other document: that none matches is final.
+    /// The filter cannot match any other document, so a result without matches is final.
     exhaustive: bool,
 }
 
@@ -353,8 +352,8 @@ impl Candidates {
                 let keys = ids.map(|id| documents::id_key(collection, id, edition));
                 keys.collect::<Result<_, Stop>>()?
             }
-            // No document has an `_id` that is too long for a key: there is nothing to find, and
-            // nothing wrong.
+            // An `_id` that is too long for a key cannot be stored: it matches nothing, and is not
+            // an error.
             Edition::Second | Edition::Third | Edition::Fourth => ids
                 .filter_map(|id| documents::id_key_if_any(collection, id, edition))
                 .collect(),
@@ -395,7 +394,7 @@ impl Candidates {
         }
     }
 
-    /// Whether the planner has to look again when none of these matches.
+    /// Whether the planner must search again if no candidate matches.
     fn are_stale(&self) -> bool {
         !self.keys.is_empty() && !self.exhaustive
     }
@@ -428,7 +427,7 @@ struct UpdateStatement<'c> {
     upsert: Option<Upsert>,
     image: Image,
     circumstances: RuleContext,
-    /// What an upsert inserts, when it comes with the statement.
+    /// The document that an upsert inserts, if the statement supplies it.
     supplied: Option<RawDocumentBuf>,
     edition: Edition,
 }

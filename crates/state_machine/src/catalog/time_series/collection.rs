@@ -1,4 +1,4 @@
-//! What distinguishes a time series collection in the catalog.
+//! Catalog support for time series collections.
 
 use std::sync::Arc;
 
@@ -39,8 +39,8 @@ impl CollectionEntry {
         self
     }
 
-    /// Fails if these options would change what its keys are made of, or give a time series a rule
-    /// that its writes do not apply.
+    /// Fails if these options would change the time or meta field, or add a rule that time series
+    /// writes do not apply.
     pub(crate) fn check_time_series(&self, options: &RawDocumentBuf) -> Result<(), CommandError> {
         let fields = |series: &TimeSeries| (series.time_field.clone(), series.meta_field.clone());
         let rules = Rules::of(options);

@@ -44,7 +44,7 @@ pub enum Candidate<'a> {
 }
 
 impl<'a> MeasurementKey<'a> {
-    /// Takes the id part of a document's key apart.
+    /// Parses the id part of a document's key.
     pub fn parse(id_part: &'a [u8]) -> Option<Self> {
         let (rest, record_id) = id_part.split_last_chunk()?;
         let (series, time) = rest.split_last_chunk()?;

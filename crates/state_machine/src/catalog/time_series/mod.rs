@@ -32,7 +32,7 @@ pub struct TimeSeries {
 }
 
 impl TimeSeries {
-    /// Reads a collection's options; `None` if it is no time series.
+    /// Parses a collection's options; `None` if it is not a time series.
     pub(super) fn of(options: &RawDocument) -> Option<TimeSeries> {
         let given = options.get_document("timeseries").ok()?;
         Some(TimeSeries {

@@ -162,7 +162,7 @@ impl TimeSeries {
         Ok(by_meta)
     }
 
-    /// Whether a keyword of a JSON schema looks at no field but the meta field.
+    /// Whether a JSON schema keyword refers to no field other than the meta field.
     fn describes_meta(&self, keyword: &raw::Element<'_>) -> bool {
         match (keyword.name, keyword.value()) {
             ("required", RawBsonRef::Array(names)) => {

@@ -1,9 +1,8 @@
-//! Pauses between attempts to dial a peer: exponential, with jitter, so that members that lost one another at the same
-//! moment do not all dial at the same moment.
+//! Exponential reconnection backoff, with jitter so that members do not all redial at once.
 
 use std::time::Duration;
 
-/// The pauses of one peer. Pure: the random bits come from the caller.
+/// The backoff state for one connection. The caller supplies the random bits.
 #[derive(Debug)]
 pub struct BackOff {
     min: Duration,
@@ -36,7 +35,7 @@ impl BackOff {
         half + Duration::from_nanos(random % spread_nanos)
     }
 
-    /// After a success: the next failure pauses for the shortest time again.
+    /// Restores the minimum pause after a success.
     pub fn reset(&mut self) {
         self.next = self.min;
     }

@@ -1,7 +1,7 @@
-//! Bodies of frames: the domain's types to protobuf bytes and back.
+//! Converts frame bodies between domain types and protobuf.
 //!
-//! Decoding never panics and never trusts: every id, kind and length is checked, and the error names the frame's kind.
-//! Payloads are copied once on each side (into the send buffer; out of the receive buffer).
+//! Decoding validates every id, kind and length and never panics; errors name the frame's kind.
+//! Payloads are copied once on each side: into the send buffer, and out of the receive buffer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use consensus::{
 use crate::frame::{FrameError, Kind};
 use crate::{JoinReply, JoinRequest, PeerAddress, wire};
 
-/// The newest entries that this build reads.
+/// The highest entry feature level that this build can read.
 const ENTRY_FEATURE_LEVEL_MAX: u32 = 2;
 
 /// Bytes a membership's framing may take beyond its contexts, per member.
@@ -23,7 +23,7 @@ const MEMBER_OVERHEAD_BYTES: usize = 32;
 /// Bytes an envelope's or an entry's framing may take at most.
 const OVERHEAD_BYTES: usize = 96;
 
-/// About how many bytes the envelope takes on the wire; never less than it really takes.
+/// An upper bound on the envelope's encoded size.
 pub fn envelope_bytes(envelope: &Envelope) -> usize {
     let entries = match &envelope.message {
         Message::AppendRequest { entries, .. } => entries.as_slice(),
@@ -322,7 +322,7 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::Heartbeat(heartbeat) => Message::Heartbeat {
             commit: LogIndex(heartbeat.commit),
             read_round: heartbeat.read_round,
-            // Older leaders ask for no retention.
+            // Older leaders omit the field and request no retention.
             needed_after: LogIndex(heartbeat.needed_after.unwrap_or(heartbeat.commit)),
         },
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {

@@ -26,7 +26,8 @@ pub enum Compression {
     Never,
 }
 
-/// The decision for one peer. Its control connection measures; its append connection asks.
+/// The compression policy for one peer. The message lane measures the round trip, and the append
+/// lane consults it.
 pub struct LinkPolicy {
     compression: Compression,
     /// The minimum, because a busy CPU delays single pings even on loopback.
@@ -49,7 +50,7 @@ impl LinkPolicy {
             .fetch_min(micros, Ordering::Relaxed);
     }
 
-    /// After a reconnection, the same host name may lead elsewhere.
+    /// After a reconnection, the same host name may resolve to another machine.
     pub fn forget_round_trips(&self) {
         self.shortest_round_trip_micros
             .store(Self::UNMEASURED, Ordering::Relaxed);

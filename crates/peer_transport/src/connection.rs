@@ -1,5 +1,5 @@
-//! A TCP connection that carries frames: socket options, whole frames in, whole buffers out, plain or encrypted. No
-//! policy.
+//! A TCP connection that carries frames, in plaintext or over TLS: socket options, reads and
+//! writes, but no policy.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
@@ -15,36 +15,34 @@ use tls::{Session, Subject};
 use crate::PeerAddress;
 use crate::frame::{self, Frame, FrameError};
 
-/// Bytes asked of the system in one read.
+/// The size of the read buffer.
 const READ_BYTES: usize = 128 << 10;
-/// Keep-alive finds a peer machine that vanished while nothing was being sent.
+/// Keepalive detects a dead peer on an idle connection.
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long, and for how many bytes, a refused sender is listened to so that it gets to read the reason.
+/// The limits on draining a refused connection, which lets the peer read the reason.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 16 << 20;
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// The other side closed it.
     #[error("the peer closed the connection")]
     Closed,
-    /// The other side declined.
+    /// One side refused the connection or the request.
     #[error("{0}")]
     Refused(String),
-    /// What was to be sent could not be read.
+    /// The data to send could not be read.
     #[error("{0}")]
     Source(String),
-    /// From the system.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What came is not what a peer sends.
+    /// The received data violates the protocol.
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
 
-/// Dials `HOST:PORT`, trying each address the name stands for.
+/// Dials `HOST:PORT`, trying each address that the name resolves to.
 pub fn dial(address: &PeerAddress, timeout: Duration) -> io::Result<TcpStream> {
     let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve");
     for socket_address in address.0.to_socket_addrs()? {
@@ -62,20 +60,20 @@ fn dial_one(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // The default peer ports lie in the range from which the system draws source ports. Without this, a connection that
-    // happens to use such a port keeps a restarting member from listening on it.
+    // The default peer ports are in the ephemeral port range. Without this, a connection that
+    // happens to use such a source port keeps a restarting member from binding it.
     socket.set_reuse_address(true)?;
     socket.connect_timeout(&address.into(), timeout)?;
     let stream = TcpStream::from(socket);
     if stream.local_addr()? == stream.peer_addr()? {
-        // Nobody listens, and the system drew the very port we dial: TCP then connects a socket to itself.
+        // A TCP self-connect: there is no listener, and the source port equals the dialed port.
         socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
     Ok(stream)
 }
 
-/// Sets what every peer connection has: no delay, keep-alive, and a bound on unacknowledged bytes.
+/// Sets `TCP_NODELAY`, keepalive and, on Linux, `TCP_USER_TIMEOUT`.
 pub fn set_options(stream: &TcpStream, unacknowledged_timeout: Duration) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = socket2::SockRef::from(stream);
@@ -90,7 +88,7 @@ pub fn set_options(stream: &TcpStream, unacknowledged_timeout: Duration) -> io::
     Ok(())
 }
 
-/// Sends as much as the system takes without waiting; `Ok(0)` when it takes nothing now.
+/// A non-blocking send. Returns `Ok(0)` if the socket buffer is full.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub fn send_without_waiting(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
     /// MSG_DONTWAIT | MSG_NOSIGNAL, the same numbers on every Linux architecture.
@@ -114,13 +112,13 @@ pub fn send_without_waiting(_stream: &TcpStream, _bytes: &[u8]) -> io::Result<us
     Ok(0)
 }
 
-/// A connection as both ends use it once it is opened. Clones are the same one: any may read, one at a time may write.
+/// An established connection. Clones share it; any may read, and one at a time may write.
 #[derive(Clone)]
 pub struct Channel(Arc<Inner>);
 
 struct Inner {
     stream: TcpStream,
-    /// Present where what is on the wire is encrypted.
+    /// Present on TLS connections.
     session: Option<Mutex<Session>>,
     is_proven: AtomicBool,
 }
@@ -130,7 +128,7 @@ impl Channel {
         Channel::new(stream, None)
     }
 
-    /// The two ends have introduced themselves.
+    /// The TLS handshake must be complete.
     pub fn encrypted(stream: TcpStream, session: Session) -> Channel {
         Channel::new(stream, Some(Mutex::new(session)))
     }
@@ -143,7 +141,7 @@ impl Channel {
         }))
     }
 
-    /// The socket, for its options and its end; never to read or write.
+    /// The socket, for setting options and shutting down. Direct I/O on it bypasses TLS.
     pub fn stream(&self) -> &TcpStream {
         &self.0.stream
     }
@@ -152,7 +150,7 @@ impl Channel {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Whether the other end has proved to know the members' secret.
+    /// Whether the peer has passed keyfile authentication.
     pub fn is_proven(&self) -> bool {
         self.0.is_proven.load(Ordering::Acquire)
     }
@@ -161,7 +159,7 @@ impl Channel {
         self.0.is_proven.store(true, Ordering::Release);
     }
 
-    /// Whose certificate the other end has shown.
+    /// The subject of the peer's certificate.
     pub fn certificate_subject(&self) -> Option<Subject> {
         self.0.session.as_ref()?.lock().peer()
     }
@@ -171,8 +169,8 @@ impl Channel {
         self.0.session.as_ref()?.lock().binding()
     }
 
-    /// Turns what `buffer` holds from `start` on into what goes over the wire: the same, unless the connection is
-    /// encrypted. Must then be sent, in the order of the calls.
+    /// Encrypts `buffer` from `start` on, if the connection uses TLS. The results must be sent in
+    /// the order of the calls.
     pub fn seal(&self, buffer: &mut Vec<u8>, start: usize) {
         if let Some(session) = &self.0.session {
             let plain = buffer.split_off(start);
@@ -181,7 +179,7 @@ impl Channel {
         }
     }
 
-    /// Writes the whole buffer, waiting for the peer as TCP asks.
+    /// Writes the whole buffer, blocking if necessary.
     pub fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         match &self.0.session {
             None => write_bytes(&self.0.stream, bytes),
@@ -193,7 +191,7 @@ impl Channel {
         }
     }
 
-    /// Appends to `buffer` what was meant by bytes that came over the wire; that may be nothing yet.
+    /// Appends the plaintext of `wire` to `buffer`. An incomplete TLS record yields none yet.
     fn understand(&self, mut wire: &[u8], buffer: &mut BytesMut) -> Result<(), ConnectionError> {
         let Some(session) = &self.0.session else {
             buffer.extend_from_slice(wire);
@@ -220,7 +218,8 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Reads from `channel` what follows on `buffer`; bodies above `body_bytes_max` are an error.
+    /// `buffer` holds bytes already read from `channel`. Bodies above `body_bytes_max` are an
+    /// error.
     pub fn new(channel: Channel, buffer: BytesMut, body_bytes_max: usize) -> Self {
         FrameReader {
             channel,
@@ -230,7 +229,7 @@ impl FrameReader {
         }
     }
 
-    /// Allows larger bodies, once the other side has introduced itself.
+    /// Raises the body size limit, after the handshake.
     pub fn allow(&mut self, body_bytes_max: usize) {
         self.body_bytes_max = body_bytes_max;
     }
@@ -239,7 +238,7 @@ impl FrameReader {
         self.body_bytes_max
     }
 
-    /// Waits for bytes, which need not be whole enough to be understood; `Closed` at the end of the stream.
+    /// Blocks for one read, which may not complete a frame. `Closed` at the end of the stream.
     pub fn wait(&mut self) -> Result<(), ConnectionError> {
         loop {
             let mut stream = self.channel.stream();
@@ -256,17 +255,17 @@ impl FrameReader {
         }
     }
 
-    /// Bytes that arrived and were not taken as frames yet.
+    /// Received bytes that have not been consumed as frames.
     pub fn waiting_bytes(&self) -> usize {
         self.buffer.len()
     }
 
-    /// A frame that has arrived whole, if any.
+    /// The next buffered frame, if it is complete.
     pub fn arrived(&mut self) -> Result<Option<Frame>, FrameError> {
         frame::decode(&mut self.buffer, self.body_bytes_max)
     }
 
-    /// Waits for a whole frame, at most until `deadline` in all: a drip of single bytes does not extend it.
+    /// Waits for a frame until `deadline`, which a slow trickle of bytes does not extend.
     pub fn next_before(&mut self, deadline: Instant) -> Result<Frame, ConnectionError> {
         let frame = loop {
             if let Some(frame) = self.arrived()? {
@@ -283,7 +282,7 @@ impl FrameReader {
         Ok(frame)
     }
 
-    /// Waits for a whole frame for as long as the connection stands.
+    /// Waits for a frame without a timeout.
     pub fn next(&mut self) -> Result<Frame, ConnectionError> {
         loop {
             if let Some(frame) = self.arrived()? {
@@ -294,13 +293,13 @@ impl FrameReader {
     }
 }
 
-/// Writes bytes as they go over the wire.
+/// Writes raw bytes, bypassing TLS.
 pub fn write_bytes(mut stream: &TcpStream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes)
 }
 
-/// Closes after a refusal was written: reads on for a moment, since closing with unread bytes would reset the
-/// connection and lose the reason.
+/// A lingering close after a refusal. Closing with unread input would reset the connection and lose
+/// the reason.
 pub fn close_after_refusal(mut stream: &TcpStream) {
     let deadline = Instant::now() + LINGER_MAX;
     let mut drained = 0;
@@ -318,7 +317,7 @@ pub fn close_after_refusal(mut stream: &TcpStream) {
     }
 }
 
-/// Linux reports a read time-out as "resource temporarily unavailable", which says nothing to a reader.
+/// Replaces `EAGAIN`, which Linux reports for a read timeout, with a readable error.
 pub fn timed_out(error: ConnectionError) -> ConnectionError {
     match error {
         ConnectionError::Io(io)

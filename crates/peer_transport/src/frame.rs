@@ -1,4 +1,4 @@
-//! Frames: a fixed header and a body, the unit of everything on a peer connection.
+//! The framing of peer connections: a fixed header and a body.
 //!
 //! All integers little-endian; each offset derives from the one before:
 //!
@@ -7,8 +7,8 @@
 //!  | magic  | version | kind | reserved | length | crc32c | group id | body (length bytes) …
 //! ```
 //!
-//! The checksum covers the header before it, the group id and the body. `length` is bounded by the reader, so a lying
-//! header costs no memory: the buffer grows only as bytes really arrive.
+//! The checksum covers the header before it, the group id and the body. The reader limits `length`,
+//! and its buffer grows only as bytes arrive, so a forged length allocates nothing.
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::GroupId;
@@ -32,7 +32,7 @@ pub const HEADER_BYTES: usize = GROUP_AT + 8;
 /// Largest body on an established connection: more than the largest client message (48 MiB) takes as one
 /// log entry.
 pub const BODY_BYTES_MAX: usize = 64 << 20;
-/// Largest body before the other side has introduced itself.
+/// The largest body before the handshake is complete.
 pub const GREETING_BYTES_MAX: usize = 256 << 10;
 /// A batch of messages is split into frames of about this size.
 pub const BATCH_BYTES_TARGET: usize = 1 << 20;
@@ -42,15 +42,15 @@ pub const CHUNK_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(BODY_BYTES_MAX <= u32::MAX as usize);
 const _: () = assert!(CHUNK_BYTES_MAX < BODY_BYTES_MAX && BATCH_BYTES_TARGET < BODY_BYTES_MAX);
 
-/// What a frame's body is.
+/// The type of a frame's body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// The dialler introduces itself.
+    /// The dialer's half of the handshake.
     Hello = 1,
-    /// The acceptor agrees.
+    /// The acceptor's half of the handshake.
     HelloReply = 2,
-    /// Either side declines, with a reason; the connection ends.
+    /// A refusal with its reason, from either side; the connection is then closed.
     Refused = 3,
     /// Raft messages.
     Messages = 4,
@@ -66,21 +66,21 @@ pub enum Kind {
     Join = 9,
     /// The answer to `Join`.
     JoinReply = 10,
-    /// A small question between hosts.
+    /// A small request between hosts.
     Request = 11,
     /// The answer to `Request`.
     Reply = 12,
-    /// What the receiver of a snapshot has already.
+    /// The receiver's resume point for a snapshot.
     SnapshotResume = 13,
-    /// How far the receiver of a snapshot has come.
+    /// The number of snapshot bytes that the receiver has processed.
     SnapshotAcknowledged = 14,
-    /// Asks for an answer, to see how long it takes.
+    /// Measures the round trip.
     Ping = 15,
     /// The answer to `Ping`, with its body.
     Pong = 16,
-    /// Asks for a proof of knowing the members' secret.
+    /// A nonce for keyfile authentication.
     Challenge = 17,
-    /// That proof.
+    /// The response to `Challenge`.
     Proof = 18,
     /// A `Messages` or `Reply` frame, compressed; sent only to a peer that accepts it.
     Compressed = 19,
@@ -114,7 +114,7 @@ impl Kind {
     }
 }
 
-/// Why bytes are not what a peer of this version would send.
+/// A violation of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Not a peer connection at all.
@@ -155,10 +155,10 @@ pub enum FrameError {
         /// The level that reads it.
         needed: u32,
     },
-    /// The bytes were damaged on the way.
+    /// The frame is corrupt.
     #[error("frame checksum mismatch")]
     Checksum,
-    /// The body is not what its kind promises.
+    /// The body cannot be decoded as its kind.
     #[error("a {kind:?} frame's body is malformed: {detail}")]
     Body {
         /// The frame's kind.
@@ -166,22 +166,22 @@ pub enum FrameError {
         /// What is wrong.
         detail: String,
     },
-    /// A known frame at the wrong moment.
+    /// A valid frame that is out of sequence.
     #[error("expected {expected}, received a {found:?} frame")]
     Unexpected {
         /// The frame's kind.
         found: Kind,
-        /// What would have been right.
+        /// A description of the expected frame.
         expected: &'static str,
     },
 }
 
-/// One whole, checked frame.
+/// A complete frame with a verified checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// What the body is.
+    /// The type of the body.
     pub kind: Kind,
-    /// The Raft group it concerns; 0 where it concerns none.
+    /// Its Raft group, or 0 for none.
     pub group: GroupId,
     /// The body's bytes.
     pub body: Bytes,
@@ -208,8 +208,8 @@ pub fn encode(buffer: &mut Vec<u8>, kind: Kind, group: GroupId, body: impl FnOnc
     buffer[start + CHECKSUM_AT..start + GROUP_AT].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// Takes one frame from the front of `buffer`, or `None` when more bytes are needed.
-/// After an error the rest of the buffer means nothing: close the connection.
+/// Takes one frame from the front of `buffer`, or `None` if more bytes are needed. After an error,
+/// close the connection.
 pub fn decode(buffer: &mut BytesMut, body_bytes_max: usize) -> Result<Option<Frame>, FrameError> {
     if buffer.len() < HEADER_BYTES {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! The first exchange on a connection: who are you, which cluster, which versions. Either side may refuse, with a
-//! reason the other can show.
+//! The handshake, which checks node ids, cluster id and protocol versions. Either side may refuse,
+//! with a readable reason.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::opening::Opened;
 use crate::wire::{self, Purpose};
 use crate::{ClusterId, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, PeerAddress, codec};
 
-/// What this side says of itself.
+/// This node's identity, as sent in the handshake.
 #[derive(Debug)]
 pub struct Identity {
     pub cluster_id: ClusterId,
@@ -22,7 +22,7 @@ pub struct Identity {
     pub address: Mutex<PeerAddress>,
 }
 
-/// What is known of the other side after the handshake.
+/// The dialer's identity, as received in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerIntroduction {
     pub node_id: NodeId,
@@ -38,7 +38,7 @@ pub struct Capabilities {
     pub accepts_compression: bool,
 }
 
-/// The dialler's half, on a connection that was just opened.
+/// Runs the dialer's half of the handshake on a newly opened connection.
 pub fn dialler(
     opened: &mut Opened,
     address: &PeerAddress,
@@ -73,7 +73,7 @@ pub fn dialler(
     }
 }
 
-/// The acceptor's half, given the dialler's opening frame: answers it, or refuses and returns the reason.
+/// Runs the acceptor's half: answers the `Hello` frame, or refuses and returns the reason.
 pub fn acceptor(
     channel: &Channel,
     opening: Frame,
@@ -100,7 +100,7 @@ pub fn acceptor(
     }
 }
 
-/// Writes one frame that concerns no group.
+/// Writes one frame with group 0.
 pub fn send(
     channel: &Channel,
     kind: Kind,
@@ -125,7 +125,7 @@ pub fn refuse(channel: &Channel, reason: String) -> Result<(), ConnectionError> 
     )
 }
 
-/// The error a `Refused` frame stands for.
+/// Converts a `Refused` frame to an error.
 pub fn refusal(frame: Frame, address: &PeerAddress, identity: &Identity) -> ConnectionError {
     match codec::decode_body::<wire::Refused>(Kind::Refused, frame.body) {
         Ok(refused) => match refused.cluster_id {

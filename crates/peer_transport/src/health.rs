@@ -1,19 +1,19 @@
-//! What is known of each peer's connection, for status pages and metrics. Decides nothing.
+//! The state of each peer's connections, for status pages and metrics only.
 
 use std::time::{Duration, Instant};
 
 use crate::PeerAddress;
 
-/// How a peer is reached.
+/// A peer's reachability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerState {
-    /// Being dialled, nothing has failed yet.
+    /// Connecting, with no failure so far.
     Connecting,
-    /// Both connections to it stand and it was heard from lately.
+    /// Both connections are established, and the peer was heard from recently.
     Connected,
-    /// The connections to it stand, but it answers nothing: cut off by the network, paused or overwhelmed.
+    /// Connected but unresponsive: partitioned, paused or overloaded.
     Silent,
-    /// It cannot be connected to at the moment.
+    /// Not connected, and the last attempt or connection failed.
     Unreachable,
 }
 
@@ -31,11 +31,11 @@ impl std::fmt::Display for PeerState {
 /// The state of the connections to one peer, and counts since the transport started.
 #[derive(Clone, Debug)]
 pub struct PeerHealth {
-    /// Where it is dialled.
+    /// Its peer address.
     pub address: PeerAddress,
-    /// How it is reached.
+    /// Its reachability.
     pub state: PeerState,
-    /// Whether the connections to it stand (their handshakes have succeeded).
+    /// Whether both connections have completed their handshakes.
     pub connected: bool,
     /// When `connected` last changed, or when the peer was first known.
     pub since: Instant,
@@ -43,18 +43,18 @@ pub struct PeerHealth {
     pub last_error: Option<String>,
     /// The feature level it announced, once known.
     pub feature_level: Option<u32>,
-    /// Bytes handed to the system for it.
+    /// Bytes written to its sockets.
     pub bytes_sent: u64,
     /// Bytes of appends that were compressed for it, before compression.
     pub compression_input_bytes: u64,
     /// The same appends after compression.
     pub compression_output_bytes: u64,
-    /// Messages handed to the system for it.
+    /// Messages written to its sockets.
     pub messages_sent: u64,
     /// Messages dropped: the queue was full, or the connection broke with them unsent.
     pub messages_dropped: u64,
     /// When its last message, or answer to a ping, arrived.
     pub last_heard: Option<Instant>,
-    /// How long it took to answer the last ping; asked once a second.
+    /// The round trip of the last ping; pings are sent once a second.
     pub round_trip: Option<Duration>,
 }

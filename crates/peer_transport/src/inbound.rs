@@ -1,5 +1,5 @@
-//! Connections that others opened: one thread accepts, one thread per connection reads. The opening frame decides what
-//! the connection is for.
+//! Inbound connections: one accept thread, and one reader thread per connection. The first frame
+//! determines the connection's purpose.
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
@@ -17,11 +17,11 @@ use crate::{codec, handshake, request, snapshot_stream};
 
 /// Largest body on a connection for small messages: a batch of them.
 const MESSAGES_BODY_BYTES_MAX: usize = 2 * BATCH_BYTES_TARGET;
-/// Bytes of an unfinished message above which it counts as large.
+/// The buffered size above which an incomplete message counts as large.
 const HEARD_BYTES_MIN: usize = 256 << 10;
-/// How often the host is told that a large message is still arriving.
+/// How often the host is notified that a large message is still arriving.
 const HEARD_INTERVAL: Duration = Duration::from_millis(20);
-/// Pause when the system cannot give a connection (no file descriptors left), so as not to spin.
+/// The pause after `accept` fails, for example without file descriptors, to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Accepts until the transport stops.
@@ -36,7 +36,7 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
                 if shared.make_room() {
                     let shared = Arc::clone(shared);
                     let (uncounted, counted) = mpsc::channel();
-                    // Without a thread the connection is closed; the peer dials again.
+                    // If the spawn fails, the connection is closed and the peer redials.
                     let _ = spawn("peer-inbound".to_owned(), move || {
                         serve(stream, &shared, uncounted);
                     });
@@ -56,7 +56,7 @@ fn serve(stream: TcpStream, shared: &Arc<Shared>, uncounted: mpsc::Sender<()>) {
     };
     shared.begin_handshake(&registered);
     drop(uncounted);
-    // Whoever connects gets its reason as a frame where it can read one; here the error has no further use.
+    // Any refusal has already been sent to the peer, so the error is dropped.
     let _ = converse(stream, shared, &registered);
     registered.shut_down();
 }
@@ -116,7 +116,7 @@ fn converse(
     }
 }
 
-/// Hands over messages until the connection ends. Those of one read go up in one call, or in
+/// Delivers messages until the connection ends. Those of one read are delivered in one call, or in
 /// several if they expand beyond [`BATCH_BYTES_TARGET`].
 fn read_messages(
     channel: &Channel,
@@ -129,7 +129,7 @@ fn read_messages(
     let mut last_heard = Instant::now();
     loop {
         reader.wait()?;
-        // Said before what came is decoded, which takes its time too.
+        // Report liveness before decoding, which also takes time.
         if reader.waiting_bytes() > HEARD_BYTES_MIN && last_heard.elapsed() >= HEARD_INTERVAL {
             last_heard = Instant::now();
             shared.handler.heard(peer);
@@ -187,7 +187,7 @@ fn answer_ping(channel: &Channel, ping: &Frame) -> Result<(), ConnectionError> {
     frame::encode(&mut buffer, Kind::Pong, ping.group, |body| {
         body.extend_from_slice(&ping.body)
     });
-    // The other side always reads, and the bound on unacknowledged bytes ends a connection on which it does not.
+    // The dialer always reads. If it does not, `TCP_USER_TIMEOUT` closes the connection.
     Ok(channel.write_all(&buffer)?)
 }
 

@@ -1,8 +1,8 @@
-//! The members' shared secret, and the proof of knowing it.
+//! Keyfile authentication: the members' shared secret, and HMAC proofs of knowing it.
 //!
-//! The file is MongoDB's: one secret, in which white space does not count, or a YAML list of them
-//! while one takes the place of another. Each end proves every secret that it has, and is content
-//! with one that it knows.
+//! The file has MongoDB's format: one secret, in which whitespace is ignored, or a YAML list of
+//! secrets for key rotation. Each end sends a proof for every secret that it has, and accepts any
+//! one that matches.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -11,56 +11,56 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tls::{Tell, Watched};
 
-/// Characters of a secret; a short one could be guessed by whoever listens in.
+/// The minimum length of a secret. An eavesdropper could brute-force a shorter one.
 const SECRET_CHARACTERS_MIN: usize = 32;
 const SECRET_CHARACTERS_MAX: usize = 1024;
-/// More than a change from one secret to the next needs.
+/// More than a key rotation needs.
 const SECRETS_MAX: usize = 4;
-/// Permissions that anybody but the owner has.
+/// The forbidden permission bits: all of the group's and of others'.
 const OTHERS: u32 = 0o077;
-/// Those that nobody but root gives in root's own files: the group may only read.
+/// The forbidden bits for a file owned by root, whose group may read.
 const OTHERS_OF_ROOT: u32 = 0o037;
 const ROOT: u32 = 0;
-/// What the codes are for: those of another version, or of another program with the same secret,
-/// prove nothing here.
+/// Domain separation: proofs from another version, or another program with the same secret, are
+/// invalid here.
 const CONTEXT: &[u8] = b"Collection Store peer 1";
 
-/// Bytes that each end draws for each connection.
+/// The size of the nonce that each end generates per connection.
 pub const NONCE_BYTES: usize = 32;
 
 /// Why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyFileError {
-    /// It is not there, or not for this process.
+    /// The file is missing or inaccessible.
     #[error("cannot read the key file {path}: {source}")]
     Unreadable {
-        /// As given.
+        /// The file's path.
         path: PathBuf,
-        /// From the system.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// Others than its owner may use it.
+    /// Its permissions are too open.
     #[error(
         "permissions on the key file {path} are too open (mode {mode:03o}): run chmod 600 {path}; \
          for a service, make root and the service's group its owners and run chmod 640 {path}"
     )]
     OpenToOthers {
-        /// As given.
+        /// The file's path.
         path: PathBuf,
         /// Its permissions.
         mode: u32,
     },
-    /// It is not what a key file should be.
+    /// Its content is invalid.
     #[error("the key file {path} {reason}; generate a key with: openssl rand -base64 48")]
     Malformed {
-        /// As given.
+        /// The file's path.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,
     },
 }
 
-/// A file with the secret, read again when it changes.
+/// A key file, reloaded when it changes.
 pub struct KeyFile {
     path: PathBuf,
     secrets: Watched<Vec<Secret>>,
@@ -68,24 +68,23 @@ pub struct KeyFile {
 
 struct Secret(Vec<u8>);
 
-/// Which end of a connection proves: the code of one is no use to the other.
+/// The prover's role. It is part of the HMAC input, which prevents reflection attacks.
 #[derive(Clone, Copy)]
 pub enum End {
     Dialler = 1,
     Acceptor = 2,
 }
 
-/// What both ends of one connection know of it.
+/// The per-connection inputs of a proof.
 pub struct Occasion<'a> {
     pub of_dialler: &'a [u8],
     pub of_acceptor: &'a [u8],
-    /// Of the encryption, if there is any: whoever sits between two encrypted connections cannot
-    /// pass a proof on.
+    /// The TLS channel binding, if any, which keeps a man in the middle from relaying a proof.
     pub binding: Option<[u8; 32]>,
 }
 
 impl KeyFile {
-    /// Reads the secret; `tell` hears what is wrong with the file when it changes later.
+    /// Loads the key file. Problems with later reloads are reported to `tell`.
     pub fn load(path: &Path, tell: Tell) -> Result<KeyFile, KeyFileError> {
         Self::load_with(path, parse, tell)
     }
@@ -124,7 +123,7 @@ impl KeyFile {
         })
     }
 
-    /// One code for each secret in the file.
+    /// One HMAC for each secret in the file.
     pub(crate) fn prove(&self, end: End, occasion: &Occasion<'_>) -> Vec<Vec<u8>> {
         let secrets = self.secrets.current();
         let codes = secrets.iter().map(|secret| {
@@ -160,7 +159,7 @@ impl Secret {
         let mut code = Hmac::<Sha256>::new_from_slice(&self.0).expect("any length will do");
         code.update(CONTEXT);
         code.update(&[end as u8]);
-        // Both have a fixed length, which is checked where they come in.
+        // The nonces have a fixed length, checked on receipt, so concatenation is unambiguous.
         code.update(occasion.of_dialler);
         code.update(occasion.of_acceptor);
         code.update(&occasion.binding.unwrap_or_default());
@@ -190,8 +189,8 @@ fn read(
     })
 }
 
-/// A service that is not root reads its secrets as a member of the group that root gave them to: so
-/// do packages and Kubernetes lay them down.
+/// A non-root service may read a root-owned file through its group, which is how packages and
+/// Kubernetes install secrets.
 fn is_open_to_others(mode: u32, owner: u32, reader: u32) -> bool {
     let others = match owner == ROOT && reader != ROOT {
         true => OTHERS_OF_ROOT,

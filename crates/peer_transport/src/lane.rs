@@ -1,14 +1,14 @@
-//! One of the two connections to a peer: dialled, kept, and written by one thread.
+//! One of the two outbound connections to a peer, which one thread dials and writes.
 //!
-//! A small batch on an idle connection is written by the thread that sends it, without waiting, which saves two thread
-//! switches per message; everything else goes through the bounded queue to the writer thread, which drains the queue and
-//! writes it with one call. A second thread waits for the connection to end, so that a reset is noticed at once, and reads
-//! the answers to pings; nothing else ever comes.
+//! The caller writes a small batch on an idle connection directly, without blocking, which saves
+//! two thread switches per message. Everything else goes through the bounded queue to the writer
+//! thread, which drains it in one write. A second thread reads the ping replies, the only inbound
+//! traffic, and so detects a reset at once.
 //!
 //! Only the writer thread of the append connection compresses. The sending thread, which is the
 //! host's consensus thread, queues every batch that may be compressed.
 //!
-//! While dialling, messages queue; while pausing between attempts they are dropped: Raft's would be stale by then.
+//! Messages are queued while dialing, but dropped during backoff, after which they would be stale.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,15 +33,15 @@ use crate::{Limits, PeerAddress, codec, handshake};
 
 /// Batches up to this size are encoded and written by the sending thread.
 const DIRECT_BYTES_MAX: usize = 64 << 10;
-/// What one wake-up of the writer takes at most, so that one write does not hold the whole queue twice.
+/// The most that the writer dequeues at once, so that it never copies the whole queue.
 const DRAIN_BYTES_MAX: usize = 4 << 20;
-/// A buffer that grew beyond this is given back.
+/// The capacity to which the write buffer shrinks.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// How often a lane that measures asks for an answer.
+/// How often the message lane pings its peer.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// One connection to a peer, as dialled from here.
+/// One outbound connection to a peer.
 pub struct Lane {
     id: NodeId,
     address: PeerAddress,
@@ -53,7 +53,7 @@ pub struct Lane {
     counters: Counters,
 }
 
-/// What is known of a lane at one moment.
+/// A snapshot of a lane's state and counters.
 pub struct LaneHealth {
     pub phase: LanePhase,
     pub since: Instant,
@@ -67,7 +67,7 @@ pub struct LaneHealth {
     pub round_trip: Option<Duration>,
 }
 
-/// What a lane is doing.
+/// A lane's connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LanePhase {
     Dialling,
@@ -79,13 +79,13 @@ struct State {
     phase: Phase,
     queue: VecDeque<QueuedMessage>,
     queued_bytes: usize,
-    /// Bytes a direct write could not hand over, as they go over the wire; they go before the queue.
+    /// The unsent remainder of a direct write, already encrypted. It is sent before the queue.
     unsent: Vec<u8>,
-    /// The writer thread is in a write: direct writes would overtake it.
+    /// The writer thread is writing, so a direct write would reorder messages.
     writing: bool,
     direct_buffer: Vec<u8>,
     removed: bool,
-    /// The peer was heard from while pausing: dial soon.
+    /// The peer was heard from during backoff, so shorten it.
     dial_soon: bool,
     since: Instant,
     last_error: Option<String>,
@@ -120,7 +120,7 @@ struct Counters {
     compression_output_bytes: AtomicU64,
     messages_sent: AtomicU64,
     messages_dropped: AtomicU64,
-    /// Of the last ping answered; 0 = none yet.
+    /// The round trip of the last answered ping; 0 before the first.
     round_trip_nanos: AtomicU64,
     pausing: AtomicBool,
 }
@@ -157,7 +157,7 @@ impl Lane {
         })
     }
 
-    /// Takes messages for this peer. Never blocks: writes them at once, queues them, or drops and counts them.
+    /// Never blocks: writes the messages at once, queues them, or drops and counts them.
     pub fn send(&self, group: GroupId, envelopes: Vec<Envelope>) {
         let bytes: usize = envelopes.iter().map(codec::envelope_bytes).sum();
         let mut state = self.state.lock();
@@ -216,7 +216,8 @@ impl Lane {
                 }
             }
             Err(_) => {
-                // The watching thread sees the end and reports it; this one may be the host's core.
+                // Leave the report to the watcher thread, because this may be the host's core
+                // thread.
                 self.count_dropped(count);
                 let _ = channel.stream().shutdown(Shutdown::Both);
             }
@@ -246,7 +247,7 @@ impl Lane {
         });
     }
 
-    /// The peer was heard from: if its dialler pauses, it need not pause longer.
+    /// Shortens the current backoff, because the peer is known to be alive.
     pub fn heard(&self) {
         if self.counters.pausing.load(Ordering::Relaxed) {
             self.state.lock().dial_soon = true;
@@ -254,7 +255,7 @@ impl Lane {
         }
     }
 
-    /// Ends the connection and the threads of this peer.
+    /// Closes the connection and stops this lane's threads.
     pub fn remove(&self) {
         let mut state = self.state.lock();
         state.removed = true;
@@ -264,7 +265,8 @@ impl Lane {
         self.wake.notify_all();
     }
 
-    /// Ends a connection to somebody who has not proved to know the secret; it is dialled again.
+    /// Closes the connection if the peer has not passed keyfile authentication. It is then
+    /// redialed.
     pub fn end_unproven(&self) {
         if let Phase::Connected(channel) = &self.state.lock().phase
             && !channel.is_proven()
@@ -273,7 +275,7 @@ impl Lane {
         }
     }
 
-    /// Notes what went wrong with this peer outside its message connection.
+    /// Records an error for the health report.
     pub fn note_error(&self, error: String) {
         self.state.lock().last_error = Some(error);
     }
@@ -305,7 +307,8 @@ impl Lane {
         }
     }
 
-    /// The writer thread: dials, writes until the connection ends, pauses, dials again; until removed.
+    /// The writer thread: dials, writes until the connection ends, and backs off, until the lane is
+    /// removed.
     pub fn run(self: Arc<Self>, shared: Arc<Shared>) {
         let mut back_off = BackOff::new(self.limits.back_off_min, self.limits.back_off_max);
         while self.start_dialling() {
@@ -314,7 +317,7 @@ impl Lane {
                     if !self.connected(&channel, peer) {
                         return;
                     }
-                    // Asked for while this connection was being made.
+                    // Enforcement may have started while this connection was being established.
                     if shared.security.demands_proof() {
                         self.end_unproven();
                     }
@@ -424,7 +427,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Called once per connection, by its watching thread.
+    /// Called once per connection, by its watcher thread.
     fn ended(&self, shared: &Shared, channel: &Channel, error: &ConnectionError) {
         let removed = {
             let mut state = self.state.lock();

@@ -1,35 +1,40 @@
-//! Peer RPC: how the members of one cluster talk to each other over TCP.
+//! Peer RPC between the members of one cluster, over TCP.
 //!
-//! Promises: requests to append reach one peer in the order sent, and so do all other messages, whole and checked, or not
-//! at all; between the two there is no order, so that what is small (heartbeats, votes) never waits behind what is large.
-//! `send` never blocks; a broken connection is reported at once through [`Handler::disconnected`]; a peer of another
-//! cluster, or a stranger, is refused with a reason that both sides can read.
+//! Messages arrive complete and checksummed, or not at all. Append requests to a peer keep their
+//! order, and so do all other messages. The two classes are not ordered with each other, so that
+//! heartbeats and votes never wait behind large appends. `send` never blocks. A broken connection
+//! is reported at once through [`Handler::disconnected`]. A peer that belongs to another cluster or
+//! fails authentication is refused with a readable reason.
 //!
-//! Assumes: the host (Raft) tolerates lost messages. A full queue and a broken connection drop what they hold.
+//! The host (Raft) must tolerate lost messages: a full queue and a broken connection drop them.
 //!
-//! Does not: decide anything, know terms or logs, resolve who is a member.
+//! The transport does not interpret terms or logs, and does not decide membership.
 //!
-//! # Who is listened to
+//! # Authentication
 //!
-//! Members may encrypt (certificates) and may share a secret (a key file); [`Security`] says what this one has.
+//! Members may use TLS and may share a key file; [`Security`] holds this member's settings.
 //!
-//! - **Certificates.** Both ends show one that an authority in the CA file signed, the dialled one's for the host that was
-//!   dialled, with the same `O`, `OU` and `DC` as one's own: clients' differ in those. Where encryption is only allowed, a
-//!   dialler speaks plainly to whom answers TLS with silence, and to nobody else: a certificate that is refused is an
-//!   error, never a reason to go on without. Where it is required, plain connections are refused and not made.
-//! - **The secret.** Who has a key file always offers the proof, and a wrong one is always refused. It is *demanded* as long
-//!   as no other member is recorded in the membership without a key file ([`Transport::demand_proof`]). A record is
-//!   replicated and only its member changes it, over a connection of this kind. So while members get their key files one
-//!   after the other, those without are still heard, as before; with the last one the door closes by itself, and it
-//!   cannot be opened from outside: who has no secret gets no record. A member that knows no others demands it. (One that
-//!   joins such a cluster and reads its log from the beginning is as open as the cluster was, for the moments that takes.)
+//! - **TLS.** Both ends present a certificate signed by a CA in the CA file, with the same `O`,
+//!   `OU` and `DC` as the verifier's own; client certificates differ in those. The acceptor's must
+//!   also match the dialed host. If TLS is only allowed, a dialer falls back to plaintext only when
+//!   the peer closes the connection without answering the TLS handshake, never after a rejected
+//!   certificate. If TLS is required, plaintext connections are neither accepted nor made.
+//! - **Key file.** A member with a key file always offers a proof, and always refuses a wrong one.
+//!   It *requires* a proof unless the membership records another member without a key file
+//!   ([`Transport::demand_proof`]). Records are replicated, and each is changed only by its own
+//!   member, over a peer connection. So during a rolling introduction of key files, members without
+//!   one are still accepted. Enforcement starts with the last key file and cannot be disabled from
+//!   outside, because an unauthenticated node cannot get a record. A member that knows no others
+//!   requires a proof. (A joining member that replays the log from its start is briefly as open as
+//!   the cluster once was.)
 //!
-//! Nothing of a cluster is told, and no handler is called, before both hold. A secret alone keeps strangers out, but not
-//! those who can change what is on the network: that takes encryption.
+//! No cluster information is revealed, and no handler is called, before both checks pass. A key
+//! file alone excludes outsiders, but only TLS protects against a man in the middle.
 //!
-//! Shape: two connections per direction, one for requests to append and one for the rest. The side that dials writes
-//! messages; the side that accepts reads them and answers pings. A snapshot has a connection of its own.
-//! `docs` of the bytes: [`frame`] (header), [`codec`] (bodies), `opening` (what comes first), `compression`.
+//! There are two connections per direction, one for append requests and one for the rest. The
+//! dialer writes messages; the acceptor reads them and answers pings. Each snapshot has its own
+//! connection. The format is documented in [`frame`] (header), [`codec`] (bodies), `opening` (TLS
+//! and authentication) and `compression`.
 #![forbid(unsafe_code)]
 
 mod back_off;
@@ -68,10 +73,10 @@ pub use request::{peer_request, request_join};
 pub use security::{NothingTellsMembers, Security};
 pub use transport::Transport;
 
-/// Identifies a cluster for ever; drawn at random when the cluster is made.
+/// A cluster's permanent id, chosen at random when it is initialized.
 pub type ClusterId = [u8; 16];
 
-/// Oldest and newest version of the peer protocol that this build speaks.
+/// The oldest and newest peer protocol versions that this build supports.
 pub const PROTOCOL_VERSION_MIN: u32 = 2;
 /// See [`PROTOCOL_VERSION_MIN`].
 pub const PROTOCOL_VERSION_MAX: u32 = 2;
@@ -92,24 +97,26 @@ impl From<&str> for PeerAddress {
     }
 }
 
-/// Bounds of a [`Transport`]; the defaults suit members in one data centre.
+/// The limits of a [`Transport`]; the defaults suit members in one data center.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Messages waiting on one lane to a peer; more are dropped and counted.
+    /// The limit on queued messages per lane; further ones are dropped and counted.
     pub queue_messages_max: usize,
-    /// Bytes waiting on one lane to a peer; more are dropped and counted. One message may exceed it when the queue is empty.
+    /// The limit on queued bytes per lane; further messages are dropped and counted. An empty queue
+    /// accepts one larger message.
     pub queue_bytes_max: usize,
-    /// Inbound connections at one time; further ones are closed.
+    /// The limit on concurrent inbound connections. At the limit, the oldest incomplete handshake
+    /// is evicted, or else the new connection is closed.
     pub inbound_connections_max: usize,
-    /// Time for connecting and for each half of the handshake.
+    /// The timeout for connecting and for each half of the handshake.
     pub connect_timeout: Duration,
     /// A connection whose bytes stay unacknowledged this long is broken.
     pub unacknowledged_timeout: Duration,
-    /// First pause before dialling again; doubles up to `back_off_max`.
+    /// The initial reconnection delay; doubles up to `back_off_max`.
     pub back_off_min: Duration,
-    /// Longest pause before dialling again.
+    /// The maximum reconnection delay.
     pub back_off_max: Duration,
-    /// The pace of a snapshot, so that it leaves disk, network and processor to those who write meanwhile.
+    /// The rate limit of a snapshot transfer, which leaves disk, network and CPU for writes.
     pub snapshot_bytes_per_second: u64,
 }
 
@@ -128,39 +135,41 @@ impl Default for Limits {
     }
 }
 
-/// What a [`Transport`] needs to start.
+/// The configuration of a [`Transport`].
 pub struct Config {
     /// The cluster this node belongs to.
     pub cluster_id: ClusterId,
     /// This node's id in the cluster.
     pub node_id: NodeId,
-    /// Where peers reach this node; told to those it dials.
+    /// This node's peer address, sent in the handshake.
     pub advertise: PeerAddress,
     /// The bound socket to accept peers on; see [`bind`]. `None`: no peer can connect.
     pub listener: Option<TcpListener>,
-    /// The newest feature set this build can read; told to peers, compared by the host (rolling upgrades).
+    /// The highest feature level that this build can read. Sent to peers and compared by the host,
+    /// for rolling upgrades.
     pub feature_level: u32,
-    /// What is asked of peers before they are listened to.
+    /// The TLS and key file settings.
     pub security: Security,
     /// When appends and large replies are compressed.
     pub compression: Compression,
-    /// Spreads the pauses before dialling again.
+    /// The source of reconnection jitter.
     pub entropy: Arc<dyn platform::Entropy + Send + Sync>,
-    /// Bounds of queues and waits.
+    /// Queue limits and timeouts.
     pub limits: Limits,
 }
 
-/// What the host does with what arrives. Called from the transport's threads; a call that blocks holds up that one
-/// peer's connection (TCP then slows the peer down), nothing else.
+/// The host's callbacks, called from the transport's threads. A call that blocks delays only that
+/// connection, and TCP applies backpressure to the peer.
 pub trait Handler: Send + Sync + 'static {
-    /// Messages from one peer, in the order sent (see the crate's promise). Small messages of one read come in one call.
+    /// Messages from one peer, in the order sent on their connection. Small messages of one read
+    /// are delivered in one call.
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>);
 
-    /// A peer connected and said where it is reached. A host that does not know that peer yet can name it to
-    /// [`Transport::set_peers`] in order to answer it.
+    /// A peer connected and announced its address. A host that does not know the peer yet can pass
+    /// it to [`Transport::set_peers`] in order to reply.
     fn introduced(&self, peer: NodeId, address: PeerAddress);
 
-    /// A large message of this peer is on its way in: the peer is alive, though nothing whole has come for a while.
+    /// A large message from this peer is still arriving, so the peer is alive.
     fn heard(&self, peer: NodeId);
 
     /// A peer answered a ping after this long. Each peer is pinged when its connection is
@@ -173,22 +182,22 @@ pub trait Handler: Send + Sync + 'static {
     /// A peer's ping has arrived. The payload is empty if the peer is of an older version.
     fn pinged(&self, peer: NodeId, payload: &[u8]);
 
-    /// A connection from or to this peer broke: most likely its process is gone. Reported once per connection, so several
-    /// times for one death.
+    /// A connection from or to this peer broke, most likely because its process exited. Reported
+    /// once per connection, so several times for one failure.
     fn disconnected(&self, peer: NodeId);
 
-    /// A peer sent a log entry that this build cannot read: whatever the host did without it would be a guess. The connection
-    /// ends.
+    /// A peer sent a log entry that this build cannot decode and must not skip. The connection is
+    /// closed.
     fn unreadable(&self, what: String);
 
-    /// A fresh data directory asks to become a member. Runs on its own thread and may block.
+    /// Handles a data directory's request to join. Runs on its own thread and may block.
     fn join(&self, request: JoinRequest) -> JoinReply;
 
-    /// A small question of `kind` (the host's numbering) from another process; see [`peer_request`].
-    /// `Err` is a reason, shown to the one who asks.
+    /// Handles a small request of `kind` (defined by the host); see [`peer_request`]. An `Err` is
+    /// sent to the requester.
     fn request(&self, kind: u8, body: &[u8]) -> Result<Vec<u8>, String>;
 
-    /// A peer wants to stream a snapshot; `Err` is a reason, shown to the sender.
+    /// Starts receiving a snapshot. An `Err` is sent to the sender as the reason for refusal.
     fn snapshot_begin(
         &self,
         group: GroupId,
@@ -197,40 +206,42 @@ pub trait Handler: Send + Sync + 'static {
     ) -> Result<Box<dyn SnapshotSink>, String>;
 }
 
-/// Takes one snapshot's chunks in order. Dropped without `finish` when the stream breaks; what was staged may be kept for
-/// the next stream of the same snapshot.
+/// Receives one snapshot's chunks in order. Dropped without `finish` if the stream breaks; staged
+/// data may be kept to resume the same snapshot.
 pub trait SnapshotSink: Send {
-    /// What is staged already, for the sender's [`SnapshotSource`]: the chunks begin after it. Empty: nothing.
+    /// The resume point for the sender's [`SnapshotSource`]; empty if nothing is staged.
     fn progress(&self) -> Vec<u8>;
     /// The next chunk; its checksum has been verified. `Err` ends the stream.
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
-    /// All chunks have arrived; `Ok` once the snapshot is durable, which the sender is then told.
+    /// Called after the last chunk. Returns `Ok` once the snapshot is durable, which is then
+    /// reported to the sender.
     fn finish(self: Box<Self>) -> Result<(), String>;
 }
 
-/// The chunks of a snapshot to send, each at most [`frame::CHUNK_BYTES_MAX`] bytes; an error breaks the stream off.
+/// The chunks of a snapshot to send, each at most [`frame::CHUNK_BYTES_MAX`] bytes. An error aborts
+/// the stream.
 pub type SnapshotChunks = Box<dyn Iterator<Item = Result<Vec<u8>, String>> + Send>;
 
-/// Given what the receiver has already ([`SnapshotSink::progress`]), the chunks it lacks.
+/// Returns the chunks after the receiver's resume point ([`SnapshotSink::progress`]).
 pub type SnapshotSource = Box<dyn FnOnce(&[u8]) -> Result<SnapshotChunks, String> + Send>;
 
-/// A data directory that wants to become a member, or a member that says where it is reached now.
+/// A request to join the cluster, or to update an existing member's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// Drawn once per data directory, so that asking again gives the same node id.
+    /// Generated once per data directory, so that a retry gets the same node id.
     pub directory_id: [u8; 16],
     /// The member's addresses, in the host's encoding.
     pub context: Vec<u8>,
-    /// The cluster it believes it belongs to; a member of another one refuses it. `None`: whichever is asked.
+    /// The expected cluster; a member of another one refuses the request. `None` accepts any.
     pub cluster_id: Option<ClusterId>,
-    /// The member that this directory already is.
+    /// The directory's node id, if it is already a member.
     pub member: Option<NodeId>,
-    /// The member whose data is lost and whose place this directory takes: it leaves as this one comes in.
+    /// A member that lost its data, to be removed in the same change.
     pub replaces: Option<NodeId>,
 }
 
 impl JoinRequest {
-    /// What a directory that never belonged to any cluster asks.
+    /// The request of a directory that has never belonged to a cluster.
     #[must_use]
     pub fn fresh(directory_id: [u8; 16], context: Vec<u8>) -> JoinRequest {
         JoinRequest {
@@ -255,82 +266,82 @@ pub enum JoinReply {
         /// The members and their addresses, in the host's encoding.
         context: Vec<u8>,
     },
-    /// Ask this member instead; it leads.
+    /// Retry at the leader.
     Redirect {
         /// The leader's peer address.
         leader: PeerAddress,
     },
-    /// Cannot be decided at this moment (no leader, a change under way): ask again.
+    /// A temporary failure, such as no leader or a change in progress; retry.
     NotNow {
         /// Shown if time runs out.
         reason: String,
     },
-    /// Not admitted, and why.
+    /// The request was rejected.
     Refused {
-        /// Says what to do about it.
+        /// The cause and its remedy.
         reason: String,
     },
-    /// The member that the directory was has left the cluster for good.
+    /// The directory's member was permanently removed from the cluster.
     Removed {
-        /// Says what to do about it.
+        /// The cause and its remedy.
         reason: String,
     },
 }
 
-/// Why the transport could not do something.
+/// A transport error.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
-    /// The listening address could not be taken.
+    /// The listening address could not be bound.
     #[error(
         "cannot listen for peers on {address}: {source}; is another process using it? (choose another with --peer-listen){hint}"
     )]
     Bind {
-        /// As given.
+        /// The requested address.
         address: String,
-        /// From the system.
+        /// The OS error.
         source: std::io::Error,
-        /// What else may have taken the port.
+        /// A hint at what else may be using the port.
         hint: String,
     },
-    /// A thread or socket of the transport could not be made.
+    /// A thread or socket could not be created.
     #[error("cannot start the peer transport: {0}")]
     Start(std::io::Error),
     /// The peer could not be reached.
     #[error("cannot reach peer {address}: {source}")]
     Unreachable {
-        /// As given.
+        /// The dialed address.
         address: PeerAddress,
-        /// From the system.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// What answered does not speak the peer protocol, or sent damaged bytes.
+    /// The remote end does not speak the peer protocol, or sent corrupt data.
     #[error("{address} is not a peer port: {source}")]
     Protocol {
-        /// As given.
+        /// The dialed address.
         address: PeerAddress,
-        /// What was wrong with its bytes.
+        /// The decoding error.
         source: frame::FrameError,
     },
     /// The peer answered with a refusal.
     #[error("peer {address} refused: {reason}")]
     Refused {
-        /// As given.
+        /// The dialed address.
         address: PeerAddress,
-        /// In the peer's words.
+        /// The peer's reason.
         reason: String,
     },
-    /// No address led to a leader in time.
+    /// No leader accepted or refused the join request in time.
     #[error("no member could admit this node within {seconds} s; last error: {last}")]
     JoinTimedOut {
-        /// How long was tried.
+        /// The timeout.
         seconds: u64,
-        /// What each of those asked said last, or why it could not be asked.
+        /// The last reply or connection error of each address.
         last: String,
     },
 }
 
-/// Takes a listening address for peers; separate from [`Transport::start`] so that a taken port is known before
-/// anything else happens.
+/// Binds the peer port. Separate from [`Transport::start`], so that a port conflict is detected
+/// early.
 pub fn bind(address: &str) -> Result<TcpListener, TransportError> {
     TcpListener::bind(address).map_err(|source| TransportError::Bind {
         address: address.to_owned(),

@@ -1,19 +1,18 @@
-//! What comes before the first message of any connection: encryption, and the proof that both ends
-//! know the members' secret. The rule for when which is asked stands at the head of the crate.
+//! The start of every connection: TLS and keyfile authentication. The crate documentation states
+//! when each is required.
 //!
 //! ```text
-//! dialler                                  acceptor
+//! dialer                                   acceptor
 //!   TLS, unless the acceptor has none  ↔
 //!   Challenge {nonce}                  →
-//!                                      ←   Challenge {nonce}     without a nonce: knows no secret
-//!   Proof {codes}                      →                         the dialler goes first: who
-//!                                      ←   Proof {codes}         connects learns nothing to guess with
+//!                                      ←   Challenge {nonce}     without a nonce: has no key file
+//!   Proof {codes}                      →                         the dialer goes first, so it
+//!                                      ←   Proof {codes}         gets no HMAC to brute-force
 //!   Hello, Join or Request             →
 //! ```
 //!
-//! A dialler without a key file begins with the last line. Members that know neither close the
-//! connection at the first byte they do not understand; that silence is how a dialler tells them
-//! from one that refuses.
+//! A dialer without a key file begins with the last line. Older members that support neither step
+//! close the connection without a reply, which the dialer distinguishes from a refusal.
 
 use std::io;
 use std::net::TcpStream;
@@ -32,15 +31,15 @@ use crate::{PeerAddress, codec, wire};
 
 const NOT_OURS: &str = "keyfile authentication failed: the keys do not match (--key-file)";
 
-/// A connection on which messages may begin.
+/// A connection that is ready for its first message.
 pub struct Opened {
     pub channel: Channel,
     pub reader: FrameReader,
 }
 
-/// Why a step of the opening led nowhere.
+/// The failure of a TLS or authentication step.
 enum Failed {
-    /// The other side closed the connection without a word: it does not know this step.
+    /// The peer closed the connection without a reply, so it does not support this step.
     Unanswered,
     Ended(ConnectionError),
 }
@@ -51,7 +50,8 @@ impl<E: Into<ConnectionError>> From<E> for Failed {
     }
 }
 
-/// Dials a peer, as protected as both sides can. `timeout` bounds each of the steps.
+/// Dials a peer, with the strongest security that both sides support. `timeout` applies to each
+/// step.
 pub fn dial(
     security: &Security,
     address: &PeerAddress,
@@ -96,7 +96,7 @@ pub fn dial(
         Ok(false) => {}
         Err(Failed::Unanswered) if is_encrypted => return Err(ConnectionError::Closed),
         Err(Failed::Unanswered) if security.demands_proof() => return Err(knows_nothing()),
-        // An older version.
+        // The peer runs an older version.
         Err(Failed::Unanswered) => return Ok(plain(connect()?)),
         Err(Failed::Ended(error)) => return Err(error),
     }
@@ -135,7 +135,7 @@ fn encrypt_to(
     Ok(opened)
 }
 
-/// Both ends of a TLS connection do this; nothing else is read or written meanwhile.
+/// Runs the TLS handshake, on either end. There is no other I/O meanwhile.
 fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Result<Opened, Failed> {
     let mut early = BytesMut::new();
     let mut has_answered = false;
@@ -157,7 +157,7 @@ fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Resu
             Ok(_) => has_answered = true,
             Err(error) if !has_answered && is_end(&error) => return Err(Failed::Unanswered),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                // The other side is told why, in the protocol's own words.
+                // Send the TLS alert.
                 let mut wire = Vec::new();
                 session.seal(b"", &mut wire);
                 if connection::write_bytes(&stream, &wire).is_ok() {
@@ -176,7 +176,7 @@ fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Resu
     })
 }
 
-/// Clients have certificates of the same authority.
+/// Rejects client certificates, which the same CA signs.
 fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
     match channel.certificate_subject() {
         Some(subject) if subject.is_of_group(&own.subject) => Ok(()),
@@ -189,7 +189,7 @@ fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
     }
 }
 
-/// Exchanges proofs; `false`: the other side knows no secret.
+/// Exchanges proofs. Returns `false` if the peer has no key file.
 fn prove_to(
     key_file: &KeyFile,
     opened: &mut Opened,
@@ -226,8 +226,8 @@ fn prove_to(
     }
 }
 
-/// Opens a connection that somebody else has dialled, and returns its first message. Who is refused
-/// learns the cause, and nothing of the cluster.
+/// Opens an inbound connection and returns its first message. A refused peer learns the cause, but
+/// nothing about the cluster.
 pub fn accept(
     security: &Security,
     stream: TcpStream,
@@ -327,7 +327,7 @@ fn answer_challenge(
     Ok(())
 }
 
-/// Says why, waits until that can have been read, and ends.
+/// Sends a refusal, and lingers so that the peer can read it.
 fn turn_away(channel: &Channel, reason: &str) -> ConnectionError {
     if let Err(error) = refuse(channel, reason.to_owned()) {
         return error;

@@ -1,8 +1,10 @@
-//! One peer as dialled from here: two connections, so that what is small never waits behind what is large.
+//! The two outbound connections to one peer, which keep small messages from waiting behind large
+//! ones.
 //!
-//! Requests to append go over the bulk lane, all of them, so that they keep their order; everything else (votes,
-//! heartbeats, acknowledgements, reads) goes over the message lane. Between the lanes there is no order, which Raft needs
-//! none of: a heartbeat names only what its receiver has acknowledged. The end of either lane is the peer's.
+//! All append requests use the bulk lane, which preserves their order. Votes, heartbeats,
+//! acknowledgements and reads use the message lane. Raft needs no order between the lanes, because
+//! a heartbeat's commit index covers only acknowledged entries. The loss of either lane is reported
+//! as a disconnection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,7 +19,8 @@ use crate::transport::{Shared, spawn};
 use crate::wire::Purpose;
 use crate::{Compression, Limits, PeerAddress, PeerHealth, PeerState};
 
-/// A connected peer that says nothing for this long, pings unanswered, is cut off or stands still.
+/// A connected peer that sends nothing for this long, not even ping replies, is partitioned or
+/// paused.
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
 /// One peer.
@@ -54,7 +57,7 @@ impl Peer {
         })
     }
 
-    /// Starts dialling. On an error nothing runs.
+    /// Starts dialing. After an error no lane is running.
     pub fn start(&self, shared: &Arc<Shared>) -> std::io::Result<()> {
         for (lane, name) in [(&self.messages, "write"), (&self.bulk, "bulk")] {
             let (lane, shared) = (Arc::clone(lane), Arc::clone(shared));
@@ -69,7 +72,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Takes messages for this peer. Never blocks: writes them at once, queues them, or drops and counts them.
+    /// Never blocks: writes the messages at once, queues them, or drops and counts them.
     pub fn send(&self, group: GroupId, envelopes: Vec<Envelope>) {
         let all_bulk = envelopes.iter().all(is_bulk);
         if all_bulk || !envelopes.iter().any(is_bulk) {
@@ -81,7 +84,7 @@ impl Peer {
         self.bulk.send(group, bulk);
     }
 
-    /// The peer was heard from: a dialler that pauses need not pause longer.
+    /// Records traffic from the peer, and shortens any backoff.
     pub fn heard(&self, since_start: Duration) {
         let ms = u64::try_from(since_start.as_millis()).unwrap_or(u64::MAX - 1) + 1;
         self.heard_ms.store(ms, Ordering::Relaxed);
@@ -89,7 +92,7 @@ impl Peer {
         self.bulk.heard();
     }
 
-    /// Ends the connections and the threads of this peer.
+    /// Closes the connections and stops the threads of this peer.
     pub fn remove(&self) {
         self.messages.remove();
         self.bulk.remove();
@@ -101,12 +104,12 @@ impl Peer {
         self.bulk.end_unproven();
     }
 
-    /// Notes how the last snapshot's stream to this peer failed; `None` for one that did not.
+    /// Records the error of the last snapshot transfer, or `None` after a success.
     pub fn note_snapshot(&self, error: Option<String>) {
         *self.snapshot_error.lock() = error;
     }
 
-    /// `started` is when the transport did.
+    /// `started` is the transport's start time.
     pub fn health(&self, started: Instant) -> PeerHealth {
         let (messages, bulk) = (self.messages.health(), self.bulk.health());
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);

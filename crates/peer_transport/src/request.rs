@@ -1,5 +1,5 @@
-//! One question, one answer, on a fresh connection: joining, and the host's small requests. Works without belonging to
-//! a cluster.
+//! One-shot requests on a new connection: joins, and the host's small requests. The caller need not
+//! be a member.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::thread;
@@ -19,22 +19,22 @@ use crate::{
     wire,
 };
 
-/// Bytes of a request or its reply unacknowledged for this long: the connection is broken.
+/// The connection is considered broken if data stays unacknowledged for this long.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one member's answer to a join is waited for; another member is asked then. Doubles from
-/// round to round: of nodes that are all told to join each other, those that are no members yet take
-/// connections and do not answer.
+/// The initial timeout of one join attempt, after which the next member is tried. It doubles each
+/// round. It starts short because, when nodes are all configured to join each other, those that are
+/// not members yet accept connections but do not reply.
 const JOIN_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const JOIN_ATTEMPT_MAX: Duration = Duration::from_secs(10);
-/// Pause after no member could answer: an election may be under way.
+/// The pause between rounds of join attempts; an election may be in progress.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
 /// Smaller replies fit the initial TCP congestion window, so compression saves no round trip.
 const COMPRESSED_REPLY_BYTES_MIN: usize = 12 << 10;
 /// Redirects followed in a row before starting over.
 const REDIRECTS_MAX: usize = 8;
 
-/// Asks to be admitted, at the given members in turn, following redirects to the leader, until a member accepts or
-/// refuses, or `timeout` is over. Members that cannot be reached or have no leader are asked again.
+/// Sends a join request to each address in turn, following redirects to the leader, until a member
+/// accepts or refuses it, or `timeout` expires. Unreachable and leaderless members are retried.
 pub fn request_join(
     security: &Security,
     addresses: &[PeerAddress],
@@ -42,7 +42,7 @@ pub fn request_join(
     timeout: Duration,
 ) -> Result<JoinReply, TransportError> {
     let deadline = Instant::now() + timeout;
-    // What each of them said last.
+    // The last result from each address.
     let mut said: BTreeMap<String, String> = BTreeMap::new();
     let mut patience = JOIN_ATTEMPT_MIN;
     loop {
@@ -92,7 +92,7 @@ pub fn request_join(
     }
 }
 
-/// Asks the member at `address` a small question of the host's; see [`Handler::request`].
+/// Sends a small host-defined request to the member at `address`; see [`Handler::request`].
 ///
 /// `timeout` applies to each step: connecting, TLS, keyfile authentication and the reply. Together
 /// they take five round trips, which must not use up a timeout meant to detect a dead member.

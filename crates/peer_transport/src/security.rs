@@ -1,5 +1,4 @@
-//! What members ask of each other before they listen to each other; the rule stands at the head of
-//! the crate.
+//! A member's TLS and key file settings. The crate documentation states the rules.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,8 +7,7 @@ use tls::Encryption;
 
 use crate::key_file::KeyFile;
 
-/// How the members of a cluster know each other. Clones are the same one; the default is that
-/// everybody is believed.
+/// How members authenticate each other. Clones share their state; the default is no authentication.
 #[derive(Clone, Debug, Default)]
 pub struct Security(Arc<Inner>);
 
@@ -21,7 +19,7 @@ struct Inner {
     is_lenient: AtomicBool,
 }
 
-/// Certificates alone would not tell members from clients.
+/// The certificate cannot distinguish members from clients, and there is no key file.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the certificate {subject} has no O, OU or DC attribute to distinguish members from clients; \
@@ -32,7 +30,7 @@ pub struct NothingTellsMembers {
 }
 
 impl Security {
-    /// Members encrypt, know a secret, both, or neither.
+    /// TLS and the key file are each optional.
     pub fn new(
         encryption: Option<Encryption>,
         key_file: Option<KeyFile>,
@@ -52,7 +50,7 @@ impl Security {
         })))
     }
 
-    /// Whether this member knows a secret.
+    /// Whether this member has a key file.
     #[must_use]
     pub fn has_key_file(&self) -> bool {
         self.0.key_file.is_some()
@@ -66,12 +64,12 @@ impl Security {
         self.0.key_file.as_ref()
     }
 
-    /// Whether whoever cannot prove to know the secret is refused.
+    /// Whether keyfile authentication is enforced.
     pub(crate) fn demands_proof(&self) -> bool {
         self.has_key_file() && !self.0.is_lenient.load(Ordering::Acquire)
     }
 
-    /// Returns whether that is news.
+    /// Returns whether the setting changed.
     pub(crate) fn set_lenient(&self, is_lenient: bool) -> bool {
         self.0.is_lenient.swap(is_lenient, Ordering::AcqRel) != is_lenient
     }

@@ -1,9 +1,9 @@
-//! A snapshot on a connection of its own: begin, the receiver's word on what it has already, checksummed chunks, end,
-//! then the receiver's word that it is durable.
+//! Snapshot transfer on a dedicated connection: a header, the receiver's resume point, checksummed
+//! chunks, an end frame, and the receiver's confirmation of durability.
 //!
-//! Flow control: the receiver grants a window and acknowledges what it has put away; the sender never has more under way,
-//! and never sends faster than the pace it was given. Both ends run at a lower priority than what serves clients.
-//! Messages are not held up: they have connections of their own.
+//! The receiver grants a window and acknowledges the chunks that it has processed. The sender stays
+//! within that window and its rate limit. Both ends run at a lower priority than the threads that
+//! serve clients. Raft messages use other connections and are not delayed.
 
 use std::time::{Duration, Instant};
 
@@ -17,18 +17,19 @@ use crate::transport::Shared;
 use crate::wire::{self, Purpose};
 use crate::{SnapshotSink, SnapshotSource, codec, handshake};
 
-/// Bytes of chunks that may be under way; one larger chunk may be, alone.
+/// The limit on chunk bytes in flight. A larger chunk is sent alone.
 const WINDOW_BYTES: u64 = 4 << 20;
 /// The receiver acknowledges about this often.
 const ACKNOWLEDGE_BYTES: u64 = WINDOW_BYTES / 4;
 /// A receiver whose disk is busy may take this long for a window before the stream counts as broken.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest wait for the receiver to take up what it has, and to make the snapshot durable once all chunks are sent.
+/// The timeout for the receiver to find its resume point, and to make the complete snapshot
+/// durable.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(600);
-/// How much the threads of a snapshot yield to others.
+/// The nice value of snapshot threads.
 const NICENESS: i32 = 10;
 
-/// Streams one snapshot and waits until the receiver has it durably.
+/// Streams one snapshot and waits until it is durable on the receiver.
 pub fn send(
     shared: &Shared,
     peer: &Peer,
@@ -36,7 +37,7 @@ pub fn send(
     meta: &SnapshotMeta,
     source: SnapshotSource,
 ) -> Result<(), ConnectionError> {
-    // Where the system refuses, the stream competes as an equal; its pace still bounds it.
+    // If this fails, the rate limit still bounds the stream's impact.
     let _ = platform::lower_thread_priority(NICENESS);
     let timeout = shared.limits.connect_timeout;
     let mut opened = opening::dial(&shared.security, &peer.address, timeout, STALL_TIMEOUT)?;
@@ -63,7 +64,7 @@ pub fn send(
         window: WINDOW_BYTES,
     };
     match sender.stream(meta, source) {
-        // Even when writing failed: the receiver may have said why it stopped reading.
+        // After a failed write, look for a refusal that explains why the receiver stopped reading.
         Err(ConnectionError::Io(error)) => loop {
             match sender.answer(timeout) {
                 Ok(Kind::SnapshotAcknowledged) => {}
@@ -96,7 +97,7 @@ impl Sender<'_> {
         self.write(Kind::SnapshotBegin, |body| {
             codec::encode_snapshot_meta(body, meta)
         })?;
-        // It may have to read again what it has kept.
+        // The receiver may first have to reread its staged data.
         let answer = self.expect(Kind::SnapshotResume, FINISH_TIMEOUT)?;
         let resume: wire::SnapshotResume = codec::decode_body(answer.kind, answer.body)?;
         self.window = resume.window_bytes;
@@ -127,7 +128,7 @@ impl Sender<'_> {
         Ok(self.channel.write_all(&buffer)?)
     }
 
-    /// Until the receiver has taken so much that its window holds these bytes too.
+    /// Blocks until the window has room for `bytes`, or nothing is in flight.
     fn wait_for_window(&mut self, bytes: u64) -> Result<(), ConnectionError> {
         while self.sent > self.acknowledged
             && self.sent + bytes > self.acknowledged.saturating_add(self.window)
@@ -139,7 +140,7 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// The receiver's next word; acknowledgements are taken note of.
+    /// Reads the receiver's next frame, and records it if it is an acknowledgement.
     fn answer(&mut self, timeout: Duration) -> Result<Kind, ConnectionError> {
         let frame = self.reader.next_before(Instant::now() + timeout)?;
         match frame.kind {
@@ -172,7 +173,7 @@ fn unexpected(found: Kind) -> ConnectionError {
     .into()
 }
 
-/// Spreads bytes evenly over time; a stretch without sending earns no credit.
+/// Spreads bytes evenly over time. Idle time does not allow a burst.
 struct RateLimiter {
     bytes_per_second: u64,
     free_at: Instant,
@@ -186,7 +187,7 @@ impl RateLimiter {
         }
     }
 
-    /// How long to wait before these bytes may go.
+    /// How long to wait before sending `bytes`.
     fn wait(&mut self, now: Instant, bytes: u64) -> Duration {
         let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.bytes_per_second);
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));

@@ -1,4 +1,4 @@
-//! Transports talking over loopback sockets. Nothing sleeps: each test waits for what it claims.
+//! Tests of transports over loopback sockets. They wait for conditions instead of sleeping.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -18,7 +18,7 @@ mod compression;
 mod links;
 mod security;
 
-/// How long anything that should happen soon may take on a busy machine.
+/// A timeout that is long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 const GROUP: GroupId = GroupId(3);
 
@@ -265,7 +265,7 @@ impl Node {
     }
 }
 
-/// For conditions nobody signals: yields between looks.
+/// Polls a condition that has no notification, yielding between checks.
 fn wait_until<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -434,7 +434,7 @@ fn being_heard_from_cuts_a_long_pause_short() {
         ..Limits::default()
     };
     let a = node_at("127.0.0.1:0", 1, 1, slow);
-    // A port that refuses until the peer starts; meanwhile the pauses grow.
+    // The port refuses connections until the peer starts, so the backoff grows.
     let free = loopback_ports::reserve_address();
     a.knows(2, &PeerAddress(free.clone()));
     a.wait_for_health(2, "a failure", |health| health.last_error.is_some());
@@ -611,7 +611,7 @@ fn garbage_and_strangers_harm_nobody() {
     ] {
         let mut stream = TcpStream::connect(&b.address.0).expect("connects");
         let _ = stream.write_all(&garbage);
-        // Closed by the other side, at the latest when it has waited long enough.
+        // The acceptor closes the connection, at the latest after its timeout.
         stream.set_read_timeout(Some(PATIENCE)).expect("sets");
         let mut rest = Vec::new();
         let closed = stream.read_to_end(&mut rest);

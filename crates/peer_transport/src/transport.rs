@@ -1,4 +1,4 @@
-//! The transport as the host holds it: its peers, its listener, and what its threads share.
+//! The host's handle to the transport: peers, listener, and the state that its threads share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,11 +21,11 @@ use crate::{
     inbound, snapshot_stream,
 };
 
-/// Stack of a transport thread; the decoding of a message nests a few levels only.
+/// The stack size of a transport thread. Message decoding nests only a few levels.
 const STACK_BYTES: usize = 512 << 10;
-/// How long the host is not told of a failed snapshot.
+/// The delay before a failed snapshot transfer is reported.
 const SNAPSHOT_PAUSE: Duration = Duration::from_millis(200);
-/// Wait for the wake-up call to our own listener at stop.
+/// The timeout of the connection that wakes the accept thread at shutdown.
 const WAKE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Connections to and from the other members of the cluster. Cheap to share; stops when dropped.
@@ -35,7 +35,7 @@ pub struct Transport {
     acceptor: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What every thread of one transport knows.
+/// The state shared by all threads of one transport.
 pub struct Shared {
     pub identity: Identity,
     pub security: Security,
@@ -52,9 +52,10 @@ pub struct Shared {
 #[derive(Default)]
 struct Connections {
     next_id: u64,
-    /// Every connection a thread may be blocked on, save the peers' own: shut down at stop.
+    /// Every connection that a thread may block on, except the lanes'. They are shut down by
+    /// `stop`.
     open: BTreeMap<u64, TcpStream>,
-    /// Those whose other end has proved to know the members' secret.
+    /// Connections that have passed keyfile authentication.
     proven: BTreeSet<u64>,
     /// Inbound connections that have not completed their handshake.
     handshaking: BTreeSet<u64>,
@@ -62,14 +63,14 @@ struct Connections {
     latest: BTreeMap<(NodeId, Purpose), u64>,
 }
 
-/// A connection's place among the open ones; given up when dropped.
+/// A guard that unregisters its connection when dropped.
 pub struct Registration<'a> {
     pub id: u64,
     shared: &'a Shared,
 }
 
 impl Transport {
-    /// Starts accepting peers. Nobody is dialled before [`Transport::set_peers`].
+    /// Starts accepting peers. No peer is dialed before [`Transport::set_peers`].
     pub fn start(config: Config, handler: Arc<dyn Handler>) -> Result<Transport, TransportError> {
         let address = config.listener.as_ref().map(|it| it.local_addr());
         let address = address.transpose().map_err(TransportError::Start)?;
@@ -109,8 +110,8 @@ impl Transport {
         self.address
     }
 
-    /// Says who the peers are: new ones are dialled, changed addresses dialled anew, missing ones let go. This node's own
-    /// id is ignored. Does not block.
+    /// Sets the peers: dials new ones, redials changed addresses, and disconnects the rest. This
+    /// node's own id is ignored. Does not block.
     pub fn set_peers(&self, addresses: BTreeMap<NodeId, PeerAddress>) {
         let mut peers = self.shared.peers.write();
         if self.shared.stopping() {
@@ -128,15 +129,15 @@ impl Transport {
                 continue;
             }
             let peer = Peer::new(id, address, &self.shared.limits, self.shared.compression);
-            // Without threads the peer stays unknown; the next call tries again.
+            // If its threads cannot start, the peer is not added; the next call retries.
             if peer.start(&self.shared).is_ok() {
                 peers.insert(id, peer);
             }
         }
     }
 
-    /// Sends messages, each to the peer it names, in order. Never blocks and promises nothing: what cannot be queued, or
-    /// is for an unknown peer, is dropped.
+    /// Sends each message to its receiver, in order. Never blocks, and drops messages that cannot
+    /// be queued or are for an unknown peer.
     pub fn send(&self, group: GroupId, mut envelopes: Vec<Envelope>) {
         let peers = self.shared.peers.read();
         envelopes.sort_by_key(|envelope| envelope.to);
@@ -162,10 +163,10 @@ impl Transport {
             .collect()
     }
 
-    /// Streams a snapshot to a peer on a connection and a thread of its own, from where the receiver's copy of it ends.
-    /// `done(true)` once the receiver has it
-    /// durably; `done(false)` if anything went wrong, or another snapshot is on its way to that peer. `done` is called
-    /// exactly once, as a rule from that thread.
+    /// Streams a snapshot to a peer on its own connection and thread, resuming a partial transfer.
+    /// Calls `done` exactly once, normally from that thread: with `true` once the snapshot is
+    /// durable on the receiver, and with `false` after any error or if another snapshot is being
+    /// sent to that peer.
     pub fn send_snapshot(
         &self,
         group: GroupId,
@@ -192,12 +193,12 @@ impl Transport {
                 }
                 Err(error) => {
                     peer.note_snapshot(Some(format!("sending a snapshot: {error}")));
-                    // The host is likely to try again as soon as it is told.
+                    // Delay the report, because the host is likely to retry at once.
                     std::thread::sleep(SNAPSHOT_PAUSE);
                 }
             }
         };
-        // A closure that never ran is dropped, and `Completion` then says `false`.
+        // If the spawn fails, the closure is dropped and `Completion` reports `false`.
         let _ = spawn(format!("peer-{}-snapshot", to.0), task);
     }
 
@@ -206,8 +207,8 @@ impl Transport {
         *self.shared.identity.address.lock() = address;
     }
 
-    /// Says whether every other member has a key file; from then on whoever does not prove to know the secret is refused,
-    /// and let go if it is connected. Without a key file here nothing is asked of anybody.
+    /// Sets whether every other member has a key file. If so, keyfile authentication is enforced
+    /// and unauthenticated connections are closed. Has no effect if this member has no key file.
     pub fn demand_proof(&self, all_have_key_files: bool) {
         let shared = &self.shared;
         let changed =
@@ -226,8 +227,8 @@ impl Transport {
         }
     }
 
-    /// Closes every connection and frees the port. Threads end soon after; a handler call already under way is not
-    /// waited for, so the host may call this from anywhere.
+    /// Closes every connection and frees the port; the threads exit soon after. Does not wait for
+    /// running handler calls, so the host may call this from any thread.
     pub fn stop(&self) {
         self.shared.stopping.store(true, Ordering::Release);
         for peer in std::mem::take(&mut *self.shared.peers.write()).into_values() {
@@ -275,7 +276,7 @@ impl Shared {
         self.connections.lock().handshaking.insert(registered.id);
     }
 
-    /// Makes the connection known, so that `stop` ends it; `None` when stopping already.
+    /// Registers the connection, so that `stop` closes it. `None` if the transport is stopping.
     pub fn register(&self, stream: &TcpStream) -> Option<Registration<'_>> {
         let clone = stream.try_clone().ok()?;
         let mut connections = self.connections.lock();
@@ -288,8 +289,8 @@ impl Shared {
         Some(Registration { id, shared: self })
     }
 
-    /// Notes what the other end has proved. Fails if that is too little: proof may have been asked for since the
-    /// connection was opened.
+    /// Records whether the connection is authenticated. Fails if it has to be, because enforcement
+    /// may have started since it was opened.
     pub fn check_proof(
         &self,
         registered: &Registration<'_>,
@@ -305,7 +306,7 @@ impl Shared {
         Ok(())
     }
 
-    /// A peer has dialled anew: its older connection is dead or about to be, and its end no news.
+    /// Closes the peer's older connection of this purpose, whose end is then not reported.
     pub fn supersede(&self, peer: NodeId, purpose: Purpose, connection: u64) {
         let mut connections = self.connections.lock();
         if let Some(old) = connections.latest.insert((peer, purpose), connection)
@@ -315,7 +316,7 @@ impl Shared {
         }
     }
 
-    /// The peer's connection has ended; whether it was still its newest.
+    /// Removes an ended connection, and returns whether it was still the peer's newest.
     pub fn forget(&self, peer: NodeId, purpose: Purpose, connection: u64) -> bool {
         let mut connections = self.connections.lock();
         let newest = connections.latest.get(&(peer, purpose)) == Some(&connection);
@@ -337,7 +338,7 @@ impl Shared {
 }
 
 impl Registration<'_> {
-    /// Ends the connection, whoever holds it.
+    /// Shuts the socket down, including all clones.
     pub fn shut_down(&self) {
         if let Some(stream) = self.shared.connections.lock().open.get(&self.id) {
             let _ = stream.shutdown(Shutdown::Both);
@@ -354,7 +355,7 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// Calls `done` exactly once, with `false` if nothing else was said.
+/// Calls `done` exactly once; with `false` if it is dropped first.
 struct Completion(Option<Box<dyn FnOnce(bool) + Send>>);
 
 impl Completion {

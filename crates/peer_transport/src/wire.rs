@@ -1,6 +1,6 @@
-//! The protobuf messages inside frames, as structs. Wire shapes only: [`crate::codec`] turns them into the domain's types.
+//! The protobuf messages inside frames. [`crate::codec`] converts them to domain types.
 //!
-//! Rules: fields are only ever added; a tag is never reused. Tags in use are what stands here.
+//! Fields are only ever added, and a tag is never reused. This file defines all tags in use.
 
 use bytes::Bytes;
 
@@ -16,12 +16,12 @@ pub struct Hello {
     pub version_max: u32,
     #[prost(uint32, tag = "5")]
     pub feature_level: u32,
-    /// Whom the dialler believes it is dialling.
+    /// The node id that the dialer expects to reach.
     #[prost(uint64, tag = "6")]
     pub expected_node_id: u64,
     #[prost(enumeration = "Purpose", tag = "7")]
     pub purpose: i32,
-    /// Where the dialler accepts peers, so that one who does not know it yet can answer.
+    /// The dialer's peer address, so that an acceptor that does not know it yet can reply.
     #[prost(string, tag = "8")]
     pub peer_address: String,
 }
@@ -30,29 +30,29 @@ pub struct Hello {
 #[repr(i32)]
 pub enum Purpose {
     Unknown = 0,
-    /// All messages but requests to append.
+    /// All messages except append requests.
     Messages = 1,
     Snapshot = 2,
-    /// Requests to append.
+    /// Append requests.
     Bulk = 3,
 }
 
-/// Both ends open with one where the dialler knows a secret.
+/// Both ends send one first if the dialer has a key file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Challenge {
-    /// Drawn for this connection; empty: knows no secret.
+    /// Random for each connection; empty if the sender has no key file.
     #[prost(bytes = "bytes", tag = "1")]
     pub nonce: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Proof {
-    /// One for each secret known.
+    /// One HMAC for each of the sender's secrets.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub codes: Vec<Bytes>,
 }
 
-/// Also the answer, with what was asked.
+/// Also the body of a `Pong`, which echoes it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ping {
     /// By the sender's clock.
@@ -69,7 +69,7 @@ pub struct HelloReply {
     pub cluster_id: Bytes,
     #[prost(uint64, tag = "2")]
     pub node_id: u64,
-    /// The version both will speak.
+    /// The negotiated protocol version.
     #[prost(uint32, tag = "3")]
     pub version: u32,
     #[prost(uint32, tag = "4")]
@@ -175,11 +175,11 @@ pub struct Entry {
     pub index: u64,
     #[prost(uint64, tag = "2")]
     pub term: u64,
-    /// None of these: an entry without content.
+    /// Absent for a no-op entry.
     #[prost(oneof = "EntryContent", tags = "3, 4")]
     pub content: Option<EntryContent>,
-    /// The feature level that is needed to read it, where that is not the first: a content this build does not know must
-    /// not be taken for none.
+    /// The feature level required to read it, if above the first, so that unknown content is not
+    /// mistaken for a no-op.
     #[prost(uint32, tag = "5")]
     pub feature_level: u32,
 }
@@ -292,24 +292,24 @@ pub struct SnapshotBegin {
 /// The receiver's answer to `SnapshotBegin`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotResume {
-    /// What it holds of this snapshot already, in the host's encoding; empty: nothing.
+    /// The resume point in the host's encoding; empty if nothing is staged.
     #[prost(bytes = "bytes", tag = "1")]
     pub progress: Bytes,
-    /// Bytes of chunks that may be under way.
+    /// The limit on chunk bytes in flight.
     #[prost(uint64, tag = "2")]
     pub window_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotAcknowledged {
-    /// Bytes of chunks put away on this connection.
+    /// The chunk bytes processed on this connection.
     #[prost(uint64, tag = "1")]
     pub bytes: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotEnd {
-    /// Chunks sent: guards against a stream cut at a frame's border.
+    /// The number of chunks sent, which detects frames missing from the stream.
     #[prost(uint64, tag = "1")]
     pub chunks: u64,
 }

@@ -1,4 +1,4 @@
-//! Every message survives the codec; no bytes make it panic.
+//! Every message round-trips through the codec, and no input makes it panic.
 
 use super::*;
 use proptest::prelude::*;
@@ -239,7 +239,7 @@ fn a_message_of_a_newer_version_is_an_error_not_a_default() {
     assert!(decode_messages(buffer.into()).is_err());
 }
 
-/// Taken for an entry without content it would be skipped, and this member would hold something else than the others.
+/// Treating it as a no-op would make this member diverge from the others.
 #[test]
 fn an_entry_of_a_newer_version_is_an_error_not_an_empty_one() {
     let mut buffer = Vec::new();

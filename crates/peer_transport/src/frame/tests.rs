@@ -1,4 +1,5 @@
-//! Frames survive any cutting of the stream; damage and lies are errors, never panics or large allocations.
+//! Frames decode however the stream is split. Corrupt or forged input is an error, never a panic or
+//! a large allocation.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,21 +1,21 @@
-//! Transports with a link between them that a test can hold up or damage.
+//! Tests of transports behind a proxy that can stall or corrupt the connection.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use super::*;
 
-/// Passes bytes on from `address` to `target`, within what the test allows.
+/// A TCP proxy from `address` to `target`, with fault injection.
 pub(super) struct Link {
     pub address: PeerAddress,
     state: Arc<LinkState>,
 }
 
 struct LinkState {
-    /// Bytes one connection may carry from the dialler before it stands still.
+    /// The bytes that one connection may carry from the dialer before it stalls.
     allowed: AtomicUsize,
-    /// Whether what comes back stands still.
+    /// Whether the return direction is stalled.
     mute: AtomicBool,
-    /// The byte of each connection to damage.
+    /// The offset of the byte to corrupt in each connection.
     damaged: AtomicU64,
     changed: (Mutex<()>, Condvar),
     /// Added in each direction.
@@ -109,8 +109,8 @@ fn patient() -> Limits {
     }
 }
 
-/// The link stands still in the middle of the large message until the test lets it go on, so what arrives before that
-/// did not wait for it.
+/// The proxy stalls in the middle of the large message, so any heartbeat that arrives meanwhile did
+/// not wait for it.
 #[test]
 fn heartbeats_pass_a_message_of_48_mib() {
     let (a, b) = (node_at("127.0.0.1:0", 1, 1, patient()), node(1, 2));
@@ -223,7 +223,7 @@ fn a_sender_stays_within_the_receivers_window() {
         Ok(vec![1; 1 << 20])
     });
     let told = stream_snapshot(&a, Box::new(chunks));
-    // The sink is stuck in its first chunk: four fit the window, the fifth waits in the sender's hands.
+    // The sink blocks in its first chunk: four fit the window, and the sender holds the fifth.
     wait_until("a full window", || {
         (produced.load(Ordering::Acquire) == 5).then_some(())
     });

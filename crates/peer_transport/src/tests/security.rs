@@ -1,4 +1,4 @@
-//! Members with certificates and secrets, members without, older versions, and strangers.
+//! Tests of TLS and keyfile authentication, including mixed clusters, older versions and outsiders.
 
 use std::path::PathBuf;
 
@@ -59,7 +59,7 @@ fn node_with(security: &Security, id: u64) -> Node {
     secured_node(listener, 1, id, Limits::default(), security.clone())
 }
 
-/// Why `from` cannot connect to `to`, which sees nothing of it.
+/// The error with which `from` fails to connect to `to`, whose handler must not be called.
 fn refusal(from: &Node, to: &Node, id: u64) -> String {
     from.knows(id, &to.address);
     let health = from.wait_for_health(id, "an error", |health| health.last_error.is_some());
@@ -69,7 +69,7 @@ fn refusal(from: &Node, to: &Node, id: u64) -> String {
     health.last_error.expect("checked")
 }
 
-/// Messages both small and large, a snapshot, a join and a question pass from one to the other.
+/// Checks that small and large messages, a snapshot, a join and a request all get through.
 fn talk(from: &Node, to: &Node, id: u64, security: &Security) {
     from.knows(id, &to.address);
     from.wait_for_health(id, "connected", |health| health.connected);
@@ -152,7 +152,7 @@ fn members_with_one_secret_hear_each_other_and_nobody_else() {
     );
     assert!(joined.is_err());
     assert!(three.recorder.seen.lock().joins.is_empty());
-    // Nor does a member speak to who cannot prove it.
+    // Nor does a member dial a peer that cannot authenticate.
     let refused = refusal(&three, &without, 1);
     assert!(refused.contains("has no key file"), "{refused}");
 }
@@ -168,7 +168,7 @@ fn the_door_closes_with_the_last_key_file() {
     without.knows(1, &with.address);
     with.wait_for_health(2, "connected", |health| health.connected);
     without.wait_for_health(1, "connected", |health| health.connected);
-    // Whoever is still connected without a proof is let go, in both directions.
+    // Existing unauthenticated connections are closed, in both directions.
     with.transport.demand_proof(true);
     with.wait_for_health(2, "refused", |health| !health.connected);
     let health = without.wait_for_health(1, "refused", |health| {
@@ -176,7 +176,7 @@ fn the_door_closes_with_the_last_key_file() {
         !health.connected && error.is_some_and(|error| error.contains("requires keyfile"))
     });
     assert!(!health.connected);
-    // Somebody with another secret is refused even before that.
+    // A wrong secret is refused even before enforcement.
     with.transport.demand_proof(false);
     let other = node_with(&knowing(files.secrets("b")), 3);
     other.transport.demand_proof(false);
@@ -223,7 +223,7 @@ fn members_encrypt_when_both_can_and_refuse_who_is_no_member() {
     let (one, two) = (node_with(&required, 1), node_with(&allowed, 2));
     talk(&one, &two, 2, &required);
 
-    // Plain members are heard by one that allows it, which speaks plainly to them.
+    // A member that only allows TLS accepts plaintext, and falls back to it when dialing.
     let plain = node(1, 1);
     talk(&plain, &node_with(&allowed, 3), 3, &Security::default());
     let plain_two = node(1, 2);
@@ -261,8 +261,8 @@ fn certificates_that_tell_nobody_apart_need_a_secret() {
     talk(&node_with(&both, 1), &node_with(&both, 2), 2, &both);
 }
 
-/// Listens like a version that knows neither TLS nor proofs: it closes the connection at the first byte that is not what
-/// it knows, and answers Hello.
+/// Mocks a version without TLS or keyfile authentication: it answers `Hello`, and closes the
+/// connection on unknown input.
 fn older_version(id: u64) -> PeerAddress {
     let listener = bind("127.0.0.1:0").expect("a free port");
     let address = PeerAddress(listener.local_addr().expect("bound").to_string());

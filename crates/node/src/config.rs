@@ -1,4 +1,4 @@
-//! What a node is told at its start, and the addresses it tells the others.
+//! A node's startup configuration, and the addresses that it advertises.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::monitoring::notices::Notices;
 /// Settings of one replica.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Directory that holds everything this node keeps.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// `HOST:PORT` the peer transport listens on; empty: it does not listen.
+    /// `HOST:PORT` that the peer transport listens on; empty disables the listener.
     pub peer_listen: String,
     /// Addresses that clients and other members dial.
     pub advertise: Addresses,
-    /// What is asked of other members, and shown to them, before anything else is said.
+    /// Authentication and TLS for peer connections.
     pub security: Security,
     /// Peer addresses of an existing cluster to join; empty starts a cluster of one.
     pub join: Vec<String>,
@@ -32,14 +32,14 @@ pub struct NodeConfig {
     pub election_ticks_min: u32,
     /// Ticks without a leader before an election, upper bound.
     pub election_ticks_max: u32,
-    /// Keeps these bounds from growing with the measured round trip.
+    /// Disables the adjustment of these bounds to the measured round-trip time.
     pub fixed_election_timeout: bool,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: u32,
     /// Bytes of writes kept in memory before they are flushed to tables; bounds replay after a
     /// crash.
     pub memtable_bytes: u64,
-    /// Length of a segment file of the log, bytes.
+    /// Size of a WAL segment file, in bytes.
     pub log_segment_bytes: u64,
     /// Upper bound of the engine's block cache, bytes.
     pub cache_bytes: u64,
@@ -61,11 +61,11 @@ pub struct NodeConfig {
     pub snapshot_bytes_per_second: u64,
     /// When replication traffic to other members is compressed.
     pub peer_compression: peer_transport::Compression,
-    /// Where the committed log is archived; `None`: nowhere.
+    /// Where the committed log is archived; `None` disables archiving.
     pub archive_dir: Option<PathBuf>,
-    /// How long changes are kept for those who watch.
+    /// Retention limits of the change history, which change streams read.
     pub history: HistoryLimits,
-    /// Who leads if it can: members of a higher priority are handed the lead; 0 never leads.
+    /// Election priority. Leadership moves to members with a higher one; 0 never becomes leader.
     pub priority: u32,
     /// Join as a permanent non-voting member. Has no effect on a directory that is a member.
     pub non_voting: bool,
@@ -75,13 +75,13 @@ pub struct NodeConfig {
     pub tags: Tags,
     /// The named write concerns that this member defines for the cluster.
     pub write_concern_modes: WriteConcernModes,
-    /// Reads without a round of messages, while clocks are to be trusted; all members must have it
-    /// alike.
+    /// Enables lease reads, which skip the ReadIndex round and rely on bounded clock drift. Must be
+    /// the same on all members.
     pub leases: bool,
-    /// The newest formats this node lets others write: [`FEATURE_LEVEL`], unless the operator
-    /// holds an older level to keep a rollback possible.
+    /// The feature level that this node advertises: [`FEATURE_LEVEL`], unless the operator holds an
+    /// older level to keep a rollback possible.
     pub feature_level: u32,
-    /// Hears what went wrong and was mended, and what a start waits for.
+    /// The server log, for errors that the node recovered from and for startup progress.
     pub notices: Notices,
 }
 
@@ -97,7 +97,8 @@ pub enum StartMode {
     ReplicaSet,
 }
 
-/// The newest formats that this program reads. A cluster uses what all of its members read.
+/// The highest feature level that this release supports. A cluster runs at the lowest level of its
+/// members.
 pub const FEATURE_LEVEL: u32 = 9;
 /// From this level on, the storage engine writes table format 4.
 pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
@@ -115,11 +116,11 @@ pub const FEATURE_LEVEL_FLOOR: u32 = 7;
 /// From this level on there are joint memberships, election priorities and replacements.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 
-/// The largest log index or term that a backup or archive may name. Clients receive both as signed
-/// numbers, and the bound leaves room to count on from them.
+/// The largest log index or term that a backup or archive may contain. Clients receive both as
+/// signed numbers, and the bound leaves room to keep incrementing them.
 pub const POSITION_MAX: u64 = i64::MAX as u64;
 
-// Which levels read which commands is told where commands are written.
+// `state_machine` defines the feature level that each command requires.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
 // The largest commit must fit one frame, together with the entries that are batched before it.
 const _: () = assert!(
@@ -129,11 +130,11 @@ const _: () = assert!(
         < peer_transport::frame::BODY_BYTES_MAX
 );
 
-/// Most proposals and reads that may wait for the core thread.
+/// Maximum number of proposals and reads queued for the core thread.
 pub const INBOX_ITEMS_MAX: usize = 16_384;
 /// Entries a learner may lack and still count as caught up.
 pub const LEARNER_LAG_MAX: u64 = 200;
-/// Appends under way to one follower.
+/// Maximum number of append requests in flight to one follower.
 pub const INFLIGHT_MESSAGES_MAX: usize = 64;
 
 impl NodeConfig {
@@ -176,7 +177,7 @@ impl NodeConfig {
         }
     }
 
-    /// Sizes memtables, cache and queues by a budget.
+    /// Sizes the memtables, cache and queues from a memory budget.
     pub fn set_memory(&mut self, budget: MemoryBudget) {
         self.memtable_bytes = budget.memtable_bytes();
         self.cache_bytes = budget.cache_bytes();
@@ -185,12 +186,12 @@ impl NodeConfig {
     }
 }
 
-/// Where a member is reached. Travels as the opaque context of its membership record.
+/// A member's advertised addresses. Stored in the opaque context of its membership record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Addresses {
-    /// What drivers dial, `HOST:PORT`.
+    /// For drivers, `HOST:PORT`.
     pub client: String,
-    /// What other members dial, `HOST:PORT`.
+    /// For other members, `HOST:PORT`.
     pub peer: String,
     /// Health and metrics, `HOST:PORT`.
     pub admin: String,

@@ -1,13 +1,13 @@
-//! The core: one replica's consensus and everything that waits for it, as a function of events.
+//! The core: one replica's consensus state and pending requests, as a function of events.
 //!
 //! ```text
 //! Event ── inputs.rs ──> Input ── consensus ──> Effects ── outputs.rs ──> Outputs
 //! ```
 //!
-//! Promises: `process` does no I/O and takes no time but the processor's; every waiter is answered
-//! exactly once (applied, refused, or unknown when leadership is lost). Reads are answered only
-//! with an index that consensus confirmed. Proposals of one round are stepped together, so a batch
-//! costs one append per follower.
+//! Guarantees: `process` does no I/O and never blocks. Every waiter is answered exactly once
+//! (applied, rejected, or unknown when leadership is lost). Reads are answered only with an index
+//! that consensus confirmed. The proposals of a batch are stepped together, so a batch costs one
+//! append per follower.
 //!
 //! Assumes: the caller carries out [`Outputs`] in the order of its fields, and feeds back `Durable`
 //! and `Applied`.
@@ -47,7 +47,7 @@ use crate::workers::waiter::Waiter;
 pub(crate) use log_retention::{LogSizes, RetentionLimits};
 pub(crate) use outputs::Outputs;
 
-/// A call to make once the effects are on their way.
+/// A callback to run after the effects have been dispatched.
 pub(crate) type Answer = Box<dyn FnOnce() + Send>;
 
 /// One replica between its inbox and its workers.
@@ -55,16 +55,16 @@ pub(crate) struct Core {
     replica: Replica,
     cluster_id: [u8; 16],
     retention: LogRetention,
-    /// Proposed, consensus has not said where.
+    /// Proposals that have no log index yet.
     proposed: BTreeMap<ProposalId, Waiter>,
-    /// In the log, not applied.
+    /// Proposals that are in the log but not applied.
     entry_waiters: EntryWaiters,
     reads: BTreeMap<ReadTicket, ReadDone>,
     next_id: u64,
     rounds: Rounds,
-    /// Proposals that wait for the next round.
+    /// Proposals held for the next batch.
     waiting_proposals: Vec<Proposal>,
-    /// Reads that wait for it, too: see [`Core::gathers_reads`].
+    /// Reads held for the next batch; see [`Core::gathers_reads`].
     waiting_reads: Vec<ReadDone>,
     /// How many of those reads start a transaction.
     waiting_starts: usize,
@@ -80,32 +80,32 @@ pub(crate) struct Core {
     /// The index up to which the engine can be reopened without the log.
     flushed: LogIndex,
     removed: LogIndex,
-    /// Somebody copies the log's files.
+    /// Prevents WAL truncation while its files are being copied.
     holds_log: bool,
-    /// The last entry in the log at the start that is still there: up to it anything may have been
-    /// known to be committed.
+    /// The last entry of the log at startup that has not been overwritten. Any entry up to it may
+    /// have been known as committed before the restart.
     known_at_start: LogIndex,
     initial_sync: InitialSync,
     applied_by: AppliedBy,
-    /// Up to where the log is archived; `None` when it is not to be.
+    /// The last archived index; `None` if archiving is disabled.
     archived: Option<LogIndex>,
-    /// A snapshot that consensus is being offered.
+    /// The staged snapshot that is being offered to consensus.
     staged: Option<StagedSnapshot>,
-    /// Members that a snapshot is on its way to, with the index up to which it goes.
+    /// Members that are being sent a snapshot, and its last index.
     snapshots: BTreeMap<NodeId, LogIndex>,
-    /// Where members said they are reached when they connected: newer than the membership, which a
-    /// joining node has not received yet when it must answer the leader.
+    /// Addresses that peers advertised when they connected. They are newer than the membership,
+    /// which a joining node does not have yet when it must first answer the leader.
     introduced: BTreeMap<NodeId, PeerAddress>,
-    /// Members that have left and are still to be told.
+    /// Removed members that still have to be notified.
     departed: BTreeMap<NodeId, members::DepartedMember>,
-    /// What this program reads.
+    /// This node's own feature level.
     feature_level: u32,
-    /// Changes of the voters that are not proposed yet.
+    /// Voter changes that are not proposed yet.
     pending_changes: Vec<pending_changes::PendingChange>,
-    /// Who waits for the membership that follows a joint one.
+    /// The waiter of a joint consensus change, answered when the final membership is applied.
     joint: Waiter,
     told_removed: bool,
-    /// Writable, settled, removed, caught up: as last shown by the status.
+    /// Writable, settled, removed and caught up, as last published in the status.
     shown: (bool, bool, bool, bool),
     stopping: bool,
 }
@@ -163,7 +163,7 @@ impl Core {
         &self.replica
     }
 
-    /// What waits for the node's other threads, and what is kept for followers.
+    /// Bytes queued for the log and apply threads, and cached for followers.
     pub fn queue_bytes(&self) -> QueueBytes {
         let (unsynced, unapplied) = self.backlog.bytes();
         QueueBytes {
@@ -173,8 +173,8 @@ impl Core {
         }
     }
 
-    /// A leader takes writes and reads once it has committed an entry of its own term (Raft §8),
-    /// and until it hands leadership over.
+    /// A leader accepts writes and reads once it has committed an entry of its own term (Raft §8),
+    /// and until it starts a leadership transfer.
     pub fn writable(&self) -> bool {
         self.replica.role() == RoleName::Leader
             && !self.stopping
@@ -182,27 +182,27 @@ impl Core {
             && self.replica.term_at(self.replica.commit()) == Some(self.replica.term())
     }
 
-    /// Whether all is applied that this member may have known to be committed before it started.
-    /// Its own word for that lags behind, so everything in its log counts that no leader has
-    /// replaced since. A new member must also have finished its initial sync.
+    /// Whether this member has applied everything that it may have known as committed before it
+    /// started. The persisted commit index lags, so every entry of its log counts unless a leader
+    /// has overwritten it. A new member must also have finished its initial sync.
     pub fn caught_up(&self) -> bool {
         self.applied >= self.known_at_start && self.initial_sync == InitialSync::Done
     }
 
-    /// Refuses new work from now on; what is under way still ends.
+    /// Rejects new requests from now on; those in flight still complete.
     pub fn set_stopping(&mut self) {
         self.stopping = true;
     }
 
-    /// Carries out what consensus asked for when it was made.
+    /// Handles the effects that consensus returned when it was created.
     pub fn begin(&mut self, effects: consensus::Effects) -> Outputs {
         let mut out = Outputs::default();
         self.carry_out(effects, &mut out);
         out
     }
 
-    /// Steps everything in `events` plus `ticks` ticks; proposals when it is time for their round,
-    /// of which [`Core::rest`] tells.
+    /// Steps `events` and `ticks` ticks. Proposals are held until their batch is due;
+    /// [`Core::rest`] returns that time.
     pub fn process(&mut self, events: &mut Vec<Event>, ticks: u32, now: Duration) -> Outputs {
         let mut out = Outputs::default();
         let mut inputs = Vec::with_capacity(events.len() + ticks as usize);
@@ -235,14 +235,13 @@ impl Core {
         out
     }
 
-    /// The thread that runs this had to wait so long for a processor of late, on the average of its
-    /// turns.
+    /// Records this thread's recent mean scheduling delay (the time spent waiting for a CPU).
     pub fn waited_for_processor(&mut self, mean: Duration) {
         self.rounds.waited_for_processor(mean);
     }
 
-    /// Whether reads ask the followers together with the next round of proposals, instead of at
-    /// once: where processors are short, and the answer takes messages.
+    /// Whether ReadIndex rounds are deferred to the next batch of proposals. They are under CPU
+    /// contention, unless the leader can confirm its leadership without messages.
     pub fn gathers_reads(&self) -> bool {
         let leads = self.replica.role() == RoleName::Leader;
         leads && self.rounds.are_dear() && !self.replica.confirms_alone()
@@ -254,13 +253,13 @@ impl Core {
             return None;
         }
         let under_way = self.replica.last().index > self.replica.commit();
-        // A writer that waits for the start of its transaction cannot propose before this round.
+        // A writer that waits for the start of its transaction cannot propose before this batch.
         let writers = self.waiting_proposals.len() + self.waiting_starts;
         self.rounds.hold(writers, under_way, now)
     }
 
-    /// How long to sleep until `tick`, and how many proposals may come in meanwhile: none, where
-    /// one that comes goes at once.
+    /// How long the core may sleep, at most `tick`, and how many proposals may arrive before it
+    /// must be woken: 0 if the next one would be proposed immediately.
     pub fn rest(&self, now: Duration, tick: Duration) -> Hold {
         let until = |time| Hold {
             time,
@@ -276,12 +275,12 @@ impl Core {
         }
     }
 
-    /// Whether proposals or reads wait for the next round.
+    /// Whether proposals or reads are held for the next batch.
     pub fn has_held_work(&self) -> bool {
         !self.waiting_proposals.is_empty() || !self.waiting_reads.is_empty()
     }
 
-    /// Steps what waits for a round, if it is time for the next.
+    /// Steps the held proposals and reads if the next batch is due.
     fn begin_round(&mut self, now: Duration, out: &mut Outputs) {
         if !self.has_held_work() || self.hold(now).is_some() {
             return;
@@ -300,7 +299,7 @@ impl Core {
         self.answer_log_end_waiters(out);
     }
 
-    /// Answers requests that will not be looked at; for the end of the node.
+    /// At shutdown, rejects the requests that have not been proposed.
     pub fn turn_away(&mut self, events: &mut Vec<Event>) -> Vec<Answer> {
         let mut out = Outputs::default();
         self.blocked_writes.stop(&mut out);
@@ -317,7 +316,7 @@ impl Core {
         out.answers
     }
 
-    /// Answers everybody who still waits; for the end of the node.
+    /// At shutdown, answers all remaining waiters.
     pub fn abandon(&mut self) -> Vec<Answer> {
         let mut out = Outputs::default();
         for (_, waiter) in std::mem::take(&mut self.proposed) {
@@ -350,7 +349,7 @@ impl Core {
         }
     }
 
-    /// What the status shows besides what consensus says of itself.
+    /// Detects changes of the status fields that consensus does not report itself.
     fn note_changes(&mut self, ticks: u32, out: &mut Outputs) {
         let shown = (
             self.writable(),

@@ -1,37 +1,37 @@
-//! Why a node does not start, and why a running one stops.
+//! Startup errors and exit reasons.
 
 use std::path::{Path, PathBuf};
 
 use storage_engine::StorageFault;
 use write_ahead_log::WalError;
 
-/// A start that cannot go on. Every message names the thing, what happened, and what to do.
+/// A fatal startup error. Every message names the object, the problem and the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory could not be used.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// From the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Another process has the directory.
+    /// Another process has locked the directory.
     #[error("{path} is in use by another process; stop that process or choose another --data-dir")]
     Locked {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory is not one of ours, or of another format.
+    /// The identity file is invalid or has an unsupported format.
     #[error(
         "{path} cannot be used: {what}; restore it from a copy, or start with an empty --data-dir and --join"
     )]
     Identity {
         /// The identity file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The problem.
         what: String,
     },
     /// The cluster has reached a higher feature level than this node would run at.
@@ -76,7 +76,7 @@ pub enum StartError {
     NotMounted {
         /// The link.
         path: PathBuf,
-        /// What is wrong with its target.
+        /// The problem with its target.
         what: &'static str,
     },
     /// A restore into the directory was interrupted.
@@ -87,26 +87,26 @@ pub enum StartError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The log could not be opened.
+    /// The WAL could not be opened.
     #[error(transparent)]
     Log(#[from] WalError),
     /// The engine could not be opened.
     #[error(transparent)]
     Engine(#[from] StorageFault),
-    /// Log and engine do not belong together.
+    /// The WAL and the storage engine are inconsistent.
     #[error("{path} is corrupt: {what}")]
     Inconsistent {
         /// The data directory.
         path: PathBuf,
-        /// What does not fit.
+        /// The inconsistency.
         what: String,
     },
-    /// A newer program wrote it.
+    /// A newer release wrote the directory.
     #[error("{path} was written by a newer version of cstore: {what}; upgrade to open it")]
     NewerFormat {
         /// The data directory.
         path: PathBuf,
-        /// What cannot be read.
+        /// The unsupported format.
         what: String,
     },
     /// A new cluster needs a voter.
@@ -124,14 +124,13 @@ pub enum StartError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The cluster does not want this node.
+    /// The cluster rejected the join request.
     #[error("the cluster did not admit this node: {reason}")]
     NotAdmitted {
-        /// In the words of the member that was asked.
+        /// The reason that the contacted member gave.
         reason: String,
     },
-    /// What this member may have acknowledged is not certain any more, and the others have not
-    /// taken it in anew yet.
+    /// This member may have lost acknowledged writes, and the cluster has not readmitted it yet.
     #[error(
         "{path} is corrupt: {cause}. This member may have lost acknowledged writes, so it must \
          rejoin and resync from the others ({asked}), which requires a majority without it. Not \
@@ -141,14 +140,14 @@ pub enum StartError {
     AwaitingRepair {
         /// The data directory.
         path: PathBuf,
-        /// What is damaged, and where.
+        /// The corruption and its location.
         cause: String,
-        /// Who is asked.
+        /// The members that were contacted.
         asked: String,
         /// The last answer.
         last: String,
     },
-    /// The directory is damaged, and nobody can or will help.
+    /// The directory is corrupt and cannot be repaired from other members.
     #[error(
         "{path} is corrupt: {cause}. It cannot be repaired from other members: {why}. Nothing was \
          changed. Restore a backup, or salvage the readable data and discard the rest with \
@@ -157,17 +156,17 @@ pub enum StartError {
     Unrepairable {
         /// The data directory.
         path: PathBuf,
-        /// What is damaged, and where.
+        /// The corruption and its location.
         cause: String,
-        /// Why the others cannot help.
+        /// Why a resync is not possible.
         why: String,
     },
-    /// The last resort was not taken, and why.
+    /// Disaster recovery was refused.
     #[error("{path} was not changed: {why}")]
     NotRecovered {
         /// The data directory.
         path: PathBuf,
-        /// Why, and what to do instead.
+        /// The reason, and what to do instead.
         why: String,
     },
     /// An embedded node was asked to open the directory of a member of a larger cluster.
@@ -187,7 +186,7 @@ pub enum StartError {
         /// The obstacle.
         what: String,
     },
-    /// An embedded node ended before it was ready, for example during replay.
+    /// An embedded node exited before it was ready, for example during replay.
     #[error("{0}")]
     Ended(ExitReason),
     /// The peer transport could not start, or no member admitted this node.
@@ -196,7 +195,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// What is damaged, and where, if this is damage that the other members may repair.
+    /// Describes the corruption, if this is an error that a resync from other members may repair.
     pub(crate) fn damage(&self) -> Option<String> {
         match self {
             StartError::Log(error @ WalError::Damaged(_)) => Some(error.to_string()),
@@ -212,7 +211,7 @@ impl StartError {
         matches!(self, StartError::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
     }
 
-    /// Names the file an I/O error happened on; a busy lock has its own message.
+    /// An I/O error with its operation and path. A locked directory has its own variant.
     pub fn io(action: &'static str, path: &Path, source: std::io::Error) -> Self {
         StartError::Io {
             action,
@@ -222,11 +221,11 @@ impl StartError {
     }
 }
 
-/// A fault of this machine's storage: the node answers nothing more.
+/// A local storage fault, after which the node answers no more requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub what: String,
-    /// What was written cannot be read back: the next start repairs it.
+    /// Stored data is corrupt; the next start repairs it.
     pub damage: bool,
 }
 
@@ -266,17 +265,16 @@ impl From<String> for Fault {
     }
 }
 
-/// Why a running node ended.
+/// Why a running node exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExitReason {
-    /// It was asked to.
+    /// A clean shutdown was requested.
     Stopped,
-    /// This machine's storage failed; the node gave up leadership and answers nothing more.
+    /// Local storage failed; the node gave up leadership and answers no more requests.
     StorageFault(String),
-    /// The others use a format that this program cannot read; what is in the way.
+    /// The cluster uses a format that this release cannot read; the text names it.
     NewerFormat(String),
-    /// What this member had written cannot be read back. It says so in its directory, and the next
-    /// start repairs it.
+    /// This member's data is corrupt. The directory is marked, and the next start repairs it.
     Damaged(String),
     /// A majority of the voters has another checksum of the applied writes. The directory is
     /// marked, and the next start resyncs it.

@@ -1,4 +1,4 @@
-//! What the node's threads tell each other.
+//! The messages between the node's threads, and the outcomes of requests.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ use crate::workers::background::RetiredEngine;
 use crate::workers::mailbox::Mailbox;
 use crate::workers::waiter::Waiter;
 
-/// How a proposal ended.
+/// The outcome of a proposal.
 #[derive(Debug)]
 pub enum ProposeOutcome {
     /// Committed, durable and applied at this index.
@@ -27,65 +27,62 @@ pub enum ProposeOutcome {
         /// The state machine's answer.
         reply: Reply,
     },
-    /// This member does not lead: nothing was proposed, or what was proposed is certain never to
-    /// take effect.
+    /// This member is not the leader: nothing was proposed, or the proposal can never take effect.
     NotLeader {
-        /// Who does, as far as known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Leadership was lost after the proposal was made, and no successor's log told what became of
-    /// it in time: it may or may not take effect.
+    /// Leadership was lost after the proposal was made, and the new leader's log did not decide it
+    /// in time: it may or may not take effect.
     Unknown,
-    /// An open transaction has written to what this writes to; nothing was proposed. Retry when it
-    /// has ended.
+    /// An open transaction holds a conflicting lock; nothing was proposed. Retry when it has ended.
     HeldBy(TransactionId),
-    /// Of the end of a transaction: others have written to what it has read through, up to this index
-    /// perhaps; nothing was proposed, and it is still open.
+    /// For a commit: other writes, at most up to this index, may affect what the transaction has
+    /// read. Nothing was proposed, and it is still open and must validate again.
     CheckAgain {
         /// The end of the log, which holds every write admitted before.
         log_end: u64,
     },
-    /// Of the end of a transaction: it is not open any more, or others have changed a collection
-    /// under it; nothing was proposed.
+    /// For a commit: the transaction is no longer open, or a concurrent change has invalidated it;
+    /// nothing was proposed.
     TransactionOvertaken,
-    /// Too much is waiting; nothing was proposed. Retry after a pause.
+    /// The queues are full; nothing was proposed. Retry after a pause.
     Overloaded,
-    /// This member's disk is full, or those of so many that there is no majority; nothing was
-    /// proposed.
+    /// The disk is full on this member, or on too many for a majority; nothing was proposed.
     DiskFull {
-        /// Where, and what to do.
+        /// The location and the remedy.
         what: String,
     },
     /// The node is stopping; nothing was proposed.
     Stopping,
 }
 
-/// How a change of the members ended.
+/// The outcome of a membership change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembershipOutcome {
-    /// Committed and applied: the last of its memberships, if it took two.
+    /// Committed and applied, including the final membership of a joint consensus change.
     Applied {
         /// The log index of that membership.
         index: u64,
     },
-    /// This member does not lead, or is handing over; nothing was proposed.
+    /// This member is not the leader, or is transferring leadership; nothing was proposed.
     NotLeader {
-        /// Who does, as far as known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// It cannot be made, or not now.
+    /// Consensus rejected the change, permanently or for now.
     Refused(MembershipRefusal),
-    /// A member could not read it; nothing was proposed.
+    /// A member's feature level is too low for the change; nothing was proposed.
     TooOld {
-        /// Which member.
+        /// That member.
         member: NodeId,
-        /// The level it reads.
+        /// Its feature level.
         level: u32,
-        /// The level it would have to read.
+        /// The required feature level.
         needed: u32,
     },
-    /// Leadership was lost after the proposal was made, and no successor's log told what became of
-    /// it in time: it may or may not take effect.
+    /// Leadership was lost after the proposal was made, and the new leader's log did not decide it
+    /// in time: it may or may not take effect.
     Unknown,
     /// The node is stopping; nothing was proposed.
     Stopping,
@@ -99,7 +96,7 @@ pub type MembershipDone = Box<dyn FnOnce(MembershipOutcome) + Send>;
 pub enum ReadError {
     /// No leader confirmed the read.
     NoLeader,
-    /// Too many reads wait.
+    /// Too many reads are waiting.
     Overloaded,
     /// The node is stopping.
     Stopping,
@@ -113,36 +110,36 @@ pub type ReadDone = Box<dyn FnOnce(Result<u64, ReadError>) + Send>;
 /// Receives the other members that have applied an entry.
 pub type AppliedByDone = Box<dyn FnOnce(BTreeSet<NodeId>) + Send>;
 
-/// Names an open transaction while a member leads. Never used again.
+/// Identifies an open transaction on the leader. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId(pub u64);
 
-/// From where a transaction reads.
+/// A transaction's read index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionStart {
-    /// Read at this index or a later one: it is linearizable, and all writes behind it are noted.
+    /// A snapshot at this index or later is linearizable, and all writes after it are recorded.
     pub read_index: u64,
-    /// The term in which the transaction has to end.
+    /// The term in which the transaction must commit.
     pub term: u64,
 }
 
-/// What has to be true when a transaction ends.
+/// The precondition of a strict transaction's commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadCondition {
-    /// What it has read. Nobody has written to these documents since [`ReadCondition::read_index`].
+    /// The read set. Its documents must be unchanged since [`ReadCondition::read_index`].
     pub reads: TransactionReads,
-    /// From where it reads.
+    /// The index of the transaction's snapshot.
     pub read_index: u64,
-    /// Up to here it was seen that nothing has changed in the places which it has read through.
+    /// The transaction's scans have been validated up to this index.
     pub checked: u64,
 }
 
-/// Whether a transaction may write to documents.
+/// The outcome of a transaction's request to lock documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HoldOutcome {
-    /// Nobody else writes to them until the transaction ends.
+    /// The documents are locked until the transaction ends.
     Held {
-        /// A snapshot at this log index or a later one shows them as they stay.
+        /// A snapshot at this log index or later includes all earlier writes to them.
         log_end: u64,
     },
     /// They are locked, but an earlier write that names one of them is not applied yet and may or
@@ -151,9 +148,10 @@ pub enum HoldOutcome {
         /// The end of the log, which is applied when [`crate::Node::hold_documents`] answers.
         log_end: u64,
     },
-    /// Another transaction has written to one of them, and is still open.
+    /// Another open transaction has locked one of them.
     HeldBy(TransactionId),
-    /// One of them was written since the transaction reads, or so much that nobody knows.
+    /// One of them was written after the transaction's snapshot, or the record of writes no longer
+    /// reaches back that far.
     Changed,
     /// The transaction is not open: this member's leadership ended.
     Ended,
@@ -162,7 +160,7 @@ pub enum HoldOutcome {
 /// A write that was answered with [`ProposeOutcome::HeldBy`] before.
 #[derive(Debug)]
 pub struct BlockedWrite {
-    /// What it names.
+    /// Its write set.
     pub written: WriteSet,
     /// Lets it pass the lock, if the proof is still valid.
     pub no_op: Option<NoOp>,
@@ -181,7 +179,7 @@ pub(crate) enum Event {
         payload: Payload,
         done: ProposeDone,
     },
-    /// The same by somebody who has looked what the command writes to.
+    /// A proposal whose write set the caller has already computed.
     ProposeNamed {
         payload: Payload,
         written: WriteSet,
@@ -208,7 +206,7 @@ pub(crate) enum Event {
     },
     HoldDocuments {
         id: TransactionId,
-        /// What the transaction reads; `None` if it has not read yet.
+        /// The index of the transaction's snapshot; `None` if it has not read yet.
         read_index: Option<u64>,
         written: WriteSet,
         done: HoldDone,
@@ -219,7 +217,7 @@ pub(crate) enum Event {
         condition: Option<ReadCondition>,
         done: ProposeDone,
     },
-    /// The transaction is given up.
+    /// Aborts the transaction.
     EndTransaction {
         id: TransactionId,
     },
@@ -233,7 +231,7 @@ pub(crate) enum Event {
         done: AppliedByDone,
     },
     Received(Vec<Envelope>),
-    /// A large message of this peer is on its way in.
+    /// A large message from this peer is being received.
     Heard(NodeId),
     /// A peer answered a ping after this many whole ticks.
     RoundTrip {
@@ -241,7 +239,7 @@ pub(crate) enum Event {
         ticks: u32,
     },
     Disconnected(NodeId),
-    /// A peer connected and said where it is reached.
+    /// A peer connected and advertised its address.
     Introduced {
         peer: NodeId,
         address: PeerAddress,
@@ -278,29 +276,29 @@ pub(crate) enum Event {
     OlderLogIndexed(Option<OlderLog>),
     /// The answer to [`BackgroundWork::MeasureLogDisk`]; `None` if the system does not report it.
     LogDiskMeasured(Option<platform::FileSystemSpace>),
-    /// Nothing is to be removed from the log for now, or it may be again.
+    /// Suspends (`true`) or resumes WAL truncation.
     HoldLog(bool),
     /// Everything up to here is archived, or will never be.
     Archived(LogIndex),
-    /// A part of the storage found the disk full, and says what it was about to do; `None`: it has
-    /// found free space again.
+    /// A storage component found the disk full; `what` is its error, or `None` once it has free
+    /// space again.
     DiskFull {
         part: StoragePart,
         what: Option<String>,
     },
     TransferLeadership {
-        /// `None`: the best one.
+        /// `None` lets consensus choose the target.
         to: Option<NodeId>,
     },
     ChangeMembership {
         change: MembershipChange,
         done: MembershipDone,
     },
-    /// More time passed than there will be ticks for.
+    /// More time has passed than the delivered ticks account for.
     TicksSkipped,
-    /// Another member said that this one was removed.
+    /// Another member reported that this one was removed.
     Removed,
-    /// The node is to end, for this reason.
+    /// The node must exit, for this reason.
     End(ExitReason),
 }
 
@@ -311,32 +309,32 @@ impl Event {
     }
 }
 
-/// A worker's storage failed: it takes no more work, and the node is to end.
+/// After a storage fault, closes the worker's inbox and makes the node exit.
 pub(crate) fn end_worker<T>(inbox: &Mailbox<T>, core: &Mailbox<Event>, fault: Fault) {
     core.push(Event::fault(fault));
     inbox.close();
 }
 
-/// What takes disk space.
+/// A storage component that can find the disk full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoragePart {
-    /// The log, in a sync.
+    /// A WAL sync.
     Log,
-    /// The log's next segment, or a reserve.
+    /// The preallocation of the WAL's next segment or reserve.
     Segments,
     Engine,
 }
 
-/// The beginning of the WAL, which the start did not read.
+/// The older part of the WAL, which startup did not read.
 pub(crate) struct OlderLog {
     pub start: LogPosition,
     /// Where each term begins.
     pub terms: Vec<(LogIndex, consensus::Term)>,
-    /// Of the whole WAL.
+    /// The sizes of the whole WAL.
     pub sizes: crate::core::LogSizes,
 }
 
-/// A snapshot that arrived whole and lies durable beside the engine.
+/// A completely received snapshot, stored durably next to the current engine.
 pub(crate) struct StagedSnapshot {
     pub meta: SnapshotMeta,
     pub directory: PathBuf,
@@ -354,11 +352,11 @@ pub(crate) enum LogWork {
     },
     /// Entries up to here are no longer needed.
     RemovePrefix(LogPosition),
-    /// The disk was full: leave to others what can be spared, and try again.
+    /// The disk was full: release the spare segments, and retry.
     LookForSpace,
 }
 
-/// Work of the segments thread: files of the log are to be made ready or put away.
+/// Work of the segments thread: preallocate or free WAL segment files.
 pub(crate) struct SegmentWork;
 
 /// Work of the apply thread.
@@ -367,11 +365,11 @@ pub(crate) enum ApplyWork {
         entry: Entry,
         waiter: Waiter,
     },
-    /// Begin another memtable, so that what is applied is flushed; say up to where that is.
+    /// Rotate the memtable so that all applied entries are flushed, and report the last index.
     Seal {
         done: Box<dyn FnOnce(u64) + Send>,
     },
-    /// Begin another memtable if the engine still asks for one.
+    /// Rotate the memtable if the engine still requests it.
     SealIfWanted,
     /// Replace the whole state; answer when done.
     Install {
@@ -380,7 +378,7 @@ pub(crate) enum ApplyWork {
     },
 }
 
-/// Work of the background thread: what may take long and must not hold up the others.
+/// Work of the background thread: slow tasks that must not delay the other threads.
 pub(crate) enum BackgroundWork {
     /// Read entries that a follower lacks from the log.
     Fetch(Fetch),
@@ -398,19 +396,19 @@ pub(crate) enum BackgroundWork {
     IndexOlderLog(LogIndex),
     /// Report the free space on the WAL's file system.
     MeasureLogDisk,
-    /// The member needs its snapshot no more.
+    /// The member no longer needs its snapshot.
     Unpin {
         to: NodeId,
     },
-    /// A generation of the engine was replaced: remove it once nobody reads it.
+    /// A generation of the engine was replaced: remove it once it has no readers.
     Retire(RetiredEngine),
-    /// Look whether something is not needed any more.
+    /// Clean up obsolete staged snapshots, engine generations and pins.
     Tidy {
         now: Duration,
     },
     /// Nothing was applied for a while: old versions need not be kept.
     ReleaseVersions,
-    /// Write down who the members are, as advice for a repair.
+    /// Write the peers file, which a repair uses to find the other members.
     RecordPeers(String),
     /// Record in the data directory that the cluster has reached this feature level.
     RaiseFeatureFloor(u32),

@@ -1,4 +1,4 @@
-//! The handle that the program around a node holds: proposals, reads, status, the end.
+//! The handle of a running node: proposals, reads, status and shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -33,10 +33,10 @@ use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::core_worker::{Exit, Inboxes};
 use crate::workers::mailbox::Urgency;
 
-/// How long a clean stop waits for another member to take over the lead.
+/// How long a clean shutdown waits for the leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a running node is made of.
+/// The shared state of a running node.
 pub(crate) struct NodeParts {
     pub inboxes: Inboxes,
     pub board: Arc<StatusBoard>,
@@ -46,26 +46,26 @@ pub(crate) struct NodeParts {
     pub exit: Arc<Exit>,
     pub peers: Arc<dyn Peers>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
-    /// What the membership should say of this node.
+    /// The context that this node's membership record should have.
     pub context: MemberContext,
     pub start_mode: StartMode,
     /// See [`Node::requires_initiation`].
     pub requires_initiation: bool,
-    /// How they are asked.
+    /// Authentication and TLS for requests to peers.
     pub security: Security,
-    /// Where members may be found besides: what `--join` names.
+    /// Additional peer addresses, from `--join`.
     pub seeds: Arc<[PeerAddress]>,
-    /// Bytes of a snapshot on its way in.
+    /// Bytes received of an incoming snapshot.
     pub incoming_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub transfers: Arc<Transfers>,
     pub throttle: Throttle,
     pub history: Arc<dyn ReadChanges>,
-    /// How the archive stands, if there is one.
+    /// The archiver's status, if archiving is enabled.
     pub archive: Option<Arc<Mutex<ArchiveStatus>>>,
-    /// Looks at the files of the data directory.
+    /// Measures the disk usage of the data directory.
     pub files: Box<dyn Fn() -> Space + Send + Sync>,
     pub threads: Mutex<Vec<JoinHandle<()>>>,
-    /// Held until the node has ended.
+    /// The directory lock, held until the node has exited.
     pub lock: Mutex<Option<Box<dyn Send>>>,
 }
 
@@ -110,7 +110,8 @@ impl Node {
         self.propose_as(command, ProposalKind::Write { term, written }, done);
     }
 
-    /// [`Node::propose`] of a command that was looked at: best while [`Node::has_open_transactions`].
+    /// [`Node::propose`] with a precomputed write set. Preferred while
+    /// [`Node::has_open_transactions`].
     pub fn propose_named(&self, command: Vec<u8>, written: WriteSet, done: ProposeDone) {
         let (term, written) = (None, Some(written));
         self.propose_as(command, ProposalKind::Write { term, written }, done);
@@ -121,10 +122,10 @@ impl Node {
         self.process_enqueued();
     }
 
-    /// The term and commit index of a member that takes itself for the leader. Nothing confirms
-    /// that, so it may have been deposed. But if a later [`Node::propose_in_term`] is applied, or a
-    /// later [`Node::read_index`] succeeds within the term, the index covered every entry that any
-    /// member had applied before this call.
+    /// The term and commit index of a member that believes it is the leader. This is not confirmed,
+    /// so it may have been deposed. But if a later [`Node::propose_in_term`] is applied, or a later
+    /// [`Node::read_index`] succeeds within the term, the index covered every entry that any member
+    /// had applied before this call.
     pub fn leader_position(&self) -> Option<(Term, u64)> {
         let status = self.status();
         // Read second: the gauge is set before the status is published.
@@ -191,8 +192,9 @@ impl Node {
         self.parts.inboxes.core.process_enqueued();
     }
 
-    /// [`Node::propose`] of a write that has met a lock. It gets its turn when the lock is
-    /// released, before any transaction; after its timeout the answer is [`ProposeOutcome::HeldBy`].
+    /// [`Node::propose`] of a write that a lock has blocked. It is admitted when the lock is
+    /// released, before any transaction; after its timeout the answer is
+    /// [`ProposeOutcome::HeldBy`].
     pub fn propose_blocked(&self, command: Vec<u8>, write: BlockedWrite, done: ProposeDone) {
         let event = Event::ProposeBlocked {
             payload: Payload::from(command),
@@ -204,15 +206,14 @@ impl Node {
         }
     }
 
-    /// Whether transactions are open here, and writes should say what they write to.
+    /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub fn has_open_transactions(&self) -> bool {
         let gauge = &self.parts.gauges.has_open_transactions;
         gauge.load(Ordering::Relaxed)
     }
 
-    /// Opens a transaction, on the leader; `done` is called exactly once, when this member has
-    /// applied what the transaction is to read. To be ended by [`Node::propose_commit`] or
-    /// [`Node::end_transaction`].
+    /// Opens a transaction on the leader; `done` is called exactly once, when this member has
+    /// applied its read index. End it with [`Node::propose_commit`] or [`Node::end_transaction`].
     pub fn begin_transaction(&self, id: TransactionId, done: BeginDone) {
         let waiters = Arc::clone(&self.parts.waiters);
         let done = Box::new(
@@ -232,9 +233,9 @@ impl Node {
         }
     }
 
-    /// Keeps others from writing to documents until the transaction ends, if nobody has since
-    /// `read_index`: what the transaction reads. `None` if it has not read yet: then this member has
-    /// applied what others wrote before when it answers. `done` is called exactly once.
+    /// Locks documents until the transaction ends, unless they were written after `read_index`, the
+    /// index of its snapshot. If it has no snapshot yet (`None`), the answer waits until earlier
+    /// writes are applied. `done` is called exactly once.
     pub fn hold_documents(
         &self,
         id: TransactionId,
@@ -267,10 +268,10 @@ impl Node {
         })
     }
 
-    /// Proposes the end of a transaction: an encoded [`state_machine::Command::CommitTransaction`].
-    /// `done` is called exactly once. Whatever it hears but [`ProposeOutcome::Overloaded`],
-    /// [`ProposeOutcome::DiskFull`], [`ProposeOutcome::HeldBy`], [`ProposeOutcome::CheckAgain`] or
-    /// [`ProposeOutcome::Stopping`], the transaction is not open any more.
+    /// Proposes a transaction's commit: an encoded [`state_machine::Command::CommitTransaction`].
+    /// `done` is called exactly once. The transaction ends unless the outcome is
+    /// [`ProposeOutcome::Overloaded`], [`ProposeOutcome::DiskFull`], [`ProposeOutcome::HeldBy`],
+    /// [`ProposeOutcome::CheckAgain`] or [`ProposeOutcome::Stopping`].
     pub fn propose_commit(
         &self,
         id: TransactionId,
@@ -281,13 +282,12 @@ impl Node {
         self.propose_as(command, ProposalKind::Commit { id, condition }, done);
     }
 
-    /// Gives up a transaction that is open or has just been asked for.
+    /// Aborts a transaction that is open or still starting.
     pub fn end_transaction(&self, id: TransactionId) {
         self.parts.inboxes.core.push(Event::EndTransaction { id });
     }
 
-    /// How long to wait before proposing a command of so many bytes: the engine has more before it
-    /// than it should.
+    /// How long to wait before proposing a command of `bytes` bytes, because compaction is behind.
     pub fn write_delay(&self, bytes: usize, now: Instant) -> Duration {
         let runs = self.parts.reader.read().runs_waiting();
         self.parts.throttle.delay(bytes, runs, now)
@@ -314,9 +314,9 @@ impl Node {
         }
     }
 
-    /// What [`Node::read_index`] answers, where it is known at once: the applied index, where
-    /// nothing can have been committed elsewhere and all that was committed is applied. A lone node
-    /// need not wake its core for every read.
+    /// The result of [`Node::read_index`] if it is known at once: the applied index, when no other
+    /// member can commit and every committed entry is applied. A sole voter thus need not wake its
+    /// core for every read.
     pub fn read_index_alone(&self) -> Option<u64> {
         if !self.parts.board.latest().decides_alone() {
             return None;
@@ -345,8 +345,7 @@ impl Node {
         }
     }
 
-    /// Calls `done` once `index` is applied on this member, and [`Node::changes_after`] tells what it
-    /// has changed.
+    /// Calls `done` once `index` is applied on this member and visible to [`Node::changes_after`].
     pub fn wait_applied(&self, index: u64, done: ReadDone) {
         self.parts.waiters.wait(index, done);
     }
@@ -361,20 +360,20 @@ impl Node {
         self.parts.inboxes.core.push(event);
     }
 
-    /// The state machine's reading side. Ask again for every request: a snapshot from the leader
-    /// replaces it.
+    /// A reader of the state machine. Get a new one for every request, because installing a
+    /// snapshot replaces it.
     pub fn reader(&self) -> Reader {
         self.parts.reader.read().clone()
     }
 
-    /// What the entries after `index` have changed, up to about `bytes_max`, as
-    /// [`state_machine::ChangedEntry`] reads it.
+    /// The change records of the entries after `index`, up to about `bytes_max`, in the format that
+    /// [`state_machine::ChangedEntry`] reads.
     pub fn changes_after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError> {
         self.parts.history.after(index, bytes_max)
     }
 
-    /// An index from which [`Node::changes_after`] gives all that was planned at this time or
-    /// later, milliseconds since the epoch, and little that was planned before.
+    /// An index after which [`Node::changes_after`] returns all entries planned at `time_ms`
+    /// (milliseconds since the epoch) or later, and few earlier ones.
     pub fn changes_before(&self, time_ms: i64) -> u64 {
         self.parts.history.before(time_ms)
     }
@@ -410,12 +409,12 @@ impl Node {
         self.parts.history.abandon_backfill(since);
     }
 
-    /// Calls `listener` with each newly applied index, while [`Node::wake_listener`] asks for it.
+    /// Calls `listener` with each newly applied index, while [`Node::wake_listener`] enables it.
     pub fn on_applied(&self, listener: Listener) {
         self.parts.history.listen(listener);
     }
 
-    /// Whether somebody waits for changes.
+    /// Sets whether any reader is waiting for changes.
     pub fn wake_listener(&self, wanted: bool) {
         self.parts.history.wake_listener(wanted);
     }
@@ -437,14 +436,14 @@ impl Node {
         Duration::from_millis(gauge.load(Ordering::Relaxed))
     }
 
-    /// When the newest write was planned that is applied here, milliseconds since 1970; `None`
-    /// until one is known. While there are several members it is never older than some ten seconds
-    /// on one that has caught up.
+    /// The planning time of the newest applied write, in milliseconds since the epoch; `None` until
+    /// one is known. With several members, it is at most about ten seconds old on one that has
+    /// caught up.
     pub fn written_ms(&self) -> Option<i64> {
         self.parts.gauges.written_ms()
     }
 
-    /// What this member's log and engine count.
+    /// This member's WAL, engine, queue and replication metrics.
     pub fn metrics(&self) -> Metrics {
         Metrics {
             log: self.parts.gauges.log.read(),
@@ -456,7 +455,7 @@ impl Node {
         }
     }
 
-    /// How many bytes of a snapshot have come, while one is on its way in.
+    /// The bytes received of an incoming snapshot, if there is one.
     pub fn incoming_snapshot_bytes(&self) -> Option<u64> {
         (self.parts.incoming_bytes)()
     }
@@ -466,13 +465,13 @@ impl Node {
         self.parts.transfers.metrics()
     }
 
-    /// How the archive of this member stands; `None` when it keeps none.
+    /// The archiver's status; `None` if archiving is disabled.
     pub fn archive(&self) -> Option<ArchiveStatus> {
         let archive = self.parts.archive.as_ref()?;
         Some(archive.lock().clone())
     }
 
-    /// Where this member's bytes are. Lists its directory: not to be called where nothing may wait.
+    /// This member's disk usage. Blocks while it lists the data directory.
     pub fn space(&self) -> Space {
         (self.parts.files)().and_held(&self.reader())
     }
@@ -498,13 +497,13 @@ impl Node {
         self.parts.gauges.checksums.lock().status()
     }
 
-    /// Answers other processes' questions that come over the peer port; see [`Node::ask_peer`].
+    /// Sets the handler for requests on the peer port; see [`Node::ask_peer`].
     pub fn set_request_handler(&self, handler: RequestHandler) {
         *self.parts.requests.write() = Some(handler);
     }
 
-    /// Asks the member listening at `peer` a question of `kind`; blocks up to `timeout` for each
-    /// step of the connection.
+    /// Sends a request of `kind` to the member at `peer`; blocks up to `timeout` for each step of
+    /// the connection.
     pub fn ask_peer(
         &self,
         peer: &str,
@@ -522,12 +521,12 @@ impl Node {
         .map_err(|error| error.to_string())
     }
 
-    /// Hands leadership to the most caught-up voter, if this member leads and there is one.
+    /// Transfers leadership to the most caught-up voter, if this member leads and there is one.
     pub fn transfer_leadership(&self) {
         self.transfer_leadership_to(None);
     }
 
-    /// Hands leadership to this voter, or to the best one, if this member leads.
+    /// Transfers leadership to this voter, or to the best one, if this member leads.
     pub fn transfer_leadership_to(&self, to: Option<NodeId>) {
         self.parts
             .inboxes
@@ -535,8 +534,8 @@ impl Node {
             .push(Event::TransferLeadership { to });
     }
 
-    /// Changes who is a member; `done` is called exactly once, when the change is applied here or
-    /// known to have failed. To ask again for a change that was made is safe: it is refused.
+    /// Changes the membership; `done` is called exactly once, when the change is applied here or
+    /// known to have failed. Retrying a completed change is safe: it is rejected.
     pub fn change_membership(&self, change: MembershipChange, done: MembershipDone) {
         let event = Event::ChangeMembership { change, done };
         if let Err(Event::ChangeMembership { done, .. }) = self.parts.inboxes.core.offer(event) {
@@ -547,8 +546,8 @@ impl Node {
         }
     }
 
-    /// Stops cleanly: hands leadership over first, works off what is committed, flushes. Returns
-    /// when it has ended.
+    /// Shuts down cleanly: transfers leadership, applies the committed entries and flushes. Returns
+    /// when the node has exited.
     pub fn stop(&self) -> ExitReason {
         let voters = self.status().membership.voters.len();
         if self.status().role == RoleName::Leader && voters > 1 {
@@ -562,7 +561,7 @@ impl Node {
         self.wait()
     }
 
-    /// Blocks until the node has ended, and says why.
+    /// Blocks until the node has exited, and returns the reason.
     pub fn wait(&self) -> ExitReason {
         let reason = self.parts.exit.wait();
         self.parts.peers.stop();
@@ -591,7 +590,7 @@ impl Node {
         receiver.recv_timeout(timeout).is_ok()
     }
 
-    /// Why the node ended, once it has.
+    /// The exit reason, once the node has exited.
     pub fn exit_reason(&self) -> Option<ExitReason> {
         self.parts.exit.known()
     }

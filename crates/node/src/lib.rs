@@ -1,20 +1,19 @@
-//! One replica: consensus, log, state machine and transport joined.
+//! One replica: connects consensus, the WAL, the state machine and the peer transport.
 //!
-//! Promises: a write is answered only when a majority has it on disk and this member has applied
-//! it; a read index is given only after a majority confirmed the leader; after any failure of this
-//! machine's storage nothing is answered any more and [`Node::wait`] says why.
+//! Guarantees: a write is acknowledged only when a majority has it on disk and this member has
+//! applied it. A read index is returned only after a majority has confirmed the leader. After any
+//! local storage fault the node answers no more requests, and [`Node::wait`] returns the reason.
 //!
-//! Shape: five threads, each with an inbox it drains whole. The core thread steps consensus and
-//! touches no disk; the log thread appends and syncs; the apply thread runs the state machine; the
-//! background thread does what may take long; the segments thread makes files of the log ready, so
-//! that the log thread waits for nothing but its own syncs. Beside them, helpers look up what
-//! entries will need that wait to be applied, while applying is seen to wait for a disk
-//! (`prefetch`). Each thread's work is a plain function of its inbox (`core_worker`, `log_worker`,
-//! `apply_worker`, `background`); `parts` builds them, `threads` is the only place that knows
-//! threads exist, and [`SteppedNode`] offers the same workers to a caller who steps them.
-//! [`EmbeddedNode`] runs them inside an application, without a network.
+//! There are five threads, each of which drains its inbox in batches. The core thread steps
+//! consensus and does no disk I/O; the log thread appends and syncs; the apply thread runs the
+//! state machine; the background thread runs slow tasks; the segments thread preallocates WAL
+//! files, so that the log thread waits only for its own syncs. While apply is reading from disk,
+//! helper threads prefetch the keys of queued entries (`prefetch`). Each thread's work is a plain
+//! function of its inbox (`core_worker`, `log_worker`, `apply_worker`, `background`). `parts`
+//! builds the workers, only `threads` runs them on threads, and [`SteppedNode`] lets a caller step
+//! them instead. [`EmbeddedNode`] runs them inside an application, without a network.
 //!
-//! Not in here: MongoDB, HTTP, operating-system calls (they are `platform`'s), test hooks.
+//! This crate has no MongoDB, HTTP, operating-system calls (see `platform`) or test hooks.
 #![forbid(unsafe_code)]
 
 mod archive;

@@ -1,13 +1,13 @@
-//! One member's archiving: a thread that reads what is applied from the log and appends it to files
-//! in the archive, a block and a sync about every second.
+//! WAL archiving: a thread that reads applied entries from the WAL and appends them to archive
+//! files, with one block and one sync about every second.
 //!
-//! Promises: nothing but committed entries, in order; what counts as archived is synced; after a
-//! restart it goes on where it was. It never holds anything up: if the archive cannot be written it
-//! says so and tries again, and the log waits for it within the bounds that slow followers have.
-//! What left the log before it was archived is missing, and it says so.
+//! Guarantees: only committed entries are archived, in order; an entry counts as archived only once
+//! it is synced; archiving resumes after a restart. It never blocks writes: a failure is logged and
+//! retried, and the WAL is retained for it up to a size limit. Entries that left the WAL before
+//! they were archived are reported as a gap.
 //!
-//! A file is written by one run of one member, up to a length; an unfinished block at its end means
-//! nothing.
+//! Each file is written by one run of one member, up to a size limit. An incomplete block at its
+//! end is ignored.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,32 +32,32 @@ use crate::monitoring::status::Gauges;
 use crate::workers::core_worker::Exit;
 use crate::workers::mailbox::Mailbox;
 
-/// Between two blocks while little is written: so much the archive may lack.
+/// The interval between blocks under light load, and so the archive's lag.
 const PERIOD: Duration = Duration::from_secs(1);
-/// Between two attempts to write an archive that cannot be written.
+/// The retry interval after a failure.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 /// Bytes of entries read from the log for one block.
 const BLOCK_BYTES: usize = 1 << 20;
-/// A file that has come to this is followed by another.
+/// The size at which a new file is started.
 const FILE_BYTES: u64 = 64 << 20;
-/// The archive yields to what answers clients.
+/// Archiving yields the CPU to the threads that serve clients.
 const NICENESS: i32 = 10;
 
-/// How the archive of a member stands.
+/// The status of a member's archiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveStatus {
-    /// The cluster's directory in it.
+    /// The cluster's subdirectory of the archive.
     pub directory: PathBuf,
-    /// Everything up to this log index that this member ever had to archive is in it, gaps aside.
+    /// The last log index that this member has archived, apart from gaps.
     pub archived_index: u64,
-    /// Why it cannot be written.
+    /// The error, while archiving fails.
     pub failing: Option<String>,
     /// The last range of entries that left the log before they were archived here.
     pub gap: Option<(u64, u64)>,
 }
 
 impl ArchiveStatus {
-    /// What an operator has to know, in a sentence.
+    /// The current failure or gap, as a message for operators.
     pub fn trouble(&self) -> Option<String> {
         let gap = self
             .gap
@@ -66,7 +66,7 @@ impl ArchiveStatus {
     }
 }
 
-/// What an archiver works with.
+/// An archiver's dependencies.
 pub(crate) struct ArchiverParts<D, C> {
     pub disk: D,
     pub clock: C,
@@ -75,7 +75,7 @@ pub(crate) struct ArchiverParts<D, C> {
     pub core: Arc<Mailbox<Event>>,
     pub exit: Arc<Exit>,
     pub notices: Notices,
-    /// What `--archive-dir` names.
+    /// The value of `--archive-dir`.
     pub directory: PathBuf,
     pub cluster_id: [u8; 16],
     pub member: u64,
@@ -88,8 +88,8 @@ pub(crate) struct Archiver<D: Disk, C> {
     status: Arc<Mutex<ArchiveStatus>>,
     /// The next entry to archive; `None` until it is known where an earlier run ended.
     next: Option<u64>,
-    /// Whether this member has archived anything, in this run or an earlier one: only then can
-    /// something be missing.
+    /// Whether this member has archived anything, in this run or an earlier one. Only then can
+    /// there be a gap.
     begun: bool,
     file: Option<OpenFile<D::File>>,
 }
@@ -118,14 +118,14 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         }
     }
 
-    /// Kept up to date.
+    /// The shared status, which the archiver keeps up to date.
     pub fn status(&self) -> Arc<Mutex<ArchiveStatus>> {
         self.status.clone()
     }
 
-    /// Archives until the node ends, and then what is left.
+    /// Archives until the node exits, and then archives the remaining entries.
     pub fn run(mut self) {
-        // Without the permission it works all the same.
+        // Best effort: archiving also works at normal priority.
         let _ = platform::lower_thread_priority(NICENESS);
         let mut ended = false;
         loop {
@@ -141,14 +141,14 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         }
     }
 
-    /// Archives the next block, if there is anything for one. An error stands in the status and was
-    /// told.
+    /// Archives the next block, if there are new entries. An error is also stored in the status and
+    /// logged.
     pub fn step(&mut self) -> Result<bool, String> {
         let outcome = self.try_step();
         let mut status = self.status.lock();
         match &outcome {
             Err(what) => {
-                // Said once, however often it is tried.
+                // Log only the first of consecutive failures.
                 if status.failing.replace(what.clone()).is_none() {
                     let said = format!(
                         "WAL archiving failed: {what}. Retrying; writes continue, and the WAL is \
@@ -197,7 +197,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         let mut records = read.map_err(|error| error.to_string())?;
         records.retain(|record| record.index <= applied);
         let Some(last) = records.last().map(|record| record.index) else {
-            // It left the log between the two looks.
+            // The WAL was truncated since the bounds were read.
             return Ok(false);
         };
         let now = self.parts.clock.wall_ms();
@@ -246,7 +246,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         while let Some(first) = firsts.pop() {
             let path = self.directory.join(file_name(first, self.parts.member));
             let Some((last, term)) = self.end_of(&path)? else {
-                // Begun, and nothing in it.
+                // The file has no complete block.
                 continue;
             };
             self.refuse_other_history(last, term, applied)?;
@@ -301,13 +301,14 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         }
     }
 
-    /// A log that was cut by an operator goes on with other entries under the same indexes.
+    /// Fails if disaster recovery has truncated the WAL, whose indexes then hold other entries than
+    /// the archive's.
     fn refuse_other_history(&self, last: u64, term: u64, applied: u64) -> Result<(), String> {
         let read = self.parts.log.read(GROUP.0, last, 1);
         let records = read.map_err(|error| error.to_string())?;
         let other = match records.first() {
             Some(record) => term_of(&record.payload) != Ok(term),
-            // In front of the log, or beyond all there is.
+            // The index is before the WAL's start or after its end.
             None => {
                 last > applied
                     && self
@@ -349,7 +350,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         let disk = &self.parts.disk;
         let path = self.directory.join(file_name(first, self.parts.member));
         let io = |error| failed("begin", &path, &error);
-        // One of that name holds nothing that counts as archived.
+        // An existing file of that name holds nothing that counts as archived.
         if disk.exists(&path).map_err(io)? {
             disk.remove_file(&path).map_err(io)?;
         }
@@ -374,7 +375,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
     }
 }
 
-/// The entry with its own time, or with the time it is archived at.
+/// Stamps the entry with its planning time, or else with the time of archiving.
 fn stamped(record: RecoveredEntry, now_ms: i64) -> ArchivedEntry {
     let body = record.payload.get(HEADER_BYTES..).unwrap_or_default();
     let own = crate::directory::entry_codec::is_command(&record.payload)

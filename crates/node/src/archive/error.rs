@@ -1,40 +1,40 @@
-//! Why an archive does not give what was asked of it.
+//! Errors in reading an archive.
 
 use std::path::PathBuf;
 
-/// What is missing or wrong. Times are written as milliseconds since 1970; whoever shows them may
-/// do better.
+/// An archive is unreadable or lacks the requested entries. Times are in milliseconds since the
+/// epoch; callers may format them.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// The directory or a file in it cannot be read.
     #[error("cannot read {path}: {source}")]
     Io {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// From the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Nothing of the backup's cluster is there.
+    /// The directory has no archive of the backup's cluster.
     #[error("{path} contains no archive of the backup's cluster {cluster}")]
     NoArchive {
-        /// Where it was looked for.
+        /// The directory that was searched.
         path: PathBuf,
         /// The cluster, in hexadecimal digits.
         cluster: String,
     },
-    /// Written by a newer program.
+    /// Written by a newer release.
     #[error(
         "{path} has archive format {found}, but this version supports up to {reads}; use a newer cstore"
     )]
     Newer {
         /// The file.
         path: PathBuf,
-        /// What it says.
+        /// The file's format version.
         found: u32,
-        /// The newest that is read here.
+        /// The newest supported version.
         reads: u32,
     },
-    /// Entries are missing between what is there.
+    /// The archive has a gap.
     #[error("the archive is missing entries {from} to {to}{notes}; restore up to entry {}, or add the \
      missing files from another member's archive", .from - 1)]
     Gap {
@@ -42,33 +42,33 @@ pub enum ArchiveError {
         from: u64,
         /// The last missing index.
         to: u64,
-        /// Damaged files that may have held them.
+        /// Corrupt files that may have held them.
         notes: String,
     },
-    /// The archive ends before the index asked for.
+    /// The archive ends before the requested index.
     #[error("the archive ends at entry {last}: entries {} to {asked} are missing{notes}", .last + 1)]
     Ends {
         /// The last entry of backup and archive.
         last: u64,
-        /// The index asked for.
+        /// The requested index.
         asked: u64,
-        /// Damaged files that may have held them.
+        /// Corrupt files that may have held the missing entries.
         notes: String,
     },
-    /// The index asked for is in the backup already.
+    /// The requested index is before the backup's.
     #[error(
         "the backup was taken at entry {backup}, after the requested entry {asked}: use an older backup"
     )]
     IndexBeforeBackup {
-        /// The index asked for.
+        /// The requested index.
         asked: u64,
-        /// The backup's.
+        /// The backup's index.
         backup: u64,
     },
-    /// The time asked for is before the backup.
+    /// The requested time is before the backup.
     #[error("the backup was taken {} ms after the requested time: use an older backup", .taken_ms.abs_diff(*asked_ms))]
     BeforeBackup {
-        /// The time asked for.
+        /// The requested time.
         asked_ms: i64,
         /// When the backup was taken.
         taken_ms: i64,

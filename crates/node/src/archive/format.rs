@@ -1,5 +1,5 @@
-//! Archive files as bytes: a head, then blocks of entries, each block checked by itself and
-//! compressed where that pays.
+//! The archive file format: a header, then blocks of entries. Each block has its own checksum, and
+//! is compressed if that saves enough space.
 
 use crate::config::POSITION_MAX;
 use crate::directory::entry_codec::CodecError;
@@ -24,7 +24,7 @@ const STORED_AT: usize = PLAIN_AT + 4;
 const BODY_CHECKSUM_AT: usize = STORED_AT + 4;
 const FLAGS_AT: usize = BODY_CHECKSUM_AT + 4;
 const COMPRESSED: u8 = 1;
-/// Longest body: what is read at once, and the largest entry the log takes.
+/// The largest body: one read batch plus the largest WAL entry.
 const BODY_BYTES_MAX: usize = 128 << 20;
 /// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
 const LZ4_EXPANSION_MAX: u64 = 255;
@@ -36,7 +36,7 @@ const ENTRY_HEAD_BYTES: usize = 8 + 1 + 4;
 
 const ENDING: &str = ".archive";
 
-/// Whose file it is, and where it begins.
+/// The header of an archive file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct FileHead {
     pub cluster_id: [u8; 16],
@@ -46,7 +46,7 @@ pub(super) struct FileHead {
     pub created_ms: i64,
 }
 
-/// What a file's head turned out to be.
+/// The result of decoding a file header.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FoundHead {
     Ours(FileHead),
@@ -103,15 +103,15 @@ fn head_checksum(bytes: &[u8; HEAD_BYTES]) -> u32 {
 /// An archived entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedEntry {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the epoch.
     pub time_ms: i64,
-    /// Whether that is the command's own time; otherwise it was made then or before.
+    /// Whether that is the command's planning time; otherwise it is an upper bound.
     pub own_time: bool,
-    /// As in the log's record.
+    /// The payload of the WAL record.
     pub payload: Vec<u8>,
 }
 
-/// A block's head.
+/// A block header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlockHead {
     pub first: u64,
@@ -123,7 +123,7 @@ pub(super) struct BlockHead {
 }
 
 impl BlockHead {
-    /// `None` for bytes that are no head of a block.
+    /// `None` if the bytes are not a valid block header.
     pub(super) fn decode(bytes: &[u8; BLOCK_HEAD_BYTES]) -> Option<BlockHead> {
         let sound = bytes[..4] == BLOCK_MAGIC[..]
             && crc32c::crc32c(&bytes[BLOCK_FIRST_AT..]) == u32_at(bytes, BLOCK_CHECKSUM_AT);
@@ -142,7 +142,7 @@ impl BlockHead {
         (sound && bounded).then_some(head)
     }
 
-    /// The entries of a body; `None` if it is not the one that was written.
+    /// Decodes the entries of a body; `None` if it is corrupt.
     pub(super) fn open(&self, stored: &[u8]) -> Option<Vec<ArchivedEntry>> {
         if crc32c::crc32c(stored) != self.body_checksum {
             return None;

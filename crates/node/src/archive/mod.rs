@@ -1,13 +1,13 @@
-//! The archive: a copy of the committed log in a directory of the operator's, from which a restore
-//! replays what came after a backup, up to an index or a time (bytes: `docs/file_format.md`).
+//! The WAL archive: a copy of the committed log in a directory that the operator chooses. A restore
+//! replays it from a backup up to an index or a time (format: `docs/file_format.md`).
 //!
-//! Each member archives what it has applied, by itself: archives of several members overlap and may
-//! lie in one directory. Entries are told apart by cluster and index, and are the same on every
-//! member.
+//! Each member independently archives the entries that it has applied, so the archives of several
+//! members overlap and may share a directory. An entry is identified by cluster and index, and is
+//! the same on every member.
 //!
-//! *Time.* A write carries the time at which it was planned; it is kept beside the entry. Beside
-//! any other entry stands the wall clock of the member that archived it: at the latest then it was
-//! made, and at the latest when the next write was.
+//! *Time.* A write is stored with its planning time. Any other entry is stored with the wall clock
+//! of the archiving member. That is an upper bound on when it was created, as is the time of the
+//! next write.
 
 mod archiver;
 mod error;

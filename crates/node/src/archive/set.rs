@@ -1,8 +1,8 @@
-//! An archive being read: all files of one cluster in a directory, of whichever members, as one
-//! sequence of entries.
+//! Reads an archive: all files of one cluster in a directory, from any member, as one sequence of
+//! entries.
 //!
-//! Where files overlap, any that is whole serves. What cannot be read counts as missing, and is
-//! named when nobody else has it.
+//! Where files overlap, any intact copy is used. An unreadable block counts as missing, and is
+//! reported if no other file has its entries.
 
 use std::path::{Path, PathBuf};
 
@@ -15,57 +15,56 @@ use super::format::{
 };
 use crate::directory::identity::hex;
 
-/// Up to where the archive is to be replayed.
+/// The recovery target of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Until {
-    /// As far as it goes.
+    /// The end of the archive.
     End,
-    /// To this log index, which is the last one in.
+    /// This log index, inclusive.
     Index(u64),
-    /// To this time, milliseconds since 1970: everything before the first entry that was made
-    /// later.
+    /// This time, in milliseconds since the epoch: replay stops before the first later entry.
     Time(i64),
 }
 
-/// What a replay will do.
+/// The extent of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// The last entry to apply; the backup's own if none is.
+    /// The last entry to apply; the backup's index if there is none.
     pub last: u64,
-    /// When it was made, if it is in the archive.
+    /// That entry's time, if it is in the archive.
     pub last_ms: Option<i64>,
-    /// A time was asked for, and no later entry is known: the archive may end before it.
+    /// The target is a time, and no later entry is known: the archive may end before it.
     pub ends_before_time: bool,
 }
 
-/// Where a block stands.
+/// The location of a block.
 #[derive(Debug, Clone)]
 struct Block {
     head: BlockHead,
     file: usize,
-    /// Of the body.
+    /// The file offset of the body.
     offset: u64,
 }
 
-/// The archive of one cluster, from after a backup on.
+/// The part of one cluster's archive that follows a backup.
 pub struct Archive<D> {
     disk: D,
-    /// The backup's index: earlier entries are of no interest.
+    /// The backup's index; earlier entries are ignored.
     backup: u64,
     files: Vec<PathBuf>,
     /// In order of their first entry.
     blocks: Vec<Block>,
-    /// Of the blocks up to each, the one that reaches furthest.
+    /// For each position in `blocks`, the block up to there with the highest last index.
     reach: Vec<usize>,
-    /// What could not be read.
+    /// Descriptions of unreadable files and blocks.
     notes: Vec<String>,
     /// The block read last.
     open: Option<(BlockHead, Vec<ArchivedEntry>)>,
 }
 
 impl<D: Disk> Archive<D> {
-    /// Finds what there is of `cluster_id` after entry `backup`. `directory` is what
-    /// `--archive-dir` was given, or the cluster's directory within it.
+    /// Indexes the entries of `cluster_id` after entry `backup`. `directory` is the value of
+    /// `--archive-dir`, or the cluster's subdirectory of it.
     pub fn open(
         disk: D,
         directory: &Path,
@@ -100,7 +99,7 @@ impl<D: Disk> Archive<D> {
         let mut found = false;
         for (at, (member, first, name)) in named.iter().enumerate() {
             let next = named.get(at + 1).filter(|(of, ..)| of == member);
-            // All of it is in the backup.
+            // All entries of this file are in the backup.
             let old = next.is_some_and(|(_, next, _)| *next <= backup + 1 && next > first);
             found |= archive.add_file(&place.join(name), &cluster_id, old)?;
         }
@@ -115,7 +114,7 @@ impl<D: Disk> Archive<D> {
         Ok(archive)
     }
 
-    /// Notes the blocks of a file; whether it is of the cluster.
+    /// Indexes the blocks of a file, and returns whether it belongs to the cluster.
     fn add_file(
         &mut self,
         path: &Path,
@@ -141,7 +140,7 @@ impl<D: Disk> Archive<D> {
                 });
             }
             FoundHead::Unreadable => {
-                // A member that ended as it began the file has written nothing else.
+                // A short header is no corruption: the member exited while creating the file.
                 if read == HEAD_BYTES {
                     let note = format!("{} has a corrupt header", path.display());
                     self.notes.push(note);
@@ -180,7 +179,7 @@ impl<D: Disk> Archive<D> {
         Ok(true)
     }
 
-    /// The last entry that leads on from the backup without a gap that more entries follow.
+    /// Resolves `until` to the last entry to replay. Fails if there is a gap before it.
     pub fn plan(&mut self, until: Until) -> Result<Plan, ArchiveError> {
         match until {
             Until::Index(asked) if asked < self.backup => Err(ArchiveError::IndexBeforeBackup {
@@ -221,8 +220,8 @@ impl<D: Disk> Archive<D> {
         })
     }
 
-    /// An entry without a time of its own was made no later than the write that follows it: so it
-    /// is in when that is.
+    /// An entry without a planning time was created no later than the next write, so it is included
+    /// if that write is.
     fn plan_to_time(&mut self, asked: i64) -> Result<Plan, ArchiveError> {
         let mut plan = Plan {
             last: self.backup,
@@ -240,7 +239,7 @@ impl<D: Disk> Archive<D> {
                     plan.ends_before_time = false;
                     return Ok(plan);
                 } else {
-                    // Perhaps later: what follows decides.
+                    // This time is only an upper bound, so the following entries decide.
                     plan.ends_before_time = false;
                 }
             }
@@ -262,8 +261,8 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// A whole block that holds `index`; `None` if the archive ends before it. A gap that entries
-    /// follow is an error.
+    /// An intact block that holds `index`; `None` if the archive ends before it. A gap with later
+    /// entries is an error.
     fn block_at(
         &mut self,
         index: u64,

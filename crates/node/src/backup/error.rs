@@ -1,8 +1,8 @@
-//! Why a backup cannot be written or read.
+//! Errors in writing or reading a backup.
 
 use state_machine::ImportError;
 
-/// What is wrong with a backup, and where in the file.
+/// A backup error, with its location in the file.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// Reading failed.
@@ -10,7 +10,7 @@ pub enum BackupError {
     Read {
         /// Bytes read so far.
         offset: u64,
-        /// From the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// Writing failed.
@@ -18,41 +18,41 @@ pub enum BackupError {
     Write {
         /// Bytes written so far.
         offset: u64,
-        /// From the system.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// Another kind of file.
+    /// The magic number is wrong.
     #[error("not a backup file (wrong magic number)")]
     NotABackup,
-    /// Written by a newer program.
+    /// Written by a newer release.
     #[error(
         "the file has format {found}, but this version supports up to {reads}; use a newer cstore"
     )]
     Newer {
-        /// What it says.
+        /// The file's format version.
         found: String,
-        /// The newest that is read here.
+        /// The newest supported version.
         reads: String,
     },
-    /// The bytes are not those that were written.
+    /// The file is corrupt.
     #[error("the file is corrupt in {place} at offset {offset}: {what}")]
     Damaged {
-        /// Head, the number of a chunk, or trailer.
+        /// The header, a chunk's number, or the trailer.
         place: String,
-        /// Where that begins.
+        /// The offset of that part.
         offset: u64,
-        /// What does not fit.
+        /// The mismatch.
         what: String,
     },
-    /// It ends early.
+    /// The file is truncated.
     #[error("the file is truncated at offset {offset}, in {place}")]
     CutOff {
-        /// Head, the number of a chunk, or trailer.
+        /// The header, a chunk's number, or the trailer.
         place: String,
-        /// Its length.
+        /// The file's length.
         offset: u64,
     },
-    /// The stream of a state is not one.
+    /// The chunks are not a valid snapshot stream.
     #[error(transparent)]
     Stream(#[from] ImportError),
 }

@@ -1,4 +1,4 @@
-//! Head and trailer of a backup as bytes. The chunks between them are `state_machine`'s.
+//! The format of a backup's header and trailer. `state_machine` defines the chunks between them.
 
 use state_machine::{CHUNK_VERSION, CollectionCounts, CollectionSummary, Namespace};
 
@@ -22,12 +22,12 @@ const NAME_CHECKSUM_AT: usize = NAME_LENGTH_AT + 2;
 pub(super) const TRAILER_MAGIC: &[u8; 8] = b"CSTOREBE";
 /// Magic, length of the body, checksum.
 pub(super) const TRAILER_HEAD_BYTES: usize = 16;
-/// Far above what the names of all collections take.
+/// Far more than the names of all collections need.
 pub(super) const TRAILER_BYTES_MAX: u32 = 256 << 20;
 /// Chunks, their bytes, collections.
 const TRAILER_FIXED_BYTES: usize = 8 + 8 + 4;
 
-/// What a backup is of.
+/// The header of a backup: its cluster and log position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHead {
     /// The cluster it was taken from.
@@ -36,17 +36,17 @@ pub struct BackupHead {
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// The member's wall clock when it was taken, milliseconds since 1970.
+    /// The member's wall clock when it was taken, in milliseconds since the epoch.
     pub taken_ms: i64,
     /// The name by which drivers know the cluster. A backup without it has version 1, which
     /// earlier releases can restore.
     pub replica_set: Option<String>,
 }
 
-/// What a whole backup holds.
+/// The totals and collection hashes of a complete backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// Chunks.
+    /// The number of chunks.
     pub chunks: u64,
     /// Bytes of the chunks as stored.
     pub chunk_bytes: u64,
@@ -94,13 +94,13 @@ impl BackupHead {
         u16::from_le_bytes([head[NAME_LENGTH_AT], head[NAME_LENGTH_AT + 1]]).into()
     }
 
-    /// `None` for a name that is not what was written.
+    /// `None` if the name is corrupt.
     pub(super) fn decode_name(head: &[u8; HEAD_BYTES], name: Vec<u8>) -> Option<String> {
         let is_intact = crc32c::crc32c(&name) == u32_at(head, NAME_CHECKSUM_AT);
         String::from_utf8(name).ok().filter(|_| is_intact)
     }
 
-    /// Leaves out the name.
+    /// Decodes the fixed header, without the replica set name.
     pub(super) fn decode(bytes: &[u8; HEAD_BYTES]) -> Result<BackupHead, BackupError> {
         if bytes[..8] != MAGIC[..] {
             return Err(BackupError::NotABackup);
@@ -139,7 +139,7 @@ fn head_checksum(bytes: &[u8; HEAD_BYTES]) -> u32 {
 }
 
 impl BackupSummary {
-    /// The whole trailer.
+    /// Encodes the whole trailer.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
         body.extend_from_slice(&self.chunks.to_le_bytes());
@@ -165,14 +165,14 @@ impl BackupSummary {
         trailer
     }
 
-    /// How long the body is that follows this head of a trailer; `None` if it is not one.
+    /// The length of the body that follows a trailer's header; `None` if that header is invalid.
     pub(super) fn body_bytes(head: &[u8; TRAILER_HEAD_BYTES]) -> Option<usize> {
         let length = u32_at(head, 8);
         let sound = head[..8] == TRAILER_MAGIC[..] && length <= TRAILER_BYTES_MAX;
         sound.then_some(length as usize)
     }
 
-    /// `None` for bytes that are not what was written.
+    /// `None` if the trailer is corrupt.
     pub(super) fn decode(head: &[u8; TRAILER_HEAD_BYTES], body: &[u8]) -> Option<BackupSummary> {
         let checksum = crc32c::crc32c_append(crc32c::crc32c(&head[..12]), body);
         if checksum != u32_at(head, 12) || body.len() < TRAILER_FIXED_BYTES {

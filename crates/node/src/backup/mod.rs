@@ -1,10 +1,10 @@
-//! A backup: the state of a cluster as of one log index, in one file (bytes:
+//! A backup: the state of a cluster as of one log index, in one file (format:
 //! `docs/file_format.md`).
 //!
-//! The file is the stream that a member is sent ([`state_machine::Export`], without the membership)
-//! between a head that names cluster, index and term, and a trailer with totals and the hash of
-//! every collection. It is written and read in one pass, so it may come through a pipe. Every byte
-//! is covered by a checksum; a file that ends early has no trailer.
+//! The file is a snapshot stream ([`state_machine::Export`], without the membership) between a
+//! header with the cluster, index and term, and a trailer with totals and the hash of every
+//! collection. It is written and read in one pass, so it can go through a pipe. Every byte is
+//! covered by a checksum; a truncated file has no trailer.
 
 mod error;
 mod format;

@@ -1,5 +1,5 @@
-//! Reads a backup in one pass. Whoever has read it to its end has verified it: every chunk, their
-//! order, the totals, the hash of every collection, and that nothing follows.
+//! Reads a backup in one pass. Reading it to the end verifies every chunk, their order, the totals,
+//! the hash of every collection, and that no data follows.
 
 use std::io::{ErrorKind, Read};
 
@@ -20,7 +20,7 @@ pub struct BackupReader<R> {
 }
 
 impl<R: Read> BackupReader<R> {
-    /// Reads the head.
+    /// Reads the header.
     pub fn open(input: R) -> Result<Self, BackupError> {
         let head = BackupHead {
             cluster_id: [0; 16],
@@ -65,7 +65,7 @@ impl<R: Read> BackupReader<R> {
         Ok(reader)
     }
 
-    /// What it is of.
+    /// The backup's header.
     pub fn head(&self) -> &BackupHead {
         &self.head
     }
@@ -80,8 +80,8 @@ impl<R: Read> BackupReader<R> {
         self.offset
     }
 
-    /// The next chunk, verified; `None` after the last one: then [`BackupReader::finish`] is to be
-    /// called.
+    /// The next chunk, verified; `None` after the last one, when the caller must call
+    /// [`BackupReader::finish`].
     pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, BackupError> {
         if self.survey.is_whole() {
             return Ok(None);
@@ -112,7 +112,7 @@ impl<R: Read> BackupReader<R> {
             return Err(self.cut_off(place));
         }
         self.survey.chunk(&chunk).map_err(|error| match error {
-            // Not damage: it cannot be read here.
+            // An unsupported version is not corruption.
             ImportError::Damaged(state_machine::DecodeError::Version(_)) => error.into(),
             error => damaged(error.to_string()),
         })?;
@@ -122,7 +122,7 @@ impl<R: Read> BackupReader<R> {
         Ok(Some(&self.chunk))
     }
 
-    /// Reads the trailer, after the last chunk, and compares it with what came.
+    /// Reads the trailer after the last chunk, and compares it with the chunks that were read.
     pub fn finish(mut self) -> Result<BackupSummary, BackupError> {
         let (place, start) = ("the trailer".to_owned(), self.offset);
         let damaged = |what: &str| BackupError::Damaged {

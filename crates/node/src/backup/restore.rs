@@ -1,9 +1,9 @@
-//! A new cluster of one member from a backup, and what of an archived log is to follow it.
+//! Restores a backup, and optionally the archived WAL after it, as a new single-member cluster.
 //!
-//! The directory must be empty. While the restore is under way a file `restoring` stands in it, by
-//! which a start refuses it; the identity, of a new cluster, is written last. Nothing is written
-//! before the archive is known to hold what was asked for. After a failure what was made is removed
-//! again.
+//! The directory must be empty. During the restore it contains the marker file `restoring`, which
+//! makes startup refuse it; the new cluster's identity is written last. Nothing is written until
+//! the archive is known to hold the requested entries. After a failure, the created files are
+//! removed.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -34,45 +34,45 @@ use crate::startup::new_history::first_term;
 use crate::startup::recovery::{engine_root, log_dir, start_of};
 use crate::startup::start::{random_id, take_directory};
 
-/// Stands in a directory while it is being restored.
+/// The marker file of a restore in progress.
 pub(crate) const RESTORING: &str = "restoring";
 /// Verified chunks that wait for the thread that writes the tables.
 const QUEUED_CHUNKS_MAX: usize = 4;
 
-/// Why there is no new cluster.
+/// A failed restore.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The backup cannot be read, or is damaged.
+    /// The backup is unreadable or corrupt.
     #[error("the backup: {0}")]
     Backup(#[from] BackupError),
-    /// The archive does not hold what was asked for.
+    /// The archive is unreadable or lacks the requested entries.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
-    /// There is something in the directory already.
+    /// The data directory is not empty.
     #[error(
         "{path} is not empty (found {found:?}): a restore never overwrites data; use another --data-dir"
     )]
     NotEmpty {
         /// The data directory.
         path: PathBuf,
-        /// Something in it.
+        /// One of its entries.
         found: String,
     },
-    /// What stands in the new engine is not what the backup says.
+    /// A restored collection's hash differs from the backup's.
     #[error(
         "the hash of {namespace} after the restore differs from the backup: this machine's disk \
          or memory may be failing"
     )]
     OtherContent {
-        /// Which collection.
+        /// The collection.
         namespace: String,
     },
-    /// An archived entry cannot be applied by this program.
+    /// This release cannot apply an archived entry.
     #[error("archived entry {index}: {what}")]
     Entry {
         /// Its log index.
         index: u64,
-        /// What is wrong.
+        /// The problem.
         what: String,
     },
     /// The directory could not be written.
@@ -81,39 +81,39 @@ pub enum RestoreError {
     /// The new engine could not be written.
     #[error(transparent)]
     Engine(#[from] StorageFault),
-    /// The new log could not be written.
+    /// The new WAL could not be written.
     #[error(transparent)]
     Log(#[from] WalError),
 }
 
-/// What was made.
+/// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
     /// The new cluster.
     pub cluster_id: [u8; 16],
-    /// What the backup held.
+    /// The backup's contents.
     pub summary: BackupSummary,
     /// The last log entry in the new state.
     pub index: u64,
-    /// Entries that were replayed from the archive, and when the last of them was made.
+    /// The number of entries replayed from the archive.
     pub replayed: u64,
-    /// When the last entry was made, milliseconds since 1970, if it came from the archive.
+    /// The last entry's time in milliseconds since the epoch, if it came from the archive.
     pub last_ms: Option<i64>,
-    /// Set when a time was asked for and the archive ends before it.
+    /// Set if the target was a time and the archive ends before it.
     pub ends_before_time: bool,
 }
 
-/// How far a restore is.
+/// The progress of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreStep {
-    /// Reading the backup: so far.
+    /// Reading the backup.
     Reading {
-        /// Of the file.
+        /// Bytes read so far.
         bytes: u64,
-        /// In it.
+        /// Documents read so far.
         documents: u64,
     },
-    /// Comparing what was written with the backup.
+    /// Comparing the restored data with the backup.
     Comparing {
         /// Bytes of documents so far.
         done: u64,
@@ -122,15 +122,15 @@ pub enum RestoreStep {
     },
     /// Replaying entries.
     Replaying {
-        /// So far.
+        /// Entries replayed so far.
         done: u64,
-        /// In all.
+        /// Entries in total.
         of: u64,
     },
 }
 
-/// Makes a new cluster's first member in `data_dir` from a backup and, if given, the archive in a
-/// directory up to a point. `now_ms` is the wall clock, from which the new cluster's terms begin.
+/// Creates a new cluster's first member in `data_dir` from a backup and, if given, an archive up to
+/// a recovery target. `now_ms` is the wall clock, from which the new cluster's terms start.
 pub fn restore<D: Disk, R: Read>(
     disk: &D,
     entropy: &dyn Entropy,
@@ -174,7 +174,7 @@ pub fn restore<D: Disk, R: Read>(
     outcome
 }
 
-/// Only what a fresh file system holds may be there.
+/// Fails unless the directory is absent or has only the entries of a new file system.
 fn refuse_used<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
     let fail = |source| StartError::io("list", data_dir, source);
     if !disk.exists(data_dir).map_err(fail)? {
@@ -270,7 +270,7 @@ impl<D: Disk> Work<'_, D> {
         })
     }
 
-    /// The log of a member that has applied everything up to `position` and has voted for nobody.
+    /// Creates the WAL of a member that has applied everything up to `position` and has not voted.
     fn begin_log(&self, position: LogPosition) -> Result<(), RestoreError> {
         let options = write_ahead_log::Options::default();
         let directory = log_dir(self.data_dir);
@@ -292,8 +292,8 @@ impl<D: Disk> Work<'_, D> {
         Ok(self.disk.sync_dir(self.data_dir).map_err(fail)?)
     }
 
-    /// Removes what was made, so that the restore can be tried again. What cannot be removed keeps
-    /// the directory from being started.
+    /// Removes the created files, so that the restore can be retried. If that fails, the marker
+    /// stays and prevents a start.
     fn clean_up(&self) {
         for directory in [engine_root(self.data_dir), log_dir(self.data_dir)] {
             if self.disk.remove_dir_all(&directory).is_err()
@@ -316,7 +316,7 @@ fn table_format(head: &BackupHead) -> TableFormat {
     }
 }
 
-/// Builds the engine; the backup is verified to its end before that becomes durable.
+/// Builds the engine. The whole backup is verified before the engine becomes durable.
 fn import<R: Read>(
     staged: &Path,
     mut backup: BackupReader<R>,
@@ -360,7 +360,7 @@ fn import<R: Read>(
     Ok(summary)
 }
 
-/// Reads everything back.
+/// Reads every collection back and compares its hash with the backup's.
 fn compare(
     snapshot: &Snapshot,
     summary: &BackupSummary,
@@ -382,8 +382,8 @@ fn compare(
     Ok(())
 }
 
-/// Applies the archived entries up to `last`, and makes the state durable. Memberships are the old
-/// cluster's: they are passed over. Returns how many entries.
+/// Applies the archived entries up to `last`, and makes the state durable. Membership entries
+/// belong to the old cluster and are skipped. Returns the number of entries.
 fn replay_into<D: Disk>(
     machine: &mut StateMachine,
     engine: &dyn Engine,
@@ -409,7 +409,7 @@ fn replay_into<D: Disk>(
         }
         if machine.wants_rotate() {
             machine.before_rotate();
-            // Waits: so memory stays bounded however fast entries come.
+            // Blocks, which bounds memory however fast entries are read.
             engine.flush_all()?;
         }
         if index % 1024 == 0 || index == last {

@@ -1,4 +1,4 @@
-//! Writes a backup from the chunks of a member's stream, checking each on the way.
+//! Writes a backup from the chunks of a member's snapshot stream, verifying each.
 
 use std::io::Write;
 
@@ -6,8 +6,7 @@ use state_machine::{CollectionCounts, Survey};
 
 use super::{BackupError, BackupHead, BackupSummary};
 
-/// A backup on its way into a file or pipe. What is dropped before [`BackupWriter::finish`] is no
-/// backup.
+/// Writes a backup to a file or pipe. The output is invalid until [`BackupWriter::finish`].
 pub struct BackupWriter<W> {
     output: W,
     survey: Survey,
@@ -17,7 +16,7 @@ pub struct BackupWriter<W> {
 }
 
 impl<W: Write> BackupWriter<W> {
-    /// Begins with the head.
+    /// Writes the header.
     pub fn new(output: W, head: &BackupHead) -> Result<Self, BackupError> {
         let mut writer = BackupWriter {
             output,
@@ -30,7 +29,7 @@ impl<W: Write> BackupWriter<W> {
         Ok(writer)
     }
 
-    /// Takes the next chunk; one that is damaged, or not the next one, is refused.
+    /// Writes the next chunk. A corrupt or out-of-order chunk is rejected.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
         self.survey.chunk(chunk)?;
         self.write(chunk)?;
@@ -44,12 +43,12 @@ impl<W: Write> BackupWriter<W> {
         self.survey.total()
     }
 
-    /// Whether the last chunk has come.
+    /// Whether the last chunk has been written.
     pub fn is_whole(&self) -> bool {
         self.survey.is_whole()
     }
 
-    /// Ends with the trailer, and gives the output back, flushed.
+    /// Writes the trailer, and returns the flushed output.
     pub fn finish(mut self) -> Result<(W, BackupSummary), BackupError> {
         let survey = std::mem::replace(&mut self.survey, Survey::new(0));
         let summary = BackupSummary {

@@ -1,5 +1,5 @@
-//! Records that are written together: `index u64 · length u32 · bytes`, one after the other, behind a
-//! header with their checksum.
+//! A block of change records: a header with their checksum, followed by
+//! `index u64 · length u32 · bytes` for each record.
 
 use std::io;
 
@@ -19,14 +19,14 @@ pub(super) struct Block {
     last_ms: i64,
 }
 
-/// What stands before a block's records.
+/// The header that precedes a block's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlockHeader {
     pub bytes: u32,
     pub checksum: u32,
     /// All changes up to this index are in this block or before it.
     pub until: u64,
-    /// When the first and the last were planned; 0 for a block without records.
+    /// The planning times of the first and the last record; 0 for an empty block.
     pub first_ms: i64,
     pub last_ms: i64,
 }
@@ -87,7 +87,7 @@ impl BlockHeader {
         bytes
     }
 
-    /// `None` for what is no header, as behind the last block.
+    /// `None` if the magic number is wrong, as it is after the last block.
     pub fn decode(bytes: &[u8; BLOCK_HEADER_BYTES]) -> Option<BlockHeader> {
         let word = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("4 bytes"));
         let long = |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("8 bytes"));
@@ -130,7 +130,7 @@ pub(super) fn decode_record_header(bytes: &[u8]) -> Option<(u64, usize)> {
     Some((u64::from_le_bytes(*index), length as usize))
 }
 
-/// An error of what was read.
+/// An error for corrupt data.
 pub(super) fn damaged(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }

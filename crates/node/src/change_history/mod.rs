@@ -9,7 +9,7 @@
 //! The apply thread buffers small records and writes full blocks. The engine's flush thread syncs
 //! and deletes old segments.
 //!
-//! `docs/file_format.md` gives the bytes.
+//! `docs/file_format.md` specifies the format.
 
 mod backfill;
 mod block;
@@ -31,20 +31,20 @@ use segment::{RecordWriter, Segment, SegmentName};
 
 use crate::monitoring::notices::{Notices, Part};
 
-/// Bytes of records after which a block is written, at most.
+/// Upper bound of the buffered bytes at which a block is written.
 const BLOCK_BYTES_MAX: u64 = 256 << 10;
-/// Length at which a file is followed by the next, at most.
+/// Upper bound of the size at which a new segment is started.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-/// Only whole files are removed, so a history has about so many of them.
+/// The target number of segments, because retention deletes only whole files.
 const SEGMENTS: u64 = 64;
 
-/// How much is kept.
+/// The retention limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// Bytes of files, at most, but for the newest; 0 keeps next to nothing.
+    /// The maximum total size in bytes. The newest segment is always kept, so 0 keeps very little.
     pub bytes: u64,
-    /// Records older than this go, whatever they take.
+    /// Older records are deleted even if the history is below its size limit.
     pub age: Duration,
 }
 
@@ -67,18 +67,18 @@ impl Default for HistoryLimits {
     }
 }
 
-/// Why changes cannot be told.
+/// The requested changes are not available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
-    /// They are not kept any more, or never were here.
+    /// They have been discarded, or this member never had them.
     #[error("the change history starts after log index {since}")]
     Lost {
-        /// All that came after this index is there.
+        /// The history is complete after this index.
         since: u64,
     },
 }
 
-/// Records, and how far they tell everything.
+/// Records, and the log index up to which they are complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeBatch {
     /// Log index and record, ascending.
@@ -136,18 +136,18 @@ impl HistoryPart {
     }
 }
 
-/// How much there is.
+/// The extent of the retained history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
-    /// All that came after this index is there.
+    /// The history is complete after this index.
     pub since: u64,
     /// The last log index that the history covers.
     pub until: u64,
-    /// When the first of it was planned, milliseconds since the epoch; 0 if nobody knows.
+    /// The planning time of the first record, in milliseconds since the epoch; 0 if unknown.
     pub since_ms: i64,
-    /// Bytes of files.
+    /// The total size of the segment files.
     pub bytes: u64,
-    /// The oldest files go when there are more.
+    /// The size limit, above which the oldest segments are deleted.
     pub bytes_max: u64,
     /// A backfill is pending: other members may have the history before [`HistorySize::since`], and
     /// [`crate::Node::add_earlier_changes`] accepts it.
@@ -156,7 +156,7 @@ pub struct HistorySize {
     pub fetched_until: Option<u64>,
 }
 
-/// What readers know of a history.
+/// The readers' interface to the change history.
 pub trait ReadChanges: Send + Sync {
     /// At most `bytes_max` bytes of records, from `at` on.
     fn part(&self, at: HistoryPosition, bytes_max: usize) -> Result<HistoryPart, HistoryError>;
@@ -184,14 +184,14 @@ pub trait ReadChanges: Send + Sync {
             until: at.after,
         })
     }
-    /// An index that all records planned at this time or later come after: at most a file before
+    /// An index that precedes all records planned at `time_ms` or later, at most one segment before
     /// the first of them.
     fn before(&self, time_ms: i64) -> u64;
-    /// What is retained.
+    /// The extent of the retained history.
     fn size(&self) -> HistorySize;
     /// Replaces the listener.
     fn listen(&self, listener: Listener);
-    /// Whether the listener is to be called.
+    /// Enables or disables the listener.
     fn wake_listener(&self, wanted: bool);
     /// See [`crate::Node::add_earlier_changes`].
     fn add_earlier(&self, donor_since: u64, at: HistoryPosition, part: &HistoryPart) -> bool;
@@ -217,19 +217,18 @@ pub struct ChangeHistory<D: Disk> {
 struct State<D: Disk> {
     /// Ascending; the last one is being written.
     segments: VecDeque<Segment<D>>,
-    /// Records that are in no file yet.
+    /// Buffered records that are not written yet.
     block: Block,
-    /// All that came after this index is there.
+    /// The history is complete after this index.
     since: u64,
-    /// All entries up to this one are applied, and told.
+    /// All entries up to this index have been appended.
     until: u64,
     /// Present while the history before `since` is to be fetched.
     backfill: Option<Backfill<D>>,
 }
 
 impl<D: Disk> ChangeHistory<D> {
-    /// Takes up what an earlier run has left, as far as the engine is durable: the log replays the
-    /// rest.
+    /// Recovers the history up to the engine's durable index; log replay rewrites the rest.
     pub fn open(
         disk: D,
         directory: PathBuf,
@@ -325,7 +324,7 @@ impl<D: Disk> ChangeHistory<D> {
         }
     }
 
-    /// The state jumped to `index`: what came before is not known here.
+    /// Restarts the history at `index` after a snapshot, and begins a backfill of the earlier part.
     pub(crate) fn begin_at(&self, index: u64) {
         let mut state = self.state.lock();
         self.begin_anew(&mut state, index);
@@ -334,14 +333,14 @@ impl<D: Disk> ChangeHistory<D> {
         self.applied(index);
     }
 
-    /// Returns once all is on disk up to `index`, which the engine is about to call durable.
+    /// Makes the history durable up to `index`, before the engine declares that index durable.
     pub fn sync(&self, index: u64) {
         let files = {
             let mut state = self.state.lock();
             if index <= state.since {
                 return;
             }
-            // Also where nothing has changed: an end that is not marked is one that was lost.
+            // Write even an empty block: recovery treats a missing end index as lost data.
             if let Err(error) = self.write_block(&mut state) {
                 self.fail(&mut state, &error);
             }
@@ -349,7 +348,7 @@ impl<D: Disk> ChangeHistory<D> {
             let dirty = state.segments.iter_mut();
             dirty.filter_map(Segment::take_unsynced).collect::<Vec<_>>()
         };
-        // Outside the lock: the apply thread goes on.
+        // Sync outside the lock, so that the apply thread can continue.
         let synced = files.iter().try_for_each(|file| segment::sync::<D>(file));
         let synced = synced.and_then(|()| match self.disk.sync_dir(&self.directory) {
             // The next sync makes up for it. If a power failure loses a file first, `open` notices.
@@ -404,7 +403,7 @@ impl<D: Disk> ChangeHistory<D> {
         );
     }
 
-    /// What is older than is wanted goes, in whole files.
+    /// Deletes the oldest segments while they exceed the retention limits.
     fn trim(&self, state: &mut State<D>) {
         let newest_ms = state.segments.back().map_or(0, Segment::last_ms);
         let age_ms = i64::try_from(self.limits.age.as_millis()).unwrap_or(i64::MAX);
@@ -527,7 +526,7 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
     }
 }
 
-/// Where the files are.
+/// The directory of the segment files.
 pub(crate) fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join(crate::directory::layout::CHANGES)
 }

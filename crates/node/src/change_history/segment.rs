@@ -1,5 +1,5 @@
-//! The files of a history: each begins with a header and goes on with blocks. Its name says behind
-//! which log index it begins.
+//! The segment files of the change history: a header followed by blocks. The file name is the log
+//! index after which the segment starts.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,11 +20,11 @@ const HEADER_BYTES: usize = 32;
 const MAGIC: [u8; 8] = *b"CSCHANG1";
 const EXTENSION: &str = ".changes";
 
-/// What a file's header says.
+/// The contents of a segment's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentName {
     pub cluster_id: [u8; 16],
-    /// It holds what came after this index.
+    /// The segment holds the changes after this index.
     pub since: u64,
 }
 
@@ -48,7 +48,7 @@ impl SegmentName {
     }
 }
 
-/// One file.
+/// One segment file.
 pub(super) struct Segment<D: Disk> {
     name: SegmentName,
     file: Arc<D::File>,
@@ -110,7 +110,7 @@ impl<D: Disk> Segment<D> {
         self.name.file_name()
     }
 
-    /// Adds a block, after which all is told up to `until`. One that tells nothing new is left out.
+    /// Appends a block that completes the history up to `until`, unless it would add nothing.
     pub fn write(&mut self, block: &Block, until: u64) -> io::Result<()> {
         if block.bytes() == 0 && until == self.until {
             return Ok(());
@@ -223,7 +223,7 @@ impl<D: Disk> Segment<D> {
         Ok(BlockHeader::decode(&bytes).filter(|header| header.until >= self.until))
     }
 
-    /// Finds its end, from the headers of its blocks.
+    /// Finds the segment's end from its block headers.
     fn measure(&mut self) -> io::Result<()> {
         while let Some(header) = self.next_header()? {
             self.add(&header);
@@ -231,7 +231,7 @@ impl<D: Disk> Segment<D> {
         Ok(())
     }
 
-    /// Finds its end, and cuts what came after `durable`: the log tells it again.
+    /// Finds the segment's end, and truncates the records after `durable`, which replay rewrites.
     fn recover(&mut self, durable: u64) -> io::Result<()> {
         while let Some(header) = self.next_header()? {
             let block = self.next_block(&header);
@@ -336,7 +336,7 @@ pub(super) fn sync<D: Disk>(file: &Arc<D::File>) -> io::Result<()> {
     file.sync_data()
 }
 
-/// The files up to `durable`, in order; none if there are none that reach it.
+/// Opens the segments up to `durable`, in order. Fails if the newest one does not reach it.
 pub(super) fn open_all<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -374,7 +374,7 @@ pub(super) fn open_all<D: Disk>(
         last.recover(durable)?;
         before.iter_mut().try_for_each(Segment::measure)?;
     }
-    // Before a gap is what another member had begun to tell, or what could not be removed.
+    // Segments before a gap are left from an unfinished backfill or a failed deletion.
     let gap = (1..segments.len()).rfind(|at| segments[at - 1].until() != segments[*at].since());
     for old in segments.drain(..gap.unwrap_or(0)) {
         disk.remove_file(&directory.join(old.file_name()))?;
@@ -382,7 +382,7 @@ pub(super) fn open_all<D: Disk>(
     Ok(segments)
 }
 
-/// Removes all files, as far as that is possible: those that stay are found to be old.
+/// Removes all segments, on a best-effort basis: `open_all` detects leftovers.
 pub(super) fn remove_all<D: Disk>(disk: &D, directory: &Path) {
     for entry in disk.list(directory).unwrap_or_default() {
         if SegmentName::since_of(&entry.name).is_some() {

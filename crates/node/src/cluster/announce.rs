@@ -1,10 +1,9 @@
-//! Making oneself known: a member sees to it that the membership shows where it is reached, what it
-//! reads and its priority, looks for the others when it hears no leader, and learns that it was
-//! removed.
+//! Announcements: a member keeps its addresses, feature level and priority current in the
+//! membership, searches for the others when it has no leader, and learns of its own removal.
 //!
-//! Whom to ask: the leader, if one is known. Else every address there is: those of the membership
-//! and those of `--join`, so that members which all moved, or which were admitted and never heard
-//! of the others, find each other again.
+//! An announcement goes to the leader, if one is known. Otherwise it goes to every address in the
+//! membership and in `--join`, so that members find each other after all of them have moved, or if
+//! one was admitted but never received the membership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,28 +21,29 @@ use crate::monitoring::status::NodeStatus;
 
 /// Pause between attempts to have changes recorded.
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(100);
-/// Looks at the status, one [`ANNOUNCE_PERIOD`] after the other, that see no leader before the
-/// others are asked: most elections are over by then.
+/// Consecutive status checks without a leader, [`ANNOUNCE_PERIOD`] apart, before the others are
+/// contacted. Most elections finish by then.
 const LEADERLESS_LOOKS: u32 = 10;
 /// How long one attempt may take.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks when nothing is to be done and the status does not change.
+/// The interval between checks while there is nothing to announce and the status is unchanged.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
-/// What a node has to say, and to whom.
+/// An announcement and its recipients.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Announcement {
-    /// What to ask of them.
+    /// The request to send.
     pub request: JoinRequest,
-    /// Whom, one after the other until one decides; the answer goes to `Node::announced`.
+    /// The peers to try in order until one decides; pass the reply to `Node::announced`.
     pub to: Vec<PeerAddress>,
-    /// No leader is known: worth saying only if that lasts.
+    /// No leader is known; the request should be sent only if that persists.
     pub leaderless: bool,
 }
 
 impl Node {
-    /// What this node has to ask of others, at a pace of its caller's, until it is `None`: that the
-    /// membership shows what is true of it now, or who leads. A node alone has nobody to ask.
+    /// The request that updates this node's membership record or finds the leader. The caller
+    /// repeats it at its own rate until this returns `None`, as it also does if there is no peer to
+    /// ask.
     pub(crate) fn announcement(&self) -> Option<Announcement> {
         let status = self.status();
         let parts = self.parts();
@@ -106,15 +106,14 @@ impl Node {
         });
     }
 
-    /// What came of an announcement.
+    /// Handles the reply to an announcement.
     pub(crate) fn announced(&self, reply: &JoinReply) {
         if matches!(reply, JoinReply::Removed { .. }) {
             self.parts().inboxes.core.push(Event::Removed);
         }
     }
 
-    /// Asks this member's core to admit a directory; the answer comes over the channel, if it
-    /// comes.
+    /// Submits a join request to this member's core. The reply, if any, arrives on the channel.
     pub(crate) fn admit(&self, request: JoinRequest) -> Receiver<JoinReply> {
         let (reply, answer) = crossbeam_channel::bounded(1);
         let core = &self.parts().inboxes.core;
@@ -122,10 +121,10 @@ impl Node {
         answer
     }
 
-    /// Makes this node known, on a thread of its own, until it ends.
+    /// Starts the thread that sends announcements until the node exits.
     pub(crate) fn announce(&self) {
         let (changed, changes) = crossbeam_channel::bounded(1);
-        // Full: the thread has not looked yet and will see this change too.
+        // If the channel is full, a wake-up is already pending and covers this change.
         self.on_change(Box::new(move |_| {
             changed.try_send(()).ok();
         }));
@@ -157,7 +156,7 @@ impl Node {
             if !announcement.leaderless || leaderless_looks > LEADERLESS_LOOKS {
                 leaderless_looks = 0;
                 pause = match self.announce_once(&announcement) {
-                    // Whoever refuses does not change its mind soon.
+                    // Back off: a refusal is unlikely to change soon.
                     Some(JoinReply::Refused { .. }) => IDLE_PERIOD,
                     _ => ANNOUNCE_PERIOD,
                 };
@@ -166,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Without an answer the membership is looked at again all the same.
+    /// Errors are ignored, because the caller checks the membership again anyway.
     fn announce_once(&self, announcement: &Announcement) -> Option<JoinReply> {
         let request = announcement.request.clone();
         let reply = match announcement.to.is_empty() {
@@ -184,8 +183,8 @@ impl Node {
     }
 }
 
-/// Whether the membership shows what is true of this node now. A priority is shown once every
-/// member can read it.
+/// Whether this node's membership record is current. The priority counts only once the feature
+/// level supports it.
 fn is_recorded(status: &NodeStatus, context: &MemberContext) -> bool {
     let known = status.membership.members.get(&status.id);
     known.is_some_and(|member| {
@@ -197,7 +196,7 @@ fn is_recorded(status: &NodeStatus, context: &MemberContext) -> bool {
     })
 }
 
-/// Every address at which a member may be.
+/// The addresses of all other members, and the seeds.
 fn everybody(status: &NodeStatus, seeds: &[PeerAddress]) -> Vec<PeerAddress> {
     let members = status.membership.members.keys();
     let addresses = members
@@ -208,7 +207,7 @@ fn everybody(status: &NodeStatus, seeds: &[PeerAddress]) -> Vec<PeerAddress> {
     all.into_iter().collect()
 }
 
-/// Kept by whoever builds a node.
+/// The `--join` addresses as seed peers.
 pub(crate) fn seeds(join: &[String]) -> Arc<[PeerAddress]> {
     join.iter().cloned().map(PeerAddress).collect()
 }

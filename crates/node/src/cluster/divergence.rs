@@ -23,7 +23,7 @@ const REPORT_VERSION: u8 = 1;
 const CHECKPOINT_BYTES: usize = 24;
 /// One for each bit of a log index.
 const CHECKPOINTS_MAX: usize = u64::BITS as usize;
-/// One member's word against another's does not show which of them is wrong.
+/// A single witness cannot show which of two members is wrong.
 const WITNESSES_MIN: usize = 2;
 
 /// The result of comparing this member's checksum with those of the others.
@@ -36,7 +36,7 @@ pub struct ChecksumStatus {
     pub mismatches: BTreeMap<NodeId, u64>,
 }
 
-/// What one comparison has found.
+/// The result of one comparison.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Findings {
     /// Mismatches that were not known before.

@@ -1,4 +1,4 @@
-//! What arrives from other members, handed to the core thread; snapshots to where they are staged.
+//! Passes incoming peer messages to the core thread, and incoming snapshots to staging.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use crate::monitoring::status::Gauges;
 use crate::monitoring::transfers::{Transfer, Transfers};
 use crate::workers::mailbox::{Mailbox, Urgency};
 
-/// How long a join may take before the asker is told to try again.
+/// How long a join may take before the requester is told to retry.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Answers small questions of other processes, by kind; set by the program around the node.
+/// Handles small requests from other processes, by kind. The embedding program sets it.
 pub type RequestHandler = Box<dyn Fn(u8, &[u8]) -> Result<Vec<u8>, String> + Send + Sync>;
 
 pub(crate) struct Inbound<D: Disk> {
@@ -35,7 +35,7 @@ pub(crate) struct Inbound<D: Disk> {
 impl<D: Disk> Handler for Inbound<D> {
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>) {
         if group == GROUP {
-            // A full inbox drops them: consensus asks again.
+            // A full inbox drops them, and consensus retransmits.
             self.core
                 .submit(Event::Received(envelopes), Urgency::Urgent)
                 .ok();
@@ -43,7 +43,7 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn heard(&self, peer: NodeId) {
-        // A full inbox drops it: then there is no lack of signs of life.
+        // A full inbox drops it, which is harmless: there is no shortage of traffic then.
         self.core.offer(Event::Heard(peer)).ok();
     }
 

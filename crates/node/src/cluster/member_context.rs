@@ -13,25 +13,25 @@ use super::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
 use crate::directory::identity::{hex, unhex};
 
-/// The feature level of a record that names none.
+/// The feature level of a record without that key.
 const FEATURE_LEVEL_FIRST: u32 = 1;
 const NON_VOTING_LINE: &str = "non_voting=yes";
 /// Ends a non-voter's join request. A leader that would ignore `non_voting` and promote the member
 /// reads this as a version that is too old, and refuses it. This version skips the line.
 const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
 
-/// A member's record: its addresses, the identity of its data directory, and what it can do.
+/// A member's record: its addresses, the identity of its data directory, and its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberContext {
-    /// Random identity of the member's data directory; makes a repeated join the same join.
+    /// Random identity of the member's data directory, which makes joining idempotent.
     pub directory: [u8; 16],
-    /// Where it is reached.
+    /// Its advertised addresses.
     pub addresses: Addresses,
-    /// The newest formats it reads.
+    /// The feature level that it supports.
     pub feature_level: u32,
-    /// The election priority it asks for.
+    /// The election priority that it requests.
     pub priority: u32,
-    /// Whether it can prove to know the members' secret.
+    /// Whether it has a key file for peer authentication.
     pub has_key_file: bool,
     /// It is not listed to drivers.
     pub hidden: bool,
@@ -90,7 +90,7 @@ impl MemberContext {
         record
     }
 
-    /// `key=value` lines; unknown keys are left to newer versions.
+    /// Encodes the record as `key=value` lines. Decoding ignores the keys of newer releases.
     pub fn encode(&self) -> Payload {
         let mut text = format!(
             "directory={}\nclient={}\npeer={}\nadmin={}\n",
@@ -177,7 +177,7 @@ pub fn configured_record(record: &[u8], configured: &Configured, non_voting: boo
     }
 }
 
-/// What the leader stores for an `announced` record that succeeds `stored`.
+/// The record that the leader stores when `announced` replaces `stored`.
 pub(crate) fn reannounced(announced: &[u8], stored: &[u8], non_voting: bool) -> Payload {
     with_non_voting(&configured::splice(announced, stored), non_voting)
 }

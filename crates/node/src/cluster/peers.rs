@@ -1,5 +1,5 @@
-//! What the node needs of the network between members; [`peer_transport::Transport`] in production,
-//! the simulator's network in simulation.
+//! The node's interface to the peer network: [`peer_transport::Transport`] in production, and a
+//! simulated network in the simulator.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use peer_transport::{PeerAddress, PeerHealth, SnapshotSource, Transport};
 /// can come without a new format.
 pub const GROUP: GroupId = GroupId(1);
 
-/// Told whether a snapshot arrived.
+/// Called with whether a snapshot was delivered.
 pub type SnapshotDone = Box<dyn FnOnce(bool) + Send>;
 
-/// Sends to the other members. Never blocks; what cannot be sent is dropped.
+/// Sends to the other members. Never blocks; messages that cannot be sent are dropped.
 pub trait Peers: Send + Sync + 'static {
-    /// Sends each envelope to the member it names.
+    /// Sends each envelope to its recipient.
     fn send(&self, envelopes: Vec<Envelope>);
     /// Replaces the addresses of the other members.
     fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddress>);
@@ -29,7 +29,7 @@ pub trait Peers: Send + Sync + 'static {
     );
     /// State of the connections to the other members.
     fn health(&self) -> BTreeMap<NodeId, PeerHealth>;
-    /// Ends all connections: the node has ended.
+    /// Closes all connections after the node has exited.
     fn stop(&self);
 }
 

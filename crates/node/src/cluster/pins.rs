@@ -1,9 +1,9 @@
-//! Versions of the state that are kept readable for members a snapshot of them is on its way to.
+//! Pins the versions of the state that are being sent to members as snapshots.
 //!
-//! Promises: while a version is pinned, a stream of it can begin anew from any key, after a restart
-//! of this process too: which versions those are is in the file `pinned` before a stream of one
-//! begins, and out of it before the engine may drop one. A pin that no stream has used for a minute
-//! is given up.
+//! Guarantees: while a version is pinned, its stream can resume from any key, even after this
+//! process restarts. A version is recorded in the file `pinned` before its stream starts, and
+//! removed from it before the engine may drop the version. A pin that no stream has used for a
+//! minute is released.
 //!
 //! The pin of a checkpoint only holds the WAL. Each stream takes a new checkpoint, so nothing has to
 //! be stored.
@@ -30,7 +30,7 @@ const PINNED: &str = "pinned";
 /// How long a version is kept after the last stream of it ended.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The pinned versions, by the member they are for.
+/// The pinned versions, by recipient.
 pub(crate) struct Pins<D: Disk> {
     disk: D,
     engine_root: PathBuf,
@@ -38,7 +38,7 @@ pub(crate) struct Pins<D: Disk> {
 }
 
 struct Pin {
-    /// Of the engine that holds the version.
+    /// The generation of the engine that holds the version.
     generation: u64,
     applied: AppliedPosition,
     state: PinnedState,
@@ -63,11 +63,11 @@ impl Pin {
 }
 
 impl<D: Disk> Pins<D> {
-    /// Takes up the pins of an earlier run. To be called before anything is applied to `machine`.
+    /// Restores the pins of an earlier run. Must be called before anything is applied to `machine`.
     pub fn open(disk: D, engine_root: PathBuf, machine: &StateMachine) -> Result<Self, StartError> {
         let generation = engine_dirs::current(&disk, &engine_root)?;
         let text = small_file::read(&disk, &engine_root.join(PINNED))?.unwrap_or_default();
-        // What cannot be trusted pins nothing: another version is sent then.
+        // A corrupt file pins nothing; a newer version is then sent.
         let text = small_file::unseal(&text).unwrap_or_default();
         let mut pins = BTreeMap::new();
         for (to, of, applied) in text.lines().filter_map(decode) {
@@ -92,7 +92,7 @@ impl<D: Disk> Pins<D> {
         })
     }
 
-    /// Up to which index each member's snapshot goes.
+    /// The last index of each member's snapshot.
     pub fn positions(&self) -> BTreeMap<NodeId, LogIndex> {
         let pins = self.pins.iter();
         pins.map(|(to, pin)| (*to, LogIndex(pin.applied.index)))
@@ -119,7 +119,7 @@ impl<D: Disk> Pins<D> {
         pin.is_some_and(|pin| pin.streaming.load(Ordering::Acquire))
     }
 
-    /// An export of the version pinned for a member, and the flag to lower once its stream has
+    /// An export of the version pinned for a member, and the flag to clear once its stream has
     /// ended. `None` while the version has not been applied again after a restart.
     pub fn export(
         &mut self,
@@ -142,8 +142,8 @@ impl<D: Disk> Pins<D> {
         Ok(Some((export, Arc::clone(&pin.streaming))))
     }
 
-    /// Pins the state as of a snapshot of the applied index for a member, in place of what was
-    /// pinned for it before. Durable on return.
+    /// Pins a snapshot at the applied index for a member, replacing its previous pin. Durable on
+    /// return.
     pub fn pin(
         &mut self,
         to: NodeId,
@@ -193,7 +193,7 @@ impl<D: Disk> Pins<D> {
         })
     }
 
-    /// Gives up what has been idle for too long; returns the members it was for.
+    /// Releases the pins that have been idle for too long, and returns their members.
     pub fn give_up_idle(&mut self, now: Duration) -> Result<Vec<NodeId>, StartError> {
         let mut idle = Vec::new();
         for (to, pin) in &mut self.pins {
@@ -209,7 +209,7 @@ impl<D: Disk> Pins<D> {
         })
     }
 
-    /// Gives up what no stream uses and nobody needs.
+    /// Releases a member's pin, unless a stream is using it.
     pub fn give_up(&mut self, to: NodeId) -> Result<(), StartError> {
         if self.is_streaming(to) {
             return Ok(());
@@ -217,8 +217,8 @@ impl<D: Disk> Pins<D> {
         self.remove(&[to]).map(drop)
     }
 
-    /// Gives these up. False where the disk is full: the engine may drop the versions only once no
-    /// restart counts on them.
+    /// Releases these pins. Returns false and keeps them if the disk is full: the engine may drop a
+    /// version only after the file no longer lists it.
     fn remove(&mut self, members: &[NodeId]) -> Result<bool, StartError> {
         let given_up: Vec<_> = members
             .iter()
@@ -274,7 +274,7 @@ fn encode(to: NodeId, pin: &Pin) -> String {
     )
 }
 
-/// `None` for a line that is not one: the version then is not pinned.
+/// `None` for a malformed line, whose version is then not pinned.
 fn decode(line: &str) -> Option<(NodeId, u64, AppliedPosition)> {
     let mut words = line.split(' ');
     let mut number = || words.next()?.parse::<u64>().ok();

@@ -1,10 +1,10 @@
-//! A snapshot on its way in.
+//! Receives and stages an incoming snapshot.
 //!
-//! Promises: one snapshot is staged at a time, as the generation after the current one. What has
-//! arrived is kept, so that a broken stream resumes, after a restart of this process too: the chunks
-//! of an export in `incoming`, and the tables of a checkpoint in `incoming-tables/`. What another
-//! snapshot cannot use is removed. A stream of a newer leader, or a new one of the same, replaces
-//! the one in progress.
+//! Guarantees: one snapshot is staged at a time, as the generation after the current one. Received
+//! data is kept, so that an interrupted stream resumes even after a restart: the chunks of an
+//! export in `incoming`, and the tables of a checkpoint in `incoming-tables/`. Data that the next
+//! snapshot cannot use is removed. A stream from a newer leader, or a new stream from the same one,
+//! replaces the stream in progress.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,22 +42,22 @@ pub(crate) struct Staging<D: Disk> {
     /// Set when something is left over for [`Staging::tidy`].
     upkeep: Arc<AtomicBool>,
     state: Mutex<State<D>>,
-    /// Bytes of the snapshot under way that are here; 0 when there is none. For status pages.
+    /// Bytes received of the current snapshot, for status pages; 0 if there is none.
     received_bytes: AtomicU64,
 }
 
 enum State<D: Disk> {
     Idle,
     Receiving(Box<IncomingSnapshot<D>>),
-    /// Whole; it is being installed or refused.
+    /// Completely received; it is being installed or rejected.
     Whole,
 }
 
 struct IncomingSnapshot<D: Disk> {
     meta: SnapshotMeta,
-    /// Which stream may feed it.
+    /// The id of the stream that may write to it.
     stream: u64,
-    /// Whether that stream still stands.
+    /// Whether that stream is still connected.
     fed: bool,
     body: Body<D>,
 }
@@ -92,13 +92,13 @@ impl<D: Disk> Staging<D> {
         })
     }
 
-    /// How much has come of the snapshot under way; `None` when there is none.
+    /// Bytes received of the current snapshot; `None` if there is none.
     pub fn received_bytes(&self) -> Option<u64> {
         Some(self.received_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// The keys of an export, or the bytes of a checkpoint, that are here. Waits for a chunk that is
-    /// being stored.
+    /// The keys of an export, or the bytes of a checkpoint, received so far. Waits for a chunk that
+    /// is being stored.
     pub fn progress(&self) -> u64 {
         match &*self.state.lock() {
             State::Receiving(receiving) => match &receiving.body {
@@ -109,7 +109,7 @@ impl<D: Disk> Staging<D> {
         }
     }
 
-    /// Begins or takes up a snapshot; the sink says how far it has come already.
+    /// Starts or resumes a snapshot; the sink reports the progress so far.
     pub fn begin(self: &Arc<Self>, meta: SnapshotMeta) -> Result<Box<dyn SnapshotSink>, String> {
         let mut state = self.state.lock();
         let mut stream = 1;
@@ -144,7 +144,7 @@ impl<D: Disk> Staging<D> {
             }
             State::Idle => {}
         }
-        // For what a failure leaves behind.
+        // Request cleanup in case the steps below fail.
         self.upkeep.store(true, Ordering::Release);
         self.received_bytes.store(0, Ordering::Relaxed);
         let body = match meta.content {
@@ -258,12 +258,12 @@ impl<D: Disk> Staging<D> {
         Ok(Body::Files(Box::new(receiver)))
     }
 
-    /// The directory of the next generation, which is then absent.
+    /// Removes any directory of the next generation, and returns its path.
     fn next_generation(&self) -> Result<PathBuf, String> {
         engine_dirs::stage(&self.disk, &self.engine_root).map_err(|error| error.to_string())
     }
 
-    /// The snapshot of which something is kept.
+    /// The position of the snapshot whose data is kept, if any.
     fn kept(&self) -> Result<Option<LogPosition>, String> {
         let path = self.engine_root.join(INCOMING);
         IncomingFile::position(&self.disk, &path)
@@ -302,7 +302,7 @@ impl<D: Disk> Staging<D> {
         self.remove_tables().and_then(|()| self.remove_incoming())
     }
 
-    /// Takes a chunk of a stream.
+    /// Stores a chunk of a stream.
     fn chunk(&self, stream: u64, bytes: &[u8]) -> Result<(), String> {
         let mut state = self.state.lock();
         let receiving = match &mut *state {
@@ -318,7 +318,7 @@ impl<D: Disk> Staging<D> {
                 if !keep {
                     self.received_bytes.store(0, Ordering::Relaxed);
                     *state = State::Idle;
-                    // Of what was loaded.
+                    // Request cleanup of the partly loaded generation.
                     self.upkeep.store(true, Ordering::Release);
                     self.remove_kept()?;
                 }
@@ -339,7 +339,7 @@ impl<D: Disk> Staging<D> {
                 }
             }
         };
-        // Whatever happens now, the place becomes free with it.
+        // Dropping the guard frees the staging slot on every path.
         let guard = Guard(Arc::clone(self));
         let position = receiving.meta.position;
         let directory = match self.complete(receiving.body, position) {
@@ -351,7 +351,8 @@ impl<D: Disk> Staging<D> {
                 return Err(reason);
             }
         };
-        // Once it is accepted it must be installed: better it is refused here.
+        // An accepted snapshot must be installed, so reserve the space now, while it can still be
+        // rejected.
         let prepared =
             engine_dirs::prepare_current(&self.disk, &self.engine_root, &directory, position.index);
         prepared.map_err(|error| error.to_string())?;
@@ -400,7 +401,7 @@ impl<D: Disk> Staging<D> {
         Ok(directory)
     }
 
-    /// The stream is over, however it ended.
+    /// Marks the stream as disconnected.
     fn unfed(&self, stream: u64) {
         if let State::Receiving(receiving) = &mut *self.state.lock()
             && receiving.stream == stream
@@ -409,8 +410,8 @@ impl<D: Disk> Staging<D> {
         }
     }
 
-    /// Removes what a snapshot that nobody needs any more has left: one refused or installed, or
-    /// one at or below what is applied here.
+    /// Removes the leftovers of an obsolete snapshot: one that was rejected or installed, or that
+    /// is at or below the applied index.
     pub fn tidy(&self, applied: u64) -> Result<(), String> {
         let mut state = self.state.lock();
         match &*state {
@@ -439,7 +440,7 @@ impl<D: Disk> Staging<D> {
 /// Why a stream cannot continue.
 struct Rejection {
     reason: String,
-    /// Whether the next stream can use what has arrived.
+    /// Whether the next stream can reuse the received data.
     keep: bool,
 }
 
@@ -484,7 +485,7 @@ impl<D: Disk> Body<D> {
     }
 }
 
-/// Lets the next snapshot in once this one is installed or refused.
+/// Frees the staging slot once this snapshot is installed or rejected.
 struct Guard<D: Disk>(Arc<Staging<D>>);
 
 impl<D: Disk> Drop for Guard<D> {

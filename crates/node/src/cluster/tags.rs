@@ -23,7 +23,7 @@ pub struct TagCounts(pub BTreeMap<String, i64>);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteConcernModes(BTreeMap<String, TagCounts>);
 
-/// Why a tag or a write concern mode is invalid.
+/// An invalid tag or write concern mode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TagError {
     /// A separator is missing.

@@ -1,4 +1,4 @@
-//! Which members have applied an entry: what write concerns beyond the majority wait for.
+//! Tracks which members have applied an entry, for write concerns beyond the majority.
 //!
 //! Members report their applied index in heartbeat replies. While a caller waits, the leader sends
 //! a heartbeat every tick to each member that has the entry and has not reported it applied. A dead
@@ -51,7 +51,7 @@ impl AppliedBy {
         });
     }
 
-    /// Answers all waiters; for the end of the node.
+    /// At shutdown, answers all waiters.
     pub fn abandon(&mut self, out: &mut Outputs) {
         for waiter in self.waiters.drain(..) {
             out.answer(waiter.done, BTreeSet::new());
@@ -79,7 +79,7 @@ impl Core {
         inputs.push(Input::SendHeartbeats(due.map(|(id, _)| id).collect()));
     }
 
-    /// Answers the waiters for which there is news, or whose time is up.
+    /// Answers the waiters that have new acknowledgements or have timed out.
     pub(super) fn answer_applied_by(&mut self, ticks: u32, out: &mut Outputs) {
         let AppliedBy {
             reported,

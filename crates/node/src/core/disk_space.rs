@@ -1,41 +1,40 @@
-//! A full disk, as the core sees it: writes are refused, entries are hardly taken, and time and
-//! again somebody looks for free space.
+//! The core's handling of a full disk: it rejects writes, accepts few entries, and periodically
+//! checks for free space.
 //!
-//! A leader refuses proposals while its own disk is full and no member with free disk space takes
-//! over (`consensus` sees to that), and while so many others are full that nothing could be
-//! committed. A follower takes what a change of leader brings, and of other entries no more than a
-//! share of what the log has in reserve: enough for reads to go on under a new leader, and votes
-//! can still be written.
+//! A leader rejects proposals while its own disk is full and no member with free space takes over
+//! (`consensus` arranges that), and while too many other disks are full to commit. A follower
+//! accepts the entries of a leader change, but commands only up to a share of the WAL's reserve.
+//! That is enough for reads to continue under a new leader, and leaves room to persist votes.
 
 use consensus::{Entry, EntryKind, Envelope, Input, Message, RoleName};
 
 use crate::core::{Core, Outputs};
 use crate::events::{LogWork, ProposeOutcome, StoragePart};
 
-/// Ticks between two looks for free space, at first and at most.
+/// Ticks between checks for free space: the initial and the maximum interval.
 const LOOK_TICKS_MIN: u32 = 10;
 const LOOK_TICKS_MAX: u32 = 200;
 /// The share of a segment that a follower with a full disk fills with commands.
 const TAKEN_SHARE: u64 = 4;
 
-/// What log and engine said of the disk.
+/// The disk-full conditions that the WAL and the storage engine have reported.
 #[derive(Default)]
 pub(crate) struct DiskSpace {
     /// The data directory, for messages.
     directory: String,
-    /// Bytes of commands that may be taken on a full disk.
+    /// Bytes of commands that may be accepted on a full disk.
     takes_bytes_max: usize,
     log: Option<String>,
     segments: Option<String>,
     engine: Option<String>,
-    /// Bytes of commands taken since the disk is full.
+    /// Bytes of commands accepted since the disk became full.
     taken_bytes: usize,
     ticks_to_look: u32,
     look_ticks: u32,
 }
 
 impl DiskSpace {
-    /// Nothing is full yet.
+    /// Starts with no disk-full condition.
     pub fn new(directory: String, log_segment_bytes: u64) -> Self {
         let takes_bytes_max = usize::try_from(log_segment_bytes / TAKEN_SHARE);
         DiskSpace {
@@ -45,7 +44,7 @@ impl DiskSpace {
         }
     }
 
-    /// What found the disk full, if it is.
+    /// The error that reported the full disk, if any.
     pub fn full(&self) -> Option<&str> {
         let parts = [&self.log, &self.segments, &self.engine];
         parts.into_iter().find_map(Option::as_deref)
@@ -65,7 +64,7 @@ impl DiskSpace {
         }
     }
 
-    /// Whether a look is due.
+    /// Returns whether a check for free space is due.
     fn tick(&mut self, ticks: u32) -> bool {
         if self.full().is_none() {
             return false;
@@ -79,7 +78,7 @@ impl DiskSpace {
         true
     }
 
-    /// Whether this message is let in.
+    /// Whether to accept this message.
     pub fn takes(&mut self, envelope: &Envelope) -> bool {
         let Message::AppendRequest { entries, .. } = &envelope.message else {
             return true;
@@ -98,12 +97,12 @@ impl DiskSpace {
 }
 
 impl Core {
-    /// Says where the data is, and how long its log's segments are.
+    /// Sets the data directory and the WAL segment size.
     pub fn watch_disk_space(&mut self, directory: String, log_segment_bytes: u64) {
         self.disk_space = DiskSpace::new(directory, log_segment_bytes);
     }
 
-    /// What found this member's disk full, while it is.
+    /// The error that reported this member's disk as full, while it is full.
     pub fn disk_full(&self) -> Option<&str> {
         self.disk_space.full()
     }
@@ -130,14 +129,14 @@ impl Core {
         }
     }
 
-    /// Why a leader takes no proposal, if it is for a full disk.
+    /// The rejection for a proposal, if a full disk prevents this leader from accepting it.
     pub(super) fn refusal_for_full_disk(&self) -> Option<ProposeOutcome> {
         if self.replica.role() != RoleName::Leader {
             return None;
         }
         let directory = &self.disk_space.directory;
         let what = match self.disk_space.full() {
-            // A member with free disk space takes over in a moment: it is to be asked.
+            // A member with free space is about to take over, so the client should retry there.
             Some(_) if self.replica.successor_with_disk_space().is_some() => {
                 return Some(ProposeOutcome::NotLeader { leader: None });
             }

@@ -1,11 +1,10 @@
-//! Who waits for entries that are in the log and not applied yet, beyond the leadership that put
-//! them there.
+//! Waiters for entries that are in the log but not applied yet. They outlive the leadership that
+//! appended the entries.
 //!
-//! A proposal's fate is settled by what is applied at its index (Raft §5.4: of two entries at one
-//! index only one is ever committed). A leader that is deposed soon hears from its successor which
-//! entries survived, so those who wait are not told "unknown" at once: with the successor's log
-//! they learn that the entry was applied, or that it never will be. Only when nothing is heard for
-//! a while does nobody know.
+//! The entry that is applied at a proposal's index decides its outcome (Raft §5.4: at most one
+//! entry per index is ever committed). A deposed leader soon learns from its successor which
+//! entries survived, so waiters do not get "unknown" at once: the successor's log shows that the
+//! entry was applied, or that it never will be. The outcome is unknown only after a timeout.
 
 use std::collections::VecDeque;
 
@@ -13,8 +12,8 @@ use consensus::LogPosition;
 
 use crate::workers::waiter::Waiter;
 
-/// How long those who wait stay in suspense after leadership was lost. Drivers wait meanwhile; a
-/// successor is elected and heard within an election timeout where there is a majority.
+/// How long waiters are kept after leadership is lost; drivers block meanwhile. If a majority is
+/// available, a successor is elected and makes contact within an election timeout.
 pub(super) const SUSPENSE_TICKS_MAX: u32 = 50;
 /// The round trips added to that: the successor's pre-vote, vote, first commit and its report.
 const SUSPENSE_ROUND_TRIPS: u32 = 4;
@@ -27,13 +26,13 @@ pub(super) struct EntryWaiters {
     suspense_ticks: u32,
 }
 
-/// What an applied entry settles.
+/// The waiters whose outcome an applied entry decides.
 pub(super) struct Settlement {
-    /// Who proposed this entry here.
+    /// The waiter of this entry, if this member proposed it.
     pub own: Waiter,
     /// Their entries can never be applied.
     pub lost: Vec<Waiter>,
-    /// Their entries lie in a stretch of the log that came as a snapshot.
+    /// Their entries are in a part of the log that a snapshot replaced.
     pub unknown: Vec<Waiter>,
 }
 
@@ -72,15 +71,15 @@ impl EntryWaiters {
             } else if position.index < applied.index {
                 settlement.unknown.push(waiter);
             } else {
-                // Behind an entry of a newer term none of an older term is ever committed.
+                // No entry of an older term is ever committed after one of a newer term.
                 settlement.lost.push(waiter);
             }
         }
         settlement
     }
 
-    /// Time passes; returns the waiters whose suspense has lasted too long for voters that are
-    /// `round_trip_ticks` away.
+    /// Advances time, and returns the waiters that have timed out since leadership was lost. The
+    /// timeout grows with `round_trip_ticks`, the round-trip time to the voters.
     pub fn pass(&mut self, leads: bool, ticks: u32, round_trip_ticks: u32) -> Vec<Waiter> {
         if leads || self.led || self.waiters.is_empty() {
             self.suspense_ticks = 0;
@@ -94,7 +93,7 @@ impl EntryWaiters {
         self.give_up()
     }
 
-    /// Everybody who still waits.
+    /// Removes and returns all waiters.
     pub fn give_up(&mut self) -> Vec<Waiter> {
         self.suspense_ticks = 0;
         self.waiters.drain(..).map(|(_, waiter)| waiter).collect()

@@ -1,4 +1,4 @@
-//! When a new non-voting member has caught up for the first time, and may serve reads.
+//! Decides when a new non-voting member has caught up for the first time and may serve reads.
 //!
 //! A new voter gets this guarantee from its promotion. A non-voting member has no such event, and
 //! its own commit index cannot tell it how far behind it is, because that never passes the end of

@@ -1,4 +1,4 @@
-//! The way in: what each [`Event`] means to consensus, and what the core notes of it.
+//! Translates each [`Event`] into consensus inputs and updates of the core's state.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ use crate::events::{Event, HoldOutcome, MembershipOutcome, ProposeOutcome, ReadD
 use crate::workers::waiter::Waiter;
 
 impl Core {
-    /// Adds the inputs that an event comes to; some wait for the next round, some are answered at
-    /// once, and some are the node's own affair.
+    /// Adds the consensus inputs for an event. Some events are instead held for the next batch,
+    /// answered at once, or handled by the core alone.
     pub(super) fn translate(&mut self, event: Event, inputs: &mut Vec<Input>, out: &mut Outputs) {
         let input = match event {
             // Clients and operators.
@@ -128,7 +128,7 @@ impl Core {
         inputs.push(input);
     }
 
-    /// Lets in what this member can take: lost messages are sent again.
+    /// Drops the messages that this member has no room for; the leader retransmits them.
     fn receive(&mut self, envelopes: Vec<Envelope>, inputs: &mut Vec<Input>) {
         for envelope in &envelopes {
             self.applied_by.observe(envelope);
@@ -159,7 +159,7 @@ impl Core {
     }
 
     fn sealed(&mut self, index: LogIndex) {
-        // One that an installed snapshot replaced is never flushed.
+        // A memtable that an installed snapshot replaced is never flushed.
         if index > self.flushed {
             self.backlog.sealed(index);
         }
@@ -180,7 +180,7 @@ impl Core {
         self.replica.role() == RoleName::Leader && self.replica.term() == term
     }
 
-    /// Why nothing may be proposed here now.
+    /// The rejection for a proposal, if this member cannot accept one now.
     pub(super) fn refusal(&self) -> Option<ProposeOutcome> {
         if self.stopping {
             return Some(ProposeOutcome::Stopping);
@@ -198,7 +198,7 @@ impl Core {
         id
     }
 
-    /// Reads that come one after the other ask together.
+    /// Consecutive reads share one ReadIndex round.
     pub(super) fn read(&mut self, done: ReadDone, inputs: &mut Vec<Input>, out: &mut Outputs) {
         if self.stopping {
             out.answer(done, Err(ReadError::Stopping));
@@ -214,8 +214,7 @@ impl Core {
     }
 }
 
-/// What a request hears that will not be looked at, for the node ends; `None` for what is no
-/// request.
+/// The reply to a request that is dropped at shutdown; `None` if the event is not a request.
 pub(super) fn turn_away(event: Event) -> Option<Answer> {
     Some(match event {
         Event::Propose { done, .. }
@@ -232,7 +231,7 @@ pub(super) fn turn_away(event: Event) -> Option<Answer> {
     })
 }
 
-/// Whether a message brings entries to keep.
+/// Whether a message carries log entries.
 fn brings_entries(envelope: &Envelope) -> bool {
     matches!(&envelope.message, Message::AppendRequest { entries, .. } if !entries.is_empty())
 }

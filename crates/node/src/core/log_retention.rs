@@ -1,4 +1,4 @@
-//! How much of the WAL is kept.
+//! WAL retention: decides where the log is truncated.
 //!
 //! Unflushed entries always stay, and so does a short tail behind them. Beyond that, the log is
 //! *held* only for something that needs it: a member that is behind, a snapshot transfer, or the
@@ -34,7 +34,7 @@ const HELD_BYTES_MIN: u64 = 4 << 30;
 const MEASURE_TICKS: u32 = 100;
 /// Bytes between two marks.
 const MARK_BYTES: u64 = 1 << 20;
-/// What an entry takes in the log beside its content.
+/// The WAL's overhead per entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
 
 /// The configured bounds of the retained log.
@@ -63,7 +63,7 @@ impl RetentionLimits {
     }
 }
 
-/// What the log is held for.
+/// The reason for holding the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Holder {
     /// An unreachable member or, on a follower, whatever the leader holds its log for.
@@ -73,13 +73,13 @@ enum Holder {
     Archive,
 }
 
-/// What decides where the log is truncated.
+/// The state that decides where the log is truncated.
 pub(super) struct LogRetention {
     limits: RetentionLimits,
     pub sizes: LogSizes,
-    /// Where consensus takes the log to start, while older entries are still being indexed.
+    /// The log start that consensus knows, while older entries are still being indexed.
     pub indexed_from: Option<LogPosition>,
-    /// What heartbeats say: the leader's own result, or the last one that a follower received.
+    /// The index in heartbeats: the leader's own result, or the last one that a follower received.
     needed_after: LogIndex,
     /// That index when this member was last a follower. It stands in for the match index of a
     /// member that this one has not reached since.
@@ -96,7 +96,7 @@ struct DiskWatch {
 }
 
 impl LogRetention {
-    /// After a restart, any of the log may be needed until a leader says otherwise.
+    /// After a restart, the whole log may be needed until a leader reports otherwise.
     pub fn new(limits: RetentionLimits, start: LogIndex) -> Self {
         LogRetention {
             limits,
@@ -108,7 +108,7 @@ impl LogRetention {
         }
     }
 
-    /// Notes what a leader's heartbeat says.
+    /// Records the retention index in a leader's heartbeat.
     pub fn observe(&mut self, envelope: &Envelope) {
         if let Message::Heartbeat { needed_after, .. } = envelope.message {
             self.needed_after = needed_after;
@@ -141,7 +141,7 @@ impl LogRetention {
     }
 }
 
-/// About how many bytes of entries the log holds after an index, by marks a megabyte apart.
+/// Estimates the bytes of the log after an index, from marks a megabyte apart.
 #[derive(Debug, Default)]
 pub(crate) struct LogSizes {
     /// Index, and the bytes of all entries up to it since the counting began.
@@ -151,7 +151,7 @@ pub(crate) struct LogSizes {
 }
 
 impl LogSizes {
-    /// Of a log that was found: indexes, with the bytes of all entries up to each.
+    /// Builds the marks for an existing WAL.
     pub fn found(reader: &WalReader) -> Self {
         let marks: VecDeque<_> = reader
             .sizes(GROUP.0, MARK_BYTES)
@@ -162,7 +162,7 @@ impl LogSizes {
         LogSizes { marks, last, total }
     }
 
-    /// Counts entries; the first may supersede what was counted from there on.
+    /// Counts appended entries, which replace any counted entries from the same index on.
     pub fn append(&mut self, entries: &[Entry]) {
         if let Some(first) = entries.first()
             && first.index <= self.last
@@ -199,14 +199,14 @@ impl LogSizes {
         self.total += bytes;
     }
 
-    /// Entries up to here are gone.
+    /// The log was truncated up to `through`.
     pub fn removed(&mut self, through: LogIndex) {
         while self.marks.get(1).is_some_and(|(mark, _)| *mark <= through) {
             self.marks.pop_front();
         }
     }
 
-    /// Bytes of the entries after an index, a megabyte more at most.
+    /// Bytes of the entries after an index, overestimated by at most a megabyte.
     pub fn after(&self, index: LogIndex) -> u64 {
         let at_or_before = self.marks.partition_point(|(mark, _)| *mark <= index);
         let before = match at_or_before.checked_sub(1) {
@@ -216,7 +216,7 @@ impl LogSizes {
         self.total - before
     }
 
-    /// The first mark after which at most so many bytes stand.
+    /// The first mark that is followed by at most `bytes_max` bytes.
     fn within(&self, bytes_max: u64) -> LogIndex {
         let far = self
             .marks
@@ -229,8 +229,8 @@ impl LogSizes {
 }
 
 impl Core {
-    /// Says what is in the log that was found, and where it starts. If consensus was given less,
-    /// nothing is removed until [`Core::older_log_indexed`].
+    /// Sets the sizes and the start of the recovered WAL. If consensus was given only its tail,
+    /// nothing is truncated until [`Core::older_log_indexed`].
     pub fn found_log(&mut self, sizes: LogSizes, start: LogIndex) {
         let index = self.removed;
         let known = self
@@ -245,7 +245,7 @@ impl Core {
         };
     }
 
-    /// Where consensus takes the log to start, while older entries are still being indexed.
+    /// The log start that consensus knows, while older entries are still being indexed.
     pub fn log_indexed_from(&self) -> Option<LogPosition> {
         self.retention.indexed_from
     }
@@ -265,22 +265,22 @@ impl Core {
         }
     }
 
-    /// Says how much may wait for the node's threads. To be called before anything does.
+    /// Sets the limits of the queues between threads. Must be called before anything is queued.
     pub fn bound_queues(&mut self, limits: QueueLimits) {
         self.backlog = Backlog::within(limits);
     }
 
-    /// Keeps the log from these indices on, until told that their snapshots are unpinned.
+    /// Holds the log from these indexes on, until their snapshots are unpinned.
     pub fn hold_log_for(&mut self, snapshots: BTreeMap<NodeId, LogIndex>) {
         self.snapshots = snapshots;
     }
 
-    /// Keeps the log until it is archived, from what is in it on.
+    /// Holds the log, from its current start, until it is archived.
     pub fn hold_log_for_archive(&mut self) {
         self.archived = Some(self.removed);
     }
 
-    /// Updates what heartbeats say, and has the free space measured while the log is held.
+    /// Updates the retention index for heartbeats, and measures free space while the log is held.
     pub(super) fn tick_retention(
         &mut self,
         ticks: u32,
@@ -320,7 +320,7 @@ impl Core {
         }
         self.unpin_delivered_snapshots(out);
         let LogRetention { limits, sizes, .. } = &self.retention;
-        // A flush may be heard of before the application that it contains.
+        // A flush may be reported before the `Applied` event of the entries that it contains.
         let safe = self.flushed.min(self.applied);
         let by_count = safe
             .0
@@ -367,8 +367,8 @@ impl Core {
         });
     }
 
-    /// After which indexes members need entries, as far as the log still has them. A snapshot is of
-    /// use only if the log continues where it ends.
+    /// The indexes after which members need entries, if the log still has them. A snapshot is
+    /// useful only if the log continues where it ends.
     fn needed_by_members(&self) -> Vec<(Holder, LogIndex)> {
         let of_follower = |progress: PeerProgress| {
             let holder = if progress.recently_active {

@@ -1,8 +1,7 @@
-//! Who is a member: joins, announcements, changes that an operator asks for, promotion, and being
-//! removed.
+//! Membership: joins, announcements, changes that an operator requests, promotion and removal.
 //!
-//! A directory that asks is the same member each time it asks. A member that has left stays out:
-//! its id is never given again, so that any member which knows a later membership can tell it so.
+//! Joining is idempotent: the same data directory always maps to the same member. Member ids are
+//! never reused, so any member that knows a later membership can tell that an id was removed.
 
 use std::collections::BTreeMap;
 
@@ -23,20 +22,20 @@ use crate::events::{MembershipDone, MembershipOutcome, ProposeOutcome};
 use crate::monitoring::status::feature_level_of;
 use crate::workers::waiter::Waiter;
 
-/// Most peers whose own word about their address is kept.
+/// Maximum number of peers whose self-reported address is kept.
 const INTRODUCED_MAX: usize = 64;
-/// Ticks for which a member that has left can still be reached after the last message for it was
-/// made, so that it gets there.
+/// Ticks for which a removed member's address is kept after the last message to it was created, so
+/// that the message can be delivered.
 const DEPARTED_TICKS: u32 = 100;
 
-/// A member that has left and is being told so.
+/// A removed member that is being notified.
 pub(super) struct DepartedMember {
     address: PeerAddress,
     ticks_left: u32,
 }
 
 impl Core {
-    /// Where the other members are reached, those too that have left and are still to learn of it.
+    /// The addresses of the other members, including removed ones that are still being notified.
     pub fn peer_addresses(&self) -> BTreeMap<NodeId, PeerAddress> {
         let committed = self.replica.committed_membership().members.iter();
         let members = committed.chain(&self.replica.membership().members);
@@ -64,8 +63,7 @@ impl Core {
         }
     }
 
-    /// Keeps the addresses of members that leave for as long as the leader still sends to them, and
-    /// no longer.
+    /// Keeps the addresses of removed members only as long as the leader still sends to them.
     pub(super) fn note_departures(&mut self, ticks: u32, out: &mut Outputs) {
         let departing = self.replica.departing();
         let known = self.peer_addresses();
@@ -92,36 +90,36 @@ impl Core {
             .retain(|id, _| members.contains_key(id) || id.0 >= next_node_id);
     }
 
-    /// Whether the membership in force is committed and not joint: no change of it is under way.
+    /// Whether the current membership is committed and not joint: no change is in progress.
     pub fn settled(&self) -> bool {
         let membership = self.replica.membership();
         membership.outgoing.is_none() && membership == self.replica.committed_membership()
     }
 
-    /// Whether this replica was a member and, as far as is committed, is none any more.
+    /// Whether this replica's removal from the cluster is committed.
     pub fn removed(&self) -> bool {
         self.told_removed || self.has_left(self.replica.id())
     }
 
-    /// Somebody who knows said that this replica was removed.
+    /// Another member reported that this replica was removed.
     pub(super) fn told_removed(&mut self, out: &mut Outputs) {
         out.status_changed |= !self.told_removed;
         self.told_removed = true;
     }
 
-    /// Whether `id` was given to a member that has left. Ids are never given twice, so once true it
-    /// stays true, whatever became of this replica meanwhile.
+    /// Whether `id` belongs to a removed member. Ids are never reused, so a true result holds
+    /// however stale this replica is.
     fn has_left(&self, id: NodeId) -> bool {
         let committed = self.replica.committed_membership();
         id.0 < committed.next_node_id && !committed.members.contains_key(&id)
     }
 
-    /// What every member reads: the least of their feature levels, and whose it is.
+    /// The cluster's feature level, which is the lowest of its members, and a member at that level.
     pub fn feature_level(&self) -> (u32, Option<NodeId>) {
         self.feature_level_without(None)
     }
 
-    /// The same, but for one whose program does not matter any more.
+    /// The same, ignoring the member `gone`.
     fn feature_level_without(&self, gone: Option<NodeId>) -> (u32, Option<NodeId>) {
         let members = self.replica.membership().members.iter();
         let levels = members
@@ -166,11 +164,11 @@ impl Core {
              level {level}; upgrade it, or restart it without --hold-feature-level",
             oldest.unwrap_or(self.replica.id()).0
         );
-        // Not refused for good: a new cluster reaches its level a moment after it starts.
+        // Retryable: a new cluster reaches its level shortly after it starts.
         Err(JoinReply::NotNow { reason })
     }
 
-    /// A directory asks to become a member, or a member says where it is reached now.
+    /// Handles a join request, or an existing member's announcement of its current addresses.
     pub(super) fn join(
         &mut self,
         request: JoinRequest,
@@ -193,7 +191,7 @@ impl Core {
         self.request_change(change, waiter, inputs);
     }
 
-    /// The change that a join needs, or the answer when it needs none or cannot be had.
+    /// The membership change that a join needs, or the reply if none is needed or possible.
     fn judge_join(
         &mut self,
         request: &JoinRequest,
@@ -214,7 +212,8 @@ impl Core {
             }
             let directory = self.replica.membership().members.get(&id).map(directory_of);
             if directory == Some(request.directory_id) {
-                // Known at once, whoever leads: members that all moved find each other by it.
+                // Used at once, even without a leader, so that members can find each other after
+                // all of their addresses have changed.
                 let address = PeerAddress(context.addresses.peer.clone());
                 self.introduced(id, address, out);
             }
@@ -268,7 +267,7 @@ impl Core {
             if committed == Some(member) {
                 return Err(self.accepted(id));
             }
-            // Should it come to nothing, the id is another directory's.
+            // If the entry is lost, the id may be assigned to another directory.
             return Err(JoinReply::NotNow {
                 reason: "a majority has not confirmed its admission yet".to_owned(),
             });
@@ -319,10 +318,10 @@ impl Core {
             );
             return Err(JoinReply::NotNow { reason });
         }
-        // The lost member's own program reads nothing any more.
+        // The lost member's feature level no longer matters.
         if self.feature_level_without(Some(removes)).0 < FEATURE_LEVEL_MEMBERSHIP {
-            // In two steps, which every version knows: whoever joins asks again and finds the place
-            // free.
+            // Replace in two steps, which every release supports: the joining node retries after
+            // the removal.
             return Ok(MembershipChange::Remove(removes));
         }
         Ok(MembershipChange::Replace {
@@ -333,8 +332,8 @@ impl Core {
         })
     }
 
-    /// The member whose place a new directory takes: the one it names, or the one that was reached
-    /// at its address, whose directory must be gone.
+    /// The member that a new directory replaces: the one that the request names, or the one with
+    /// the same peer address, whose directory must have been lost.
     fn predecessor(&self, request: &JoinRequest, context: &MemberContext) -> Option<NodeId> {
         let members = &self.replica.membership().members;
         if let Some(named) = request.replaces {
@@ -348,7 +347,7 @@ impl Core {
             .map(|(id, _)| *id)
     }
 
-    /// The election priority a member asks for, once all members read it.
+    /// The election priority that a member requests, once the feature level supports priorities.
     fn priority_for(&self, context: &MemberContext) -> u32 {
         match self.feature_level().0 {
             FEATURE_LEVEL_MEMBERSHIP.. => context.priority,
@@ -365,7 +364,7 @@ impl Core {
         }
     }
 
-    /// A change that an operator asks for.
+    /// Handles a membership change that an operator requests.
     pub(super) fn change_membership(
         &mut self,
         change: MembershipChange,
@@ -388,7 +387,7 @@ impl Core {
         self.request_change(change, Waiter::Change(done), inputs);
     }
 
-    /// A change in a form that some member could not read.
+    /// Rejects a change that needs a higher feature level than some member supports.
     fn too_new(&self, change: &MembershipChange) -> Option<MembershipOutcome> {
         let needed = match change {
             MembershipChange::AddLearner { priority, .. }
@@ -435,8 +434,7 @@ impl Core {
         }
     }
 
-    /// Whoever asked for a change that goes through a joint membership is answered by the one after
-    /// it.
+    /// Passes the waiter of a joint consensus change on to the final membership entry.
     pub(super) fn hand_on(&mut self, entry: &Entry, waiter: Waiter, out: &mut Outputs) -> Waiter {
         let EntryKind::Membership(membership) = &entry.kind else {
             return waiter;
@@ -465,7 +463,7 @@ fn peer_address(member: &Member) -> PeerAddress {
     PeerAddress(MemberContext::decode(&member.context).addresses.peer)
 }
 
-/// A member's announcement from a directory that the membership does not show.
+/// The reply to an announcement from a directory that is not in the membership.
 fn unknown_directory(id: NodeId, id_in_use: bool) -> JoinReply {
     if id_in_use {
         let reason = format!(
@@ -480,7 +478,7 @@ fn unknown_directory(id: NodeId, id_in_use: bool) -> JoinReply {
     }
 }
 
-/// What a removed member is told, and its operator.
+/// The message for a removed member and its operator.
 pub fn removed_text(id: NodeId) -> String {
     format!(
         "member {} was removed from the cluster; to add this machine again, start it with an empty --data-dir and --join",

@@ -1,4 +1,4 @@
-//! The way out: what consensus asks for, as work for the node's threads.
+//! Translates consensus effects into work for the node's threads.
 
 use consensus::{
     Effects, Entry, Envelope, LeadEnd, LogIndex, LogPosition, Persist, PersistPosition, ProposalId,
@@ -11,13 +11,13 @@ use crate::events::{
 };
 use crate::workers::waiter::Waiter;
 
-/// What one round of events asks of the other threads; to be handed out in the order of the fields.
+/// The work that a batch of events produces. It must be dispatched in the order of the fields.
 #[derive(Default)]
 pub(crate) struct Outputs {
     /// The state to swap in before anything else is done.
     pub install: Option<StagedSnapshot>,
     pub log: Vec<LogWork>,
-    /// Messages that wait for nothing.
+    /// Messages that need not wait for the sync.
     pub send_now: Vec<Envelope>,
     pub apply: Vec<ApplyWork>,
     pub status_changed: bool,
@@ -30,7 +30,7 @@ pub(crate) struct Outputs {
 }
 
 impl Outputs {
-    /// Has `done` called with `outcome`.
+    /// Queues a call of `done` with `outcome`.
     pub fn answer<T: Send + 'static>(&mut self, done: impl FnOnce(T) + Send + 'static, outcome: T) {
         self.answers.push(Box::new(move || done(outcome)));
     }
@@ -44,7 +44,7 @@ impl Outputs {
 }
 
 impl Core {
-    /// Adds the work that effects come to.
+    /// Adds the work for `effects` to `out`.
     pub(super) fn carry_out(&mut self, effects: Effects, out: &mut Outputs) {
         let Effects {
             persist,
@@ -62,7 +62,7 @@ impl Core {
             lead_ended,
             transfer_term,
         } = effects;
-        // One that is not accepted is let go.
+        // A staged snapshot that consensus did not accept is dropped.
         let staged = self.staged.take();
         for (id, result) in proposals {
             self.proposal_answered(id, result, out);
@@ -129,7 +129,7 @@ impl Core {
         }
     }
 
-    /// The snapshot takes the place of log and state.
+    /// Updates the core's state for a snapshot that replaces the log and the state machine.
     fn install(
         &mut self,
         accepted: SnapshotMeta,
@@ -142,7 +142,8 @@ impl Core {
         );
         let index = accepted.position.index;
         self.removed = index;
-        // The log did not have the snapshot's last entry, so nothing behind that was committed.
+        // The log did not have the snapshot's last entry, so none of its later entries was
+        // committed.
         self.known_at_start = self.known_at_start.min(index);
         self.retention.sizes = LogSizes::default();
         self.retention.indexed_from = None;
@@ -152,8 +153,8 @@ impl Core {
         staged
     }
 
-    /// What is to be kept goes to the log thread, and with it the messages that promise it: they
-    /// leave after its sync. Where all they promise is on disk already, they leave at once.
+    /// Queues the state to persist for the log thread, with the messages that must wait for its
+    /// sync. If everything that they acknowledge is already durable, they are sent at once.
     fn persist(
         &mut self,
         persist: Option<Persist>,
@@ -177,7 +178,7 @@ impl Core {
         }
     }
 
-    /// A committed entry, with whoever waits for it.
+    /// Pairs a committed entry with its waiter.
     fn apply(&mut self, entry: Entry, out: &mut Outputs) -> ApplyWork {
         let waiter = self.waiter_of(&entry, out);
         let waiter = self.hand_on(&entry, waiter, out);
@@ -185,7 +186,7 @@ impl Core {
         ApplyWork::Entry { entry, waiter }
     }
 
-    /// The one who proposed `entry` here; those whose entries it rules out learn that.
+    /// Returns the local proposer of `entry`, and answers the waiters whose entries it rules out.
     fn waiter_of(&mut self, entry: &Entry, out: &mut Outputs) -> Waiter {
         let settlement = self.entry_waiters.settle(LogPosition {
             index: entry.index,

@@ -1,10 +1,10 @@
-//! Changes of the voters that wait for proof that those who would decide are alive.
+//! Delays voter changes until the new quorum is known to be alive.
 //!
-//! Consensus counts a voter as there until a longest election timeout has passed since it was heard
-//! of. One that died a moment ago is still counted: a change that makes its vote a necessary one
-//! could never be finished, nor undone. So such a change waits until a majority of the new voters
-//! was heard of after it was asked for; those that stay silent count as gone in the end, and
-//! consensus refuses. A learner that is to be promoted must itself be among those heard of.
+//! Consensus considers a voter active for the maximum election timeout after its last message, so
+//! one that has just died still counts. A change that makes its vote necessary could be neither
+//! completed nor undone. Such a change therefore waits until a majority of the new voters has
+//! responded after the request. Silent voters eventually become inactive, and consensus rejects the
+//! change. A learner that is being promoted must itself have responded.
 
 use consensus::{Input, MembershipChange, NodeId};
 
@@ -13,10 +13,10 @@ use crate::cluster::member_context::is_non_voting;
 use crate::events::MembershipOutcome;
 use crate::workers::waiter::Waiter;
 
-/// Changes that wait at once.
+/// Maximum number of waiting changes.
 const PENDING_CHANGES_MAX: usize = 16;
-/// A message that arrives within this time plus a round trip of the request for a change may have
-/// been on its way already.
+/// A message that arrives within this time plus a round trip after the request may already have
+/// been in flight.
 const ON_ITS_WAY_TICKS: u32 = 2;
 
 /// A change, and for how long it has waited.
@@ -27,7 +27,7 @@ pub(super) struct PendingChange {
 }
 
 impl Core {
-    /// Proposes a change, at once if it does not touch the voters or cannot be made anyway.
+    /// Proposes a change, immediately if it does not affect the voters or is invalid anyway.
     pub(super) fn request_change(
         &mut self,
         change: MembershipChange,
@@ -46,7 +46,7 @@ impl Core {
         }
     }
 
-    /// Proposes what has waited long enough.
+    /// Proposes the changes that need not wait any longer.
     pub(super) fn tick_pending_changes(&mut self, ticks: u32, inputs: &mut Vec<Input>) {
         for mut pending in std::mem::take(&mut self.pending_changes) {
             if self.is_overtaken_by_demotion(&pending) {
@@ -60,7 +60,7 @@ impl Core {
         }
     }
 
-    /// Answers those that still wait; for the end of the node.
+    /// At shutdown, answers the changes that are still waiting.
     pub(super) fn abandon_pending_changes(&mut self, out: &mut Outputs) {
         for pending in std::mem::take(&mut self.pending_changes) {
             if let Waiter::Change(done) = pending.waiter {
@@ -84,7 +84,7 @@ impl Core {
         )
     }
 
-    /// Whether there is nothing to wait for any more: consensus knows the answer.
+    /// Whether the wait is over: consensus now has what it needs to accept or reject the change.
     fn is_decided(&self, pending: &PendingChange) -> bool {
         let membership = self.replica.membership();
         let Ok(next) = membership.changed(&pending.change) else {

@@ -1,10 +1,9 @@
-//! Keeps writers off the documents that open transactions have written, where it is decided in
-//! which order writes come: before they get their place in the log.
+//! The leader's lock table and conflict detection for transactions. Both act on writes before they
+//! get a log index, which is where their order is decided.
 //!
-//! Promises, for a transaction that reads the state as of one index: what it was given to hold has
-//! not been written since that index, and nobody else writes to it until the transaction's end has
-//! its place in the log. A transaction never waits here: it is told which other
-//! transaction holds the lock, and asks again.
+//! Guarantees, for a transaction with a snapshot at one index: the documents that it has locked
+//! were not written since that index, and no other writer changes them until its commit has a log
+//! index. A transaction never blocks here: it gets the id of the lock holder, and retries.
 //!
 //! Only actual changes cause conflicts. A write outside a transaction is pending until apply
 //! reports what it changed; a transaction that depends on a pending write asks again after that. A
@@ -33,10 +32,10 @@ pub(super) use blocked_writes::BlockedWrites;
 pub(super) use log_end::LogEndWaiter;
 use pending_writes::PendingWrites;
 
-/// Writes that are noted in each of two generations. When both are full, the older one goes, and
-/// with it the transactions that read before it ended.
+/// Writes recorded in each of two generations. When both are full, the older one is dropped, and
+/// transactions whose snapshot is older than its end get a conflict.
 const WRITES_NOTED_MAX: usize = 1 << 20;
-/// Where a write will stand that waits for its place in the log: behind whatever was read.
+/// The placeholder for a write that has no log index yet: later than any read index.
 const ON_ITS_WAY: LogIndex = LogIndex(u64::MAX);
 
 /// The open transactions of one leadership.
@@ -44,14 +43,14 @@ const ON_ITS_WAY: LogIndex = LogIndex(u64::MAX);
 pub(super) struct Transactions {
     open: BTreeMap<TransactionId, OpenTransaction>,
     term: Term,
-    /// Who holds which document.
+    /// The lock table: the holder of each locked hash.
     held: HashMap<u64, TransactionId>,
     written: NotedWrites,
     pending: PendingWrites,
     /// The reads of strict transactions whose commit waits for pending writes. Further writes to
-    /// these wait for the commit, or it might never get its turn.
+    /// these wait for the commit, which could otherwise starve.
     validating: BTreeMap<TransactionId, BTreeSet<u64>>,
-    /// What commits write that have no place in the log yet.
+    /// The write sets of commits that have no log index yet.
     on_their_way: BTreeMap<ProposalId, Vec<u64>>,
 }
 
@@ -62,16 +61,16 @@ struct OpenTransaction {
     /// The documents that it has written.
     documents: Vec<u64>,
     collections: BTreeSet<u64>,
-    /// Where it has written.
+    /// The collections that it has written to, as hashes for the validation of scans.
     places: BTreeSet<u64>,
-    /// A collection that it has written to got another name or other rules since.
+    /// A collection that it has written to has since been renamed or otherwise altered.
     is_overtaken: bool,
 }
 
-/// Where what was last written.
+/// The log index of the last write to each hash.
 #[derive(Default)]
 struct NotedWrites {
-    /// All writes behind this index are noted.
+    /// All writes after this index are recorded.
     since: LogIndex,
     young: HashMap<u64, LogIndex>,
     old: HashMap<u64, LogIndex>,
@@ -96,7 +95,7 @@ impl NotedWrites {
         found.copied()
     }
 
-    /// Begins a new generation if this one is full. Nothing may be on its way.
+    /// Starts a new generation if this one is full. Every commit must have its log index.
     fn age(&mut self, log_end: LogIndex) {
         if self.young.len() >= WRITES_NOTED_MAX {
             self.since = self.since.max(self.old_until);
@@ -111,7 +110,7 @@ impl Transactions {
         !self.open.is_empty()
     }
 
-    /// Another transaction that holds something of this.
+    /// A transaction other than `own` that holds a lock on one of `hashes`.
     fn holder<'h>(
         &self,
         hashes: impl Iterator<Item = &'h u64>,
@@ -181,7 +180,7 @@ impl Transactions {
         HoldOutcome::Held { log_end: log_end.0 }
     }
 
-    /// A proposal that names this waits for its place in the log.
+    /// Records the write set of a proposal that has no log index yet.
     fn proposed(&mut self, id: ProposalId, written: WriteSet) {
         // Few commands change collections, and many transactions may be open.
         if !written.collections.is_empty() {
@@ -193,7 +192,7 @@ impl Transactions {
         self.pending.add(id, written.into_hashes());
     }
 
-    /// A commit that writes this waits for its place in the log.
+    /// Records the write set of a commit that has no log index yet.
     fn commit_proposed(&mut self, id: ProposalId, written: WriteSet) {
         let all = written.into_hashes();
         for hash in &all {
@@ -237,7 +236,7 @@ impl Transactions {
         }
     }
 
-    /// Takes a transaction out; `None` if it is not open.
+    /// Removes a transaction and releases its locks; `None` if it is not open.
     fn end(&mut self, id: TransactionId) -> Option<OpenTransaction> {
         let ended = self.open.remove(&id)?;
         self.validating.remove(&id);
@@ -252,13 +251,13 @@ impl Transactions {
 }
 
 impl Core {
-    /// Whether writes had better say what they write to.
+    /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub fn has_open_transactions(&self) -> bool {
         self.transactions.are_open()
     }
 
-    /// From here on all writes are noted; what is read behind the index that this answers shows all
-    /// that were not.
+    /// Opens a transaction. All writes are recorded from now on, and a snapshot at the returned
+    /// index includes every write that was not.
     pub(super) fn begin_transaction(
         &mut self,
         id: TransactionId,
@@ -328,7 +327,7 @@ impl Core {
         self.resume_blocked_writes(out);
     }
 
-    /// Proposes a write, or hands it back where a transaction holds what it writes to.
+    /// Proposes a write, or rejects it if a transaction has locked one of its documents.
     pub(super) fn propose_write(
         &mut self,
         payload: Payload,
@@ -359,8 +358,8 @@ impl Core {
         }
     }
 
-    /// Proposes the end of a transaction, which lets go of what it holds: whatever is proposed from
-    /// here on comes after it in the log.
+    /// Proposes a transaction's commit and releases its locks: every later proposal follows it in
+    /// the log.
     pub(super) fn propose_commit(
         &mut self,
         transaction: TransactionId,
@@ -403,7 +402,7 @@ impl Core {
         }
     }
 
-    /// Why an open transaction cannot end now.
+    /// The reason why an open transaction cannot commit now, if any.
     fn hindrance(
         &mut self,
         id: TransactionId,
@@ -412,11 +411,11 @@ impl Core {
         let log_end = self.replica.last().index;
         let transactions = &mut self.transactions;
         let open = transactions.open.get(&id)?;
-        // Somebody may have a whole collection to himself, for the moment in which he ends.
+        // Another transaction may have locked a whole collection while it commits.
         if let Some(holder) = transactions.holder(open.places.iter(), Some(id)) {
             let mut read = condition.iter().flat_map(|it| &it.reads.places);
             if read.any(|place| transactions.held.get(place) == Some(&id)) {
-                // So has this one: they would wait for each other for ever.
+                // So has this one: waiting would deadlock.
                 transactions.end(id);
                 return Some(ProposeOutcome::TransactionOvertaken);
             }

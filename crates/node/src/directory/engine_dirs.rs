@@ -3,11 +3,11 @@
 //! The engine lives in `engine/N/`; `engine/CURRENT` names the N in use. A snapshot is staged as
 //! generation N + 1 beside the running one and becomes current by one atomic rename of `CURRENT`,
 //! so a crash at any point leaves either the old state or the new. An older generation is removed
-//! when nobody reads it any more, and others at the next start.
+//! when it has no more readers, and any others at the next start.
 //!
-//! `engine/installing-<index>` stands from before that rename until the log was reset to the
-//! snapshot: a log that ends before the state is an interrupted install if it is there, and has
-//! lost its end if it is not.
+//! The marker `engine/installing-<index>` exists from before that rename until the WAL is reset to
+//! the snapshot. If the WAL ends before the state, the marker distinguishes an interrupted install
+//! from a WAL that has lost its tail.
 
 use std::path::{Path, PathBuf};
 
@@ -52,8 +52,8 @@ fn generations<D: Disk>(disk: &D, root: &Path) -> Result<Vec<String>, StartError
     Ok(names.filter(|name| name.parse::<u64>().is_ok()).collect())
 }
 
-/// `CURRENT` is written before the first generation is made and never goes: generations without it
-/// are data that must not be taken for leftovers.
+/// `CURRENT` is written before the first generation is created and is never deleted, so generations
+/// without it are data and must not be removed as leftovers.
 fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
     match generations(disk, root)?.first() {
         None => Ok(()),
@@ -84,8 +84,7 @@ pub fn current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartError
     read_current(disk, root)
 }
 
-/// Takes the disk space that [`make_current`] needs; to be called before it, which must not find
-/// the disk full.
+/// Reserves the disk space that [`make_current`] needs, because that must not fail on a full disk.
 pub fn prepare_current<D: Disk>(
     disk: &D,
     root: &Path,
@@ -98,7 +97,7 @@ pub fn prepare_current<D: Disk>(
     small_file::prepare(disk, root, CURRENT, &current_text(generation))
 }
 
-/// Gives back the disk space that [`prepare_current`] took, when nothing is to be made current.
+/// Releases the disk space that [`prepare_current`] reserved, if no install follows.
 pub fn give_up_prepared<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
     let entries = disk
         .list(root)
@@ -156,7 +155,8 @@ pub fn is_installing<D: Disk>(disk: &D, root: &Path, index: LogIndex) -> Result<
         .map_err(|source| StartError::io("look for", &path, source))
 }
 
-/// The log has been reset to the snapshot as of `index`, or goes on from a later one.
+/// Removes the install markers up to `index`, once the WAL is reset to that snapshot or a later
+/// one.
 pub fn installed<D: Disk>(disk: &D, root: &Path, index: LogIndex) -> Result<(), StartError> {
     let entries = disk
         .list(root)

@@ -1,4 +1,4 @@
-//! Log entries, memberships and hard state as bytes in the write-ahead log.
+//! The WAL encoding of log entries, memberships and hard state.
 //!
 //! Every record opens with a version byte; a reader refuses versions it does not know. Integers are
 //! little-endian. Layout: `docs/file_format.md`, "Record payloads".
@@ -17,7 +17,7 @@ const KIND_MEMBERSHIP: u8 = 2;
 /// Bytes before an entry's body: version, kind, term.
 pub const HEADER_BYTES: usize = 10;
 
-/// What is wrong with bytes that should have been a record of ours.
+/// A record that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Fewer bytes than the layout needs.
@@ -31,7 +31,7 @@ pub enum CodecError {
     Kind(u8),
 }
 
-/// The fixed part in front of an entry's body.
+/// The fixed header that precedes an entry's body.
 pub fn entry_header(entry: &Entry) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[0] = VERSION;
@@ -49,7 +49,7 @@ pub fn is_command(bytes: &[u8]) -> bool {
     matches!(bytes, [VERSION, KIND_COMMAND, ..])
 }
 
-/// Reads one entry that stood at `index`.
+/// Decodes the entry at `index`.
 pub fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, CodecError> {
     let mut reader = Reader { bytes };
     reader.version()?;
@@ -68,7 +68,7 @@ pub fn decode_entry(index: u64, bytes: &[u8]) -> Result<Entry, CodecError> {
     })
 }
 
-/// A membership as bytes: the body of its entry, and what the state machine and snapshots keep.
+/// Encodes a membership, for its log entry, the state machine and snapshots.
 pub fn encode_membership(membership: &Membership) -> Vec<u8> {
     let mut out = vec![VERSION];
     out.extend_from_slice(&membership.next_node_id.to_le_bytes());
@@ -87,8 +87,8 @@ pub fn encode_membership(membership: &Membership) -> Vec<u8> {
     out
 }
 
-/// The priorities of all members in order of their ids, left out if all are the default: so it was
-/// written before there were any, and readers of that time ignore what follows.
+/// Appends the priorities of all members in id order, unless all are the default. That matches the
+/// format of releases without priorities, which ignore trailing bytes.
 fn put_priorities(out: &mut Vec<u8>, membership: &Membership) {
     let mut priorities = membership.members.values().map(|member| member.priority);
     if priorities.clone().any(|own| own != DEFAULT_PRIORITY) {
@@ -96,8 +96,7 @@ fn put_priorities(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-/// Reads what [`encode_membership`] wrote; no bytes at all are the membership of a node that knows
-/// nobody.
+/// Decodes the output of [`encode_membership`]. Empty input is the empty membership.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
     let mut reader = Reader { bytes };
     if bytes.is_empty() {
@@ -130,7 +129,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, CodecError> {
     })
 }
 
-/// The membership of a node that has not been told of any cluster.
+/// The membership of a node that has not learned of any cluster.
 pub fn empty_membership() -> Membership {
     Membership {
         members: BTreeMap::new(),

@@ -1,9 +1,8 @@
 //! The `identity` file: which cluster and which member a data directory belongs to.
 //!
-//! Written atomically (temporary file, sync, rename, sync of the directory), as `key=value`
-//! lines that end with a checksum, and a second time as `identity.copy`: one that is damaged is
-//! written again from the other. A directory of another format is refused rather than guessed at.
-//! Bytes: `docs/file_format.md`.
+//! It is written atomically (temporary file, sync, rename, directory sync) as `key=value` lines
+//! that end with a checksum, and again as `identity.copy`, so that a corrupt file can be restored
+//! from the other. A directory with an unknown format is rejected. Format: `docs/file_format.md`.
 
 use std::path::Path;
 
@@ -22,7 +21,7 @@ const FORMAT_WITHOUT_FLOOR: u32 = 2;
 pub const FILE: &str = "identity";
 pub const COPY: &str = "identity.copy";
 
-/// What a data directory is part of.
+/// The cluster and member that a data directory belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The cluster's random identity.
@@ -31,7 +30,7 @@ pub struct Identity {
     pub node_id: NodeId,
     /// This directory's random identity.
     pub directory: [u8; 16],
-    /// True on the node that founded the cluster: its first membership is itself alone.
+    /// True on the node that bootstrapped the cluster, whose first membership is itself alone.
     pub founder: bool,
     /// The highest committed feature level that this member has seen, from level 7 on. The directory
     /// may hold data in that level's formats, so it does not open at a lower one.
@@ -39,8 +38,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads the identity of `data_dir`; `None` on a fresh directory. One that is damaged or
-    /// missing is written again from the other, and `notices` hears of it.
+    /// Reads the identity of `data_dir`; `None` on a fresh directory. A corrupt or missing file is
+    /// restored from the other, with a warning.
     pub fn load<D: Disk>(
         disk: &D,
         data_dir: &Path,
@@ -56,13 +55,13 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Reads the identity of `data_dir` from whichever of the two files is whole; changes nothing.
+    /// Reads the identity of `data_dir` from whichever of the two files is intact; changes nothing.
     pub fn read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Identity>, StartError> {
         let found = Self::look(disk, data_dir)?;
         Ok(found.map(|(identity, _)| identity))
     }
 
-    /// The identity, and what is to be said when one of its files is written again.
+    /// The identity, and the warning to log if one of its files must be restored.
     fn look<D: Disk>(
         disk: &D,
         data_dir: &Path,
@@ -118,7 +117,7 @@ impl Identity {
         }))
     }
 
-    /// Writes the identity, twice; after return it survives a power cut.
+    /// Durably writes both copies of the identity.
     pub fn store<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StartError> {
         small_file::replace(disk, data_dir, COPY, &self.render())?;
         small_file::replace(disk, data_dir, FILE, &self.render())
@@ -178,11 +177,11 @@ impl Identity {
     }
 }
 
-/// Why an identity cannot be read.
+/// An identity file that cannot be read.
 enum IdentityError {
-    /// It is not what was written.
+    /// The file is corrupt.
     Damaged(String),
-    /// It is of a format that this program does not know.
+    /// The file has a newer format.
     Newer(String),
 }
 
@@ -191,7 +190,7 @@ fn parse(text: &str) -> Result<Identity, IdentityError> {
     let version = small_file::value(text, "format_version").and_then(|it| it.parse::<u32>().ok());
     match version {
         Some(1) if !text.contains("checksum") => {}
-        // A later format may be sealed in another way.
+        // A later format may use a different checksum.
         Some(version) if version > FORMAT_VERSION && (sealed || !text.contains("checksum=")) => {
             return Err(IdentityError::Newer(format!(
                 "unsupported format version {version} (this version supports up to {FORMAT_VERSION})"
@@ -235,7 +234,7 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Reads what [`hex`] wrote.
+/// Parses the output of [`hex`].
 pub fn unhex(text: &str) -> Option<[u8; 16]> {
     let mut bytes = [0; 16];
     if text.len() != 32 || !text.is_ascii() {

@@ -1,20 +1,19 @@
-//! What the program makes in a data directory: the one list of its names, for all who must tell
-//! them from a stranger's.
+//! The names of all entries in a data directory. This list also distinguishes them from foreign
+//! files.
 
 use crate::backup;
 use crate::directory::{identity, peers_file};
 use crate::startup::repair;
 
-/// What change streams read.
+/// The change history, which change streams read.
 pub(crate) const CHANGES: &str = "changes";
 /// Held by the process that has the directory open.
 pub(crate) const LOCK: &str = "LOCK";
-/// The log. May be a link to a directory on another disk.
+/// The WAL. May be a link to a directory on another disk.
 pub(crate) const LOG: &str = "wal";
 /// The engine's generations. May be a link, too.
 pub(crate) const ENGINE: &str = "engine";
-/// Holds the directory's identity while it is not admitted yet, so that a repeated join is the same
-/// join.
+/// Holds the directory's identity until it is admitted, which makes joining idempotent.
 pub(crate) const JOINING: &str = "joining";
 /// Marks a new cluster whose root user and initialization scripts are not complete.
 pub const INITIALIZING: &str = "initializing";
@@ -22,14 +21,14 @@ pub const INITIALIZING: &str = "initializing";
 pub(crate) const UNINITIATED: &str = "uninitiated";
 /// Holds an invitation to another cluster from its acceptance until the directory has joined.
 pub(crate) const INVITED: &str = "invited";
-/// With a number: what the directory held before it followed an invitation.
+/// Followed by a number: the directory's contents before it accepted an invitation.
 pub(crate) const FORMER_PREFIX: &str = "former-";
-/// What queries have on disk that do not fit in memory.
+/// Temporary files of queries that exceed their memory limit.
 pub const SPILL: &str = "spill";
 /// Marks a directory that was claimed in mongod mode. As with mongod, it may hold other files.
 pub const MONGOD_MARKER: &str = "cstore.mongod";
 
-/// The parts of a directory that make it the member it is.
+/// The entries that hold a member's identity and state.
 pub(crate) const MEMBER: [&str; 6] = [
     identity::FILE,
     identity::COPY,
@@ -38,7 +37,7 @@ pub(crate) const MEMBER: [&str; 6] = [
     ENGINE,
     repair::DIVERGED,
 ];
-/// What may stand beside them.
+/// The other entries that the server may create.
 const BESIDE: [&str; 10] = [
     CHANGES,
     LOCK,
@@ -52,7 +51,7 @@ const BESIDE: [&str; 10] = [
     repair::DAMAGED,
 ];
 
-/// Whether the program creates something of this name in a data directory.
+/// Whether the server creates an entry of this name in a data directory.
 pub fn is_ours(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     MEMBER.contains(&name)
@@ -61,12 +60,12 @@ pub fn is_ours(name: &str) -> bool {
         || name.starts_with(FORMER_PREFIX)
 }
 
-/// Whether a directory that holds this has been a member's.
+/// Whether an entry of this name shows that the directory has belonged to a member.
 pub fn tells_of_member(name: &str) -> bool {
     [identity::FILE, identity::COPY, repair::REPAIRING, INVITED].contains(&name)
 }
 
-/// Whether a directory with these names in it is somebody else's.
+/// Whether a directory with these entries belongs to another program.
 pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
     let is_claimed = |name| tells_of_member(name) || name == MONGOD_MARKER;
     let is_expected = |name| is_ours(name) || platform::is_system_file(name);
@@ -116,7 +115,7 @@ mod tests {
         }
     }
 
-    /// Who empties a member's directory may leave what is there while it runs.
+    /// An operator who empties a data directory may leave the run-time files in it.
     #[test]
     fn a_directory_with_nothing_but_what_a_member_leaves_is_begun_anew() {
         let directory = tempfile::tempdir().expect("temporary directory");

@@ -1,9 +1,8 @@
-//! The `peers` file: who the members were when this one last heard of a change, and where they are
-//! reached.
+//! The `peers` file: the last known members and their peer addresses.
 //!
-//! Advice only: it tells a member whose data is damaged whom to ask for help. Nothing is decided by
-//! it that the cluster does not decide again. `key=value` lines with a checksum; replaced whole
-//! with every change of the members.
+//! It is only a hint that lets a member with corrupt data find the others for a repair; the cluster
+//! checks every decision again. The file has `key=value` lines with a checksum, and is replaced at
+//! every membership change.
 
 use std::path::Path;
 
@@ -17,19 +16,19 @@ use crate::error::StartError;
 
 pub const FILE: &str = "peers";
 
-/// What a member knew of its cluster.
+/// A member's last known view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownPeers {
     /// The cluster.
     pub cluster_id: [u8; 16],
     /// This member.
     pub me: NodeId,
-    /// Everybody's id and peer address, its own included; an address may be empty.
+    /// The id and peer address of every member, including this one; an address may be empty.
     pub members: Vec<(NodeId, String)>,
 }
 
 impl KnownPeers {
-    /// What a membership says.
+    /// Extracts the ids and peer addresses of a membership.
     pub fn of(cluster_id: [u8; 16], me: NodeId, membership: &Membership) -> Self {
         let members = membership.members.iter().map(|(id, member)| {
             let address = MemberContext::decode(&member.context).addresses.peer;
@@ -71,7 +70,7 @@ impl KnownPeers {
         })
     }
 
-    /// What the file says; `None` if there is none, or none that is as it was written.
+    /// Reads the file; `None` if it is missing or corrupt.
     pub fn load<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StartError> {
         let text = small_file::read(disk, &data_dir.join(FILE))?;
         Ok(text.as_deref().and_then(Self::parse))

@@ -1,4 +1,4 @@
-//! Files of a few lines that say what a directory is: read whole, replaced whole.
+//! Small metadata files that are read whole and replaced atomically.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use platform::{Disk, DiskFile, OpenOptions};
 
 use crate::error::StartError;
 
-/// Bytes of such a file that are looked at.
+/// The maximum number of bytes that are read from such a file.
 const BYTES_MAX: u64 = 1 << 20;
 const CHECKSUM_KEY: &str = "checksum=";
 
@@ -30,13 +30,13 @@ pub fn read<D: Disk>(disk: &D, path: &Path) -> Result<Option<String>, StartError
     Ok(Some(String::from_utf8_lossy(&bytes[..filled]).into_owned()))
 }
 
-/// Writes what [`replace`] will write to `name.new`, so that it needs no more disk space then.
+/// Writes `name.new` in advance, so that [`replace`] needs no further disk space.
 pub fn prepare<D: Disk>(disk: &D, dir: &Path, name: &str, text: &str) -> Result<(), StartError> {
     write(disk, &dir.join(format!("{name}.new")), text)
 }
 
-/// Puts `text` in the place of whatever the file held, by way of `name.new`: a crash leaves the old
-/// text or the new, and after return the new one survives a power cut.
+/// Atomically and durably replaces the file's content with `text`, by renaming `name.new`. A crash
+/// leaves either the old text or the new.
 pub fn replace<D: Disk>(disk: &D, dir: &Path, name: &str, text: &str) -> Result<(), StartError> {
     let temporary = dir.join(format!("{name}.new"));
     let fail = |source| StartError::io("write", &temporary, source);
@@ -66,7 +66,7 @@ pub fn seal(text: &str) -> String {
     )
 }
 
-/// The text that [`seal`] was given; `None` if it is not what was sealed.
+/// The text that [`seal`] was given; `None` if the checksum does not match.
 pub fn unseal(sealed: &str) -> Option<&str> {
     let at = sealed.rfind(CHECKSUM_KEY)?;
     let text = &sealed[..at];

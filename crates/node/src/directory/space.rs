@@ -1,8 +1,7 @@
-//! Where a member's bytes are: the files of its data directory by what they are for, and what is
-//! kept for readers.
+//! A member's disk usage by purpose, and the old versions that it retains for readers.
 //!
-//! The directory is looked at when somebody asks; nothing is kept. Files that come and go meanwhile
-//! may be missed or counted as they were.
+//! The directory is scanned on each request, without caching. Files that are created or deleted
+//! during the scan may be missed or miscounted.
 
 use std::path::Path;
 
@@ -13,31 +12,31 @@ use crate::directory::engine_dirs;
 use crate::startup::recovery::{engine_root, log_dir};
 use crate::startup::repair;
 
-/// Sizes in bytes, unless they say otherwise.
+/// Disk usage, in bytes unless stated otherwise.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
-    /// Segments of the log in use, the next one in waiting included.
+    /// WAL segments in use, including the preallocated next one.
     pub log_bytes: u64,
     /// Segments freed and kept for reuse.
     pub log_spare_bytes: u64,
     /// The engine's files.
     pub engine_bytes: u64,
-    /// A snapshot on its way in, or a state that one has replaced.
+    /// An incoming snapshot, or an engine generation that a snapshot has replaced.
     pub staging_bytes: u64,
-    /// What was put aside because it was damaged.
+    /// Quarantined files.
     pub damaged_bytes: u64,
     /// How many quarantined directories hold a state that had diverged.
     pub diverged_copies: u64,
     /// All other files of the data directory.
     pub other_bytes: u64,
-    /// States that cursors, snapshots on their way out and backups keep readable.
+    /// The number of snapshots that cursors, outgoing transfers and backups hold.
     pub snapshots_held: u64,
-    /// How many log entries ago the oldest state that is kept readable was applied.
+    /// The age of the oldest readable version, in log entries.
     pub oldest_version_age: u64,
 }
 
 impl Space {
-    /// Of the files in `data_dir`.
+    /// Measures the files in `data_dir`.
     pub(crate) fn of_directory<D: Disk>(disk: &D, data_dir: &Path) -> Space {
         let mut space = Space::default();
         let (log, engine) = (log_dir(data_dir), engine_root(data_dir));
@@ -79,7 +78,7 @@ impl Space {
         }
     }
 
-    /// Adds what is held for readers.
+    /// Adds the snapshots and versions that readers hold.
     pub(crate) fn and_held(mut self, reader: &Reader) -> Space {
         let (snapshots, oldest) = reader.readable_since();
         self.snapshots_held = snapshots as u64;
@@ -88,7 +87,7 @@ impl Space {
     }
 }
 
-/// What is directly in a directory, with the bytes of all that is in it.
+/// The direct entries of a directory, each with its recursive size.
 fn entries<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -106,7 +105,7 @@ fn entries<D: Disk>(
     })
 }
 
-/// Bytes of everything in a directory; of a file, none.
+/// The recursive size of a directory; 0 for a file.
 fn below<D: Disk>(disk: &D, path: &Path) -> u64 {
     let listed = disk.list(path).unwrap_or_default();
     let sizes = listed.into_iter().map(|entry| match entry.len {

@@ -1,12 +1,11 @@
-//! How much work the other threads have before them, so that a member that falls behind says so
-//! instead of growing.
+//! Tracks the work queued for the other threads, so that a member that falls behind applies
+//! backpressure instead of growing its queues.
 //!
-//! Promises: what was added is counted until the thread that does it reports that it came that far.
-//! The counts are the core's own: no lock, no atomics.
+//! Work is counted until its thread reports it as done. Only the core uses the counts, so they need
+//! no locks or atomics.
 //!
-//! A leader over a bound refuses proposals; a follower over a bound drops entries it is sent, which
-//! the leader takes for lost and sends again: it is slowed down to what this member can do, and
-//! heartbeats still get through.
+//! Over a limit, a leader rejects proposals and a follower drops incoming entries. The leader
+//! retransmits them, which slows it down to that follower's rate, and heartbeats still get through.
 
 use std::collections::VecDeque;
 
@@ -14,7 +13,7 @@ use consensus::{LogIndex, PersistPosition};
 
 use crate::flow_control::memory::{QueueLimits, SEALED_MEMTABLES_MAX};
 
-/// Work handed out and not reported done, each piece with the mark whose report ends it.
+/// Outstanding work: the size of each item, and the position whose report completes it.
 #[derive(Default)]
 struct Pieces {
     waiting: VecDeque<(u64, usize)>,
@@ -34,7 +33,7 @@ impl Pieces {
     }
 }
 
-/// What the log thread, the apply thread and the engine have before them.
+/// The outstanding work of the log thread, the apply thread and the engine.
 #[derive(Default)]
 pub(crate) struct Backlog {
     unsynced: Pieces,
@@ -45,7 +44,7 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Nothing waits yet; this much may.
+    /// An empty backlog with these limits.
     pub fn within(limits: QueueLimits) -> Self {
         Backlog {
             limits,
@@ -53,7 +52,7 @@ impl Backlog {
         }
     }
 
-    /// Bytes that wait for the disk, and to be applied.
+    /// The unsynced and the unapplied bytes.
     pub fn bytes(&self) -> (usize, usize) {
         (self.unsynced.bytes, self.unapplied.bytes)
     }
@@ -73,7 +72,7 @@ impl Backlog {
         self.unapplied.add(index.0, bytes);
     }
 
-    /// The apply thread has come up to here.
+    /// The apply thread has applied up to `index`.
     pub fn applied(&mut self, index: LogIndex) {
         self.unapplied.done(index.0);
     }
@@ -83,8 +82,7 @@ impl Backlog {
         self.sealed.add(index.0, 1);
     }
 
-    /// The engine's tables hold everything up to here, or a snapshot that does was put in its
-    /// place.
+    /// The engine's SSTables, or an installed snapshot, hold everything up to `index`.
     pub fn flushed(&mut self, index: LogIndex) {
         self.sealed.done(index.0);
     }

@@ -1,10 +1,9 @@
-//! One budget of memory for a whole node, and the parts it is shared out to.
+//! The memory budget of a node, and its division among components.
 //!
-//! Promises: every part is a share of the budget, capped where more would only lengthen a queue, and
-//! the block cache gets the rest. Nothing is allocated in advance. What a part holds is bounded by its
-//! share: when a part is full, work is slowed down or refused as overload, it
-//! does not grow. `docs/resources.md` has the table. The parts above this crate (messages,
-//! queries, cursors) are handed to whoever keeps them.
+//! Each component gets a share of the budget, capped where more would only lengthen a queue, and
+//! the block cache gets the rest. Nothing is allocated in advance. When a component reaches its
+//! share, work is throttled or rejected as overload. `docs/resources.md` has the table. Higher
+//! crates enforce the shares for messages, queries and cursors.
 
 const MIB: u64 = 1 << 20;
 
@@ -18,7 +17,7 @@ pub const MEMORY_BYTES_DEFAULT: u64 = 1024 * MIB;
 const MEMTABLES: u64 = 12;
 /// The locations of the entries in the WAL.
 const LOG_INDEX: u64 = 2;
-/// Tables' indexes and filters that are always in memory; they grow with the data, a few KiB a
+/// SSTable indexes and filters, which stay in memory. They grow with the data, by a few KiB per
 /// table.
 const TABLES: u64 = 4;
 /// Entries that wait for a disk: those of a majority, then a leader's own.
@@ -29,7 +28,7 @@ const PEERS: u64 = 4;
 const MESSAGES: u64 = 14;
 const QUERIES: u64 = 14;
 const CURSORS: u64 = 4;
-/// The program itself, its threads, and what an allocator cannot give back.
+/// The program's code and threads, and allocator fragmentation.
 const PROGRAM: u64 = 4;
 
 const QUEUES: u64 = UNSYNCED + UNAPPLIED + ENTRY_CACHE + PEERS;
@@ -47,14 +46,14 @@ const WORKER_THREADS_MAX: usize = 64;
 /// The budget per client thread, each of which may hold copies of a 16 MiB document.
 const BYTES_PER_WORKER_THREAD: u64 = 128 * MIB;
 
-/// Full memtables that may wait to be flushed, beside the one that is written.
+/// Full memtables that may wait to be flushed, besides the active one.
 pub const SEALED_MEMTABLES_MAX: usize = 8;
-/// Larger ones would make replay after a crash longer, smaller budgets have smaller ones.
+/// Larger memtables would lengthen replay after a crash. Small budgets use smaller ones.
 const MEMTABLE_BYTES_MAX: u64 = 8 * MIB;
-/// What a memtable takes for each byte that it counts, in percent: an entry's node and the
-/// allocator's rounding.
+/// A memtable's real memory use as a percentage of its counted bytes. The overhead is each entry's
+/// node and the allocator's rounding.
 const MEMTABLE_OVERHEAD: u64 = 135;
-/// Followers that a leader sends to at most.
+/// The maximum number of voting followers.
 const FOLLOWERS_MAX: u64 = (consensus::VOTERS_MAX - 1) as u64;
 /// Bytes of entries the leader sends in one append.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
@@ -77,13 +76,13 @@ const _: () = {
     assert!(all <= share(MEMORY_BYTES_DEFAULT, MEMTABLES));
 };
 
-/// A node's memory.
+/// A node's memory budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryBudget {
     bytes: u64,
-    /// In place of its share.
+    /// Overrides the block cache's share.
     cache_bytes: Option<u64>,
-    /// In place of what follows from its share.
+    /// Overrides the memtable size that follows from the share.
     memtable_bytes: Option<u64>,
 }
 
@@ -98,7 +97,7 @@ impl Default for MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes, or of [`MEMORY_BYTES_MIN`] if that is more.
+    /// A budget of `bytes`, but at least [`MEMORY_BYTES_MIN`].
     pub fn new(bytes: u64) -> Self {
         MemoryBudget {
             bytes: bytes.max(MEMORY_BYTES_MIN),
@@ -121,7 +120,7 @@ impl MemoryBudget {
         cpus.clamp(1, affordable.clamp(WORKER_THREADS_MIN, WORKER_THREADS_MAX))
     }
 
-    /// With a block cache of a size of its own; the other parts stay as they are.
+    /// Overrides the block cache size, without changing the other shares.
     pub fn with_cache(self, bytes: u64) -> Self {
         MemoryBudget {
             cache_bytes: Some(bytes),
@@ -129,7 +128,7 @@ impl MemoryBudget {
         }
     }
 
-    /// With memtables of a size of their own; the other parts stay as they are.
+    /// Overrides the memtable size, without changing the other shares.
     pub fn with_memtables(self, bytes: u64) -> Self {
         MemoryBudget {
             memtable_bytes: Some(bytes),
@@ -137,7 +136,7 @@ impl MemoryBudget {
         }
     }
 
-    /// All of it, with the parts that have a size of their own.
+    /// The total budget, including overrides.
     pub fn bytes(self) -> u64 {
         let shares = self.memtables_share() + self.cache_share();
         let own = self.memtables_limit().saturating_add(self.cache_bytes());
@@ -170,7 +169,7 @@ impl MemoryBudget {
         own.unwrap_or(self.memtables_share())
     }
 
-    /// What the part of this name may take, by the names of the metrics.
+    /// The limit of each component, under its name in the metrics.
     pub fn parts(self) -> [(&'static str, u64); 11] {
         let of = |percent| share(self.bytes, percent);
         [
@@ -188,19 +187,19 @@ impl MemoryBudget {
         ]
     }
 
-    /// Size, as it counts itself, at which a memtable is sealed.
+    /// The counted size at which a memtable is sealed.
     pub fn memtable_bytes(self) -> u64 {
         let tables = SEALED_MEMTABLES_MAX as u64 + 1;
         let share = share(self.bytes, MEMTABLES) / tables * 100 / MEMTABLE_OVERHEAD;
         self.memtable_bytes.unwrap_or(share.min(MEMTABLE_BYTES_MAX))
     }
 
-    /// What memtables really take that count themselves as so many bytes.
+    /// The real memory use of memtables with `counted` bytes.
     pub fn memtables_bytes(counted: u64) -> u64 {
         (counted / 100).saturating_mul(MEMTABLE_OVERHEAD)
     }
 
-    /// Bytes of table blocks kept.
+    /// The size of the block cache.
     pub fn cache_bytes(self) -> u64 {
         self.cache_bytes.unwrap_or(self.cache_share())
     }
@@ -243,13 +242,13 @@ impl MemoryBudget {
 pub struct QueueLimits {
     /// Proposed and not committed yet.
     pub uncommitted_bytes: usize,
-    /// Waiting for a leader's own disk while other members' disks go on.
+    /// Waiting for the leader's own sync, while faster members keep committing.
     pub unsynced_bytes: usize,
     /// Waiting to be applied here; a member with more takes no new ones.
     pub unapplied_bytes: usize,
     /// Kept in memory for followers.
     pub entry_cache_bytes: usize,
-    /// Under way to one follower.
+    /// In flight to one follower.
     pub inflight_bytes: usize,
 }
 

@@ -1,40 +1,39 @@
-//! When the next proposals go to the log and to followers: as one round, and not more rounds than
-//! it takes.
+//! Group commit: decides when the held proposals go to the WAL and the followers as one batch,
+//! called a *round*.
 //!
-//! Each round costs a sync on every member and messages both ways, whether it brings one entry or a
-//! hundred. Promises: what a lone writer proposes goes at once; what comes while a round is under
-//! way goes with the next, when that one is committed, or after a while where followers are far
-//! away; where many write, rounds are an interval apart, unless all that write wait already. The
-//! interval grows while processors are short: then what a round costs is missing elsewhere, and
-//! writes would wait for a processor longer than for the round. Knows no clock: it is told the
-//! time.
+//! Each round costs a sync on every member and messages both ways, whether it has one entry or a
+//! hundred. A single writer's proposal is sent at once. Proposals that arrive while a round is in
+//! flight wait until it commits, or for a bounded time if followers are distant. With many writers,
+//! rounds are an interval apart, unless all writers are already waiting. The interval grows under
+//! CPU contention, when a round takes CPU time from other work and writes would wait longer for a
+//! CPU than for the round. This module reads no clock; the caller passes the time.
 
 use std::time::Duration;
 
-/// A round of more proposals than this lets the next one wait for its like.
+/// After a round with more proposals than this, the next one waits to gather a similar number.
 const FEW: usize = 4;
-/// Time from one such round to the next.
+/// The interval between such rounds.
 const INTERVAL: Duration = Duration::from_millis(2);
-/// The same where processors are short.
+/// The longest interval under CPU contention.
 const INTERVAL_MAX: Duration = Duration::from_millis(5);
-/// By how much it changes at a time.
+/// The step by which the interval is adjusted.
 const INTERVAL_STEP: Duration = Duration::from_micros(250);
-/// Processors are short where the thread that proposes has to wait that long for one, on the
-/// average of its turns. It is a few microseconds where one is free.
+/// A mean scheduling delay of the proposing thread above this indicates CPU contention. It is a few
+/// microseconds when a CPU is idle.
 const SHORT_WAIT: Duration = Duration::from_micros(50);
-/// How many intervals after the last round the next one goes though that one is not committed.
+/// The next round starts after this many intervals even if the previous one is not committed.
 const INTERVALS_HELD_MAX: u32 = 2;
-/// By such a part the crowd is taken for smaller with each round that brings fewer.
+/// The estimate of concurrent writers decays by one part in this many with each smaller round.
 const FORGETTING: usize = 8;
 
-/// The rounds until now.
+/// The state of recent rounds.
 #[derive(Debug)]
 pub(crate) struct Rounds {
     begun: Duration,
-    /// Proposals in the last one.
+    /// Proposals in the last round.
     size: usize,
-    /// Those in the largest of late: about how many write at once, where each waits for its answer
-    /// before it goes on.
+    /// The size of the largest recent round. It estimates the number of concurrent writers, if each
+    /// waits for its reply before it writes again.
     crowd: usize,
     interval: Duration,
 }
@@ -50,24 +49,24 @@ impl Default for Rounds {
     }
 }
 
-/// What to wait for.
+/// How long to hold proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hold {
     pub time: Duration,
-    /// So many more proposals end it before.
+    /// This many more proposals end the wait early.
     pub until_more: usize,
 }
 
 impl Rounds {
-    /// A round of so many proposals begins.
+    /// Records the start of a round of `size` proposals.
     pub fn begin(&mut self, size: usize, now: Duration) {
         self.begun = now;
         self.size = size;
         self.crowd = size.max(self.crowd - self.crowd / FORGETTING);
     }
 
-    /// The thread that proposes had to wait so long for a processor of late, on the average of its
-    /// turns. To be told regularly.
+    /// Adjusts the interval to the proposing thread's recent mean scheduling delay. Must be called
+    /// regularly.
     pub fn waited_for_processor(&mut self, mean: Duration) {
         self.interval = match mean > SHORT_WAIT {
             true => (self.interval + INTERVAL_STEP).min(INTERVAL_MAX),
@@ -75,14 +74,13 @@ impl Rounds {
         };
     }
 
-    /// Whether processors are so short that everything that costs messages had better go with a
-    /// round.
+    /// Whether there is CPU contention, so that other messages should be batched with a round.
     pub fn are_dear(&self) -> bool {
         self.interval > INTERVAL
     }
 
-    /// What `held` proposals, or the first that comes, are to wait for; `None` when they go.
-    /// `under_way`: the round before is not committed.
+    /// How long the `held` proposals, or the next one to arrive, must wait; `None` to send them
+    /// now. `under_way` means that the previous round is not committed.
     pub fn hold(&self, held: usize, under_way: bool, now: Duration) -> Option<Hold> {
         let (apart, until_more) = if under_way {
             (self.interval * INTERVALS_HELD_MAX, usize::MAX)
@@ -123,7 +121,7 @@ mod tests {
         assert_eq!((hold.time, hold.until_more), (HELD_MAX - ms(1), usize::MAX));
         assert_eq!(rounds.hold(3, false, ms(101)), None);
         assert_eq!(rounds.hold(3, true, ms(100) + HELD_MAX), None);
-        // A clock that stands at its end does not overflow.
+        // The largest time does not overflow.
         rounds.begin(1, Duration::MAX);
         assert_eq!(rounds.hold(3, true, Duration::MAX), None);
     }

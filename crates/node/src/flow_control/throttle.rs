@@ -1,21 +1,21 @@
-//! Write stalls by degrees: how fast writes may come in while flushes and compactions are behind.
+//! Gradual write throttling while flushes and compactions are behind.
 //!
-//! Promises: no delay while all is well; then the delay grows with what waits, smoothly, so that
-//! writers are slowed down to what can be flushed and compacted, and never stand still. It is
-//! shared by all writers: each gets its turn after the ones before it.
+//! There is no delay below a threshold. Above it, the delay grows smoothly with the backlog, so
+//! that writers slow down to the rate of flushes and compactions but never stall completely. All
+//! writers share one rate limit, in order of arrival.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// Sorted runs up to which nobody is slowed down.
+/// The number of sorted runs up to which writes are not throttled.
 const STALL_BEGINS_RUNS: u64 = 20;
-/// From so many on, writes come in at the lowest rate.
+/// From this many runs on, writes are limited to the lowest rate.
 const STALL_WORST_RUNS: u64 = 44;
 /// Bytes of commands per second.
 const RATE_MAX: f64 = (32 << 20) as f64;
 const RATE_MIN: f64 = (1 << 20) as f64;
-/// A turn is never further away than this.
+/// The longest delay of a write.
 const DELAY_MAX: Duration = Duration::from_millis(250);
 
 const _: () = assert!(STALL_BEGINS_RUNS < STALL_WORST_RUNS);
@@ -27,12 +27,12 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Whether writers are slowed down, `runs` being what waits in the engine.
+    /// Whether writes are throttled with a backlog of `runs` sorted runs.
     pub fn slows(runs: u64) -> bool {
         runs > STALL_BEGINS_RUNS
     }
 
-    /// How long a command of so many bytes has to wait, `runs` being what waits in the engine.
+    /// How long a command of `bytes` bytes must wait with a backlog of `runs` sorted runs.
     pub fn delay(&self, bytes: usize, runs: u64, now: Instant) -> Duration {
         if !Self::slows(runs) {
             return Duration::ZERO;

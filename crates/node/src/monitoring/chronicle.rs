@@ -1,8 +1,9 @@
-//! Tells the log what becomes of the cluster, as this member sees it: who leads and why somebody
-//! else does, members that come, go, fall silent and come back. One line each, with what programs
-//! want to know of it as details: `term`, `from`, `to`, `member`, `durationMillis`, `cause`.
+//! Logs cluster events as this member sees them: leader changes and their causes, and members that
+//! join, leave, become unreachable or recover. Each event is one line with structured fields:
+//! `term`, `from`, `to`, `member`, `durationMillis`, `cause`.
 //!
-//! Looks at the status when it changes, and at the connections ten times a second. Decides nothing.
+//! It examines the status when it changes, and the connections ten times a second. It only
+//! observes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,21 +14,21 @@ use peer_transport::{PeerHealth, PeerState};
 use crate::monitoring::notices::{Notice, Notices, Part, Severity};
 use crate::monitoring::status::NodeStatus;
 
-/// A cluster without a leader for so long is worth a warning of its own.
+/// A warning is logged when the cluster has had no leader for this long.
 const LONG_WITHOUT_LEADER: Duration = Duration::from_secs(5);
 
-/// What was told so far, and what the next line will need.
+/// The state needed to log each event once.
 pub(crate) struct Chronicle {
     notices: Notices,
-    /// The last leader that was told of.
+    /// The last leader that was logged.
     led: Option<(NodeId, Term)>,
-    /// Since when nobody leads, as far as this member knows.
+    /// Set while this member knows no leader.
     leaderless: Option<Leaderless>,
     /// The latest term that began with a leadership transfer.
     transfer_term: Option<Term>,
-    /// Members that do not answer, since when.
+    /// Unreachable members, and since when.
     lost: BTreeMap<NodeId, Duration>,
-    /// Members that have answered once: others have not been lost yet.
+    /// Members that have been reachable before. Only those are reported as unreachable.
     met: BTreeSet<NodeId>,
 }
 
@@ -54,7 +55,7 @@ impl Chronicle {
         self.transfer_term = Some(term);
     }
 
-    /// The status has changed; `lead_ended` says why this member leads no more, if it did.
+    /// Logs a change of status; `lead_ended` is the reason if this member has stepped down.
     pub fn status_changed(
         &mut self,
         old: &NodeStatus,
@@ -103,7 +104,7 @@ impl Chronicle {
         });
     }
 
-    /// A term that this member began for nothing.
+    /// Logs an election that this member started and that produced no leader.
     fn tell_lost_vote(&self, old: &NodeStatus, new: &NodeStatus) {
         let gave_up = old.role == RoleName::Candidate
             && new.role != RoleName::Leader
@@ -143,7 +144,7 @@ impl Chronicle {
             notice = notice.with("from", before.0);
         }
         notice = notice.with("to", leader.0);
-        // At the start nobody has led before.
+        // The first leader after startup is not a leader change.
         if before.is_some() {
             let gap = gap.unwrap_or(Leaderless {
                 since: now,
@@ -178,7 +179,7 @@ impl Chronicle {
 
     fn tell_members(&self, old: &NodeStatus, new: &NodeStatus) {
         let (before, after) = (&old.membership, &new.membership);
-        // What a member finds at its start is no change.
+        // The membership that is loaded at startup is not a change.
         if before.members.is_empty() || before == after {
             return;
         }
@@ -207,7 +208,7 @@ impl Chronicle {
         }
     }
 
-    /// Looks at the connections, and at how long nobody has led.
+    /// Checks the connections, and how long there has been no leader.
     pub fn look(
         &mut self,
         status: &NodeStatus,
@@ -282,7 +283,7 @@ impl Chronicle {
     }
 }
 
-/// A member by its id and, if that is known, the address that clients have.
+/// A member's id and, if known, its client address.
 fn name(status: &NodeStatus, id: NodeId) -> String {
     let address = status.member(id).map(|member| member.addresses.client);
     match address.filter(|address| !address.is_empty()) {

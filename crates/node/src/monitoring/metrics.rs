@@ -1,8 +1,7 @@
-//! What one node counts: its log's syncs and bytes, and what its engine wrote and holds.
+//! A node's metrics for the WAL, the storage engine, queues and replication.
 //!
-//! Everything is since the process started. Counters are kept by the thread that does the work and
-//! read by any other; each number is right by itself, several of them may be of slightly different
-//! moments.
+//! Counters start with the process. Each is updated by the thread that does the work and may be
+//! read by any other. Each value is accurate, but they are not read as one atomic snapshot.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,12 +11,12 @@ use state_machine::ChangeCounts;
 use storage_engine::EngineStats;
 use write_ahead_log::WalStats;
 
-/// Upper bounds of the classes that [`LogMetrics::batches`] counts; the last class has none.
+/// Upper bounds of the buckets of [`LogMetrics::batches`]; the last bucket is unbounded.
 pub const BATCH_ENTRIES_BOUNDS: [u64; 7] = [1, 2, 4, 16, 64, 256, 1024];
 const BATCH_CLASSES: usize = BATCH_ENTRIES_BOUNDS.len() + 1;
 
-/// Upper bounds in microseconds of the classes that [`ReplicationMetrics::entries`] counts; the
-/// last class has none.
+/// Upper bounds, in microseconds, of the buckets of [`ReplicationMetrics::entries`]; the last
+/// bucket is unbounded.
 pub const REPLICATION_MICROS_BOUNDS: [u64; 14] = [
     250, 500, 1_000, 2_000, 3_000, 5_000, 7_500, 10_000, 15_000, 20_000, 50_000, 100_000, 500_000,
     2_000_000,
@@ -27,27 +26,26 @@ const REPLICATION_CLASSES: usize = REPLICATION_MICROS_BOUNDS.len() + 1;
 /// Counts and sizes of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metrics {
-    /// Of the write-ahead log.
+    /// The write-ahead log.
     pub log: LogMetrics,
-    /// Of the storage engine.
+    /// The storage engine.
     pub engine: EngineStats,
-    /// What waits between the node's threads.
+    /// The queues between the node's threads.
     pub queues: QueueBytes,
-    /// How long entries took to be committed while this member led.
+    /// Commit latency while this member was the leader.
     pub replication: ReplicationMetrics,
-    /// What entries have changed here that others proposed.
+    /// Changes applied here from entries that other members proposed.
     pub replicated: ChangeCounts,
-    /// Keys looked up for entries that were waiting to be applied, because applying them waited for
-    /// a disk.
+    /// Keys prefetched for queued entries while apply was reading from disk.
     pub prefetched_keys: u64,
 }
 
-/// From the leader's taking an entry into its log until it knows that a majority has it on disk.
+/// Commit latency: from the leader's append until it knows that a majority has the entry on disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicationMetrics {
-    /// Entries by how long they took, in classes with the bounds [`REPLICATION_MICROS_BOUNDS`].
+    /// A histogram of entries by latency, with the bounds [`REPLICATION_MICROS_BOUNDS`].
     pub entries: [u64; REPLICATION_CLASSES],
-    /// What all of them took together.
+    /// The sum of their latencies.
     pub total_micros: u64,
 }
 
@@ -65,14 +63,13 @@ pub struct QueueBytes {
 /// Counts and sizes of the write-ahead log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogMetrics {
-    /// Syncs of batches; what segments need beside them is not counted.
+    /// Syncs of batches, excluding those for segment maintenance.
     pub syncs: u64,
-    /// Entries in them.
+    /// Entries in those batches.
     pub entries: u64,
     /// Bytes written, headers included.
     pub written_bytes: u64,
-    /// Syncs by how many entries they took along, in classes with the bounds
-    /// [`BATCH_ENTRIES_BOUNDS`].
+    /// A histogram of syncs by number of entries, with the bounds [`BATCH_ENTRIES_BOUNDS`].
     pub batches: [u64; BATCH_CLASSES],
     /// Bytes of all segment files, prepared ones included.
     pub disk_bytes: u64,
@@ -92,14 +89,14 @@ pub(crate) struct LogCounters {
 }
 
 impl LogCounters {
-    /// A sync took `entries` along.
+    /// Records a sync of `entries` entries.
     pub fn synced(&self, entries: u64) {
         let class = BATCH_ENTRIES_BOUNDS.partition_point(|bound| *bound < entries);
         self.batches[class].fetch_add(1, Ordering::Relaxed);
         self.entries.fetch_add(entries, Ordering::Relaxed);
     }
 
-    /// What the log says of itself.
+    /// Copies the WAL's own statistics.
     pub fn set(&self, stats: WalStats) {
         self.syncs.store(stats.fsyncs, Ordering::Relaxed);
         self.written_bytes
@@ -129,7 +126,7 @@ pub(crate) struct ReplicationCounters {
 }
 
 impl ReplicationCounters {
-    /// So many entries took so long.
+    /// Records `entries` entries with the latency `took`.
     fn committed(&self, entries: u64, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let class = REPLICATION_MICROS_BOUNDS.partition_point(|bound| *bound < micros);
@@ -156,7 +153,7 @@ pub(crate) struct ReplicatedCounters {
 }
 
 impl ReplicatedCounters {
-    /// An entry has changed so much.
+    /// Adds the changes of one entry.
     pub fn add(&self, counts: ChangeCounts) {
         for (counter, count) in [
             (&self.inserted, counts.inserted),
@@ -180,18 +177,18 @@ impl ReplicatedCounters {
     }
 }
 
-/// When the leader took which entries that are not committed yet.
+/// The append times of the leader's uncommitted entries.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationClock {
-    /// The last entry of what came together, and when that was; ascending.
+    /// The last index and the append time of each batch, ascending.
     taken: VecDeque<(u64, Duration)>,
-    /// The last one timed; `None` while another leads.
+    /// The last index whose latency was recorded; `None` unless this member is the leader.
     timed: Option<u64>,
 }
 
 impl ReplicationClock {
-    /// After a round at `now`: the end of a leader's log and what of it is committed. Nothing is
-    /// timed for `None`, another role.
+    /// Records latencies after a round at `now`. `leads` is the leader's last and commit index, or
+    /// `None` in any other role.
     pub fn round(
         &mut self,
         leads: Option<(u64, u64)>,
@@ -203,7 +200,7 @@ impl ReplicationClock {
             self.timed = None;
             return;
         };
-        // Who begins to lead did not take what it finds in its log.
+        // A new leader does not time the entries that were already in its log.
         let mut timed = self.timed.unwrap_or(last);
         let newest = self.taken.back().map_or(timed, |(last, _)| *last);
         if last > newest {
@@ -280,7 +277,7 @@ mod tests {
         let read = counters.read();
         assert_eq!(read.entries[..4], [2, 0, 2, 0]);
         assert_eq!(read.total_micros, 400 + 1000 + 800);
-        // What another leader commits is that one's.
+        // Entries that another leader commits are not timed.
         clock.round(Some((20, 14)), us(1300), &counters);
         clock.round(None, us(1400), &counters);
         clock.round(Some((21, 21)), us(1500), &counters);

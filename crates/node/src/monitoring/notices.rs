@@ -1,37 +1,36 @@
-//! What the program's log is told: a sentence, how much it matters, which part of the program it is
-//! about, and by name what a program may want to know of it.
+//! Structured log messages: text, severity, component and named fields.
 //!
-//! Who listens decides what is written, and how.
+//! The listener decides which messages are written, and in what format.
 
 use std::sync::Arc;
 
-/// How much a notice matters, the gravest first.
+/// The severity of a notice, the highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// Something does not work, and somebody has to act.
+    /// A failure that needs an operator's action.
     Error,
-    /// Something is wrong, or was and is mended.
+    /// A problem, possibly one that has been repaired.
     Warning,
-    /// Something has happened that an operator may ask about later.
+    /// A normal event that is relevant to operators.
     Info,
-    /// For whoever looks into one part of the program.
+    /// Detail for debugging one component.
     Debug,
 }
 
-/// The part of the program that a notice is about.
+/// The component that a notice is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Part {
-    /// The process as a whole: its start, its end, faults of the program.
+    /// The process as a whole: startup, shutdown and internal errors.
     Control,
-    /// Who leads, and why.
+    /// Elections and leader changes.
     Election,
-    /// Members, their contact with each other, snapshots.
+    /// Membership, peer connections and snapshots.
     Replication,
-    /// Files: damage, repair, free disk space, the archive.
+    /// Corruption, repair, free disk space and the archive.
     Storage,
     /// Clients' connections.
     Network,
-    /// Who may do what.
+    /// Authentication and authorization.
     Access,
     /// Clients' commands.
     Command,
@@ -39,7 +38,7 @@ pub enum Part {
     Transaction,
 }
 
-/// A value that stands in a notice by name.
+/// The value of a named field of a notice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Detail {
     /// A count, an id, a time in milliseconds.
@@ -66,16 +65,16 @@ impl From<String> for Detail {
     }
 }
 
-/// One thing that the log is told.
+/// One message for the server log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Notice {
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
-    /// What it is about.
+    /// The component.
     pub part: Part,
-    /// All of it, for people.
+    /// The complete human-readable text.
     pub sentence: String,
-    /// What programs may want to know, by name.
+    /// Named fields for log processors.
     pub details: Vec<(&'static str, Detail)>,
 }
 
@@ -98,34 +97,34 @@ impl Notice {
     }
 }
 
-/// Takes what the program's log should say.
+/// The sink for the server log.
 #[derive(Clone)]
 pub struct Notices(Arc<dyn Fn(&Notice) + Send + Sync>);
 
 impl Notices {
-    /// Hands each notice to `to`, on the thread that has it: it must be quick.
+    /// Passes each notice to `to` on the thread that emits it, so `to` must be quick.
     pub fn new(to: impl Fn(&Notice) + Send + Sync + 'static) -> Self {
         Notices(Arc::new(to))
     }
 
-    /// Tells it.
+    /// Emits a notice.
     pub fn tell(&self, notice: &Notice) {
         (self.0)(notice);
     }
 
-    /// Says what an operator may ask about later.
+    /// Emits an informational message.
     pub fn say(&self, part: Part, sentence: impl Into<String>) {
         self.tell(&Notice::new(Severity::Info, part, sentence));
     }
 
-    /// Says what is wrong, or was and is mended.
+    /// Emits a warning.
     pub fn warn(&self, part: Part, sentence: impl Into<String>) {
         self.tell(&Notice::new(Severity::Warning, part, sentence));
     }
 }
 
 impl Default for Notices {
-    /// Nobody listens.
+    /// Discards all notices.
     fn default() -> Self {
         Notices::new(|_| {})
     }

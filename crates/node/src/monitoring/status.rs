@@ -1,4 +1,4 @@
-//! What a node says about itself, and the counters its threads keep.
+//! A node's published status, and the gauges that its threads maintain.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -31,22 +31,22 @@ pub struct NodeStatus {
     pub writable: bool,
     /// The latest membership in its log.
     pub membership: Membership,
-    /// The newest formats that every one of them reads; 0 where there is none.
+    /// The lowest feature level of those members; 0 if there are none.
     pub feature_level: u32,
     /// That membership is committed and no step of a change is still to come.
     pub settled: bool,
-    /// All that it may have known to be committed before it started is applied again. Until then it
-    /// must not show its state: clients would miss what they have read there.
+    /// It has applied everything that it may have known as committed before it started. Until then
+    /// it must not serve reads, because clients may already have seen newer state on it.
     pub caught_up: bool,
-    /// This member was removed from the cluster; all it can do is to stop.
+    /// This member was removed from the cluster, and can only stop.
     pub removed: bool,
-    /// What found this member's disk full, while it is.
+    /// The error that reported this member's disk as full, while it is full.
     pub disk_full: Option<String>,
     /// Grows by one with every change of this record.
     pub revision: u64,
 }
 
-/// The least of the members' feature levels; 0 where there is none.
+/// The lowest feature level of the members; 0 if there are none.
 pub(crate) fn feature_level_of(membership: &Membership) -> u32 {
     let members = membership.members.values();
     let levels = members.map(|member| MemberContext::decode(&member.context).feature_level);
@@ -54,9 +54,9 @@ pub(crate) fn feature_level_of(membership: &Membership) -> u32 {
 }
 
 impl NodeStatus {
-    /// Whether this member leads and nobody else has a vote: nothing can be committed without it.
-    /// Another that is given a vote can come to lead only with this one's, which the core gives
-    /// after it has published the new membership.
+    /// Whether this member is the leader and the only voter, so that nothing can be committed
+    /// without it. A new voter needs this member's vote to become leader, and the core grants that
+    /// only after it has published the new membership.
     pub(crate) fn decides_alone(&self) -> bool {
         let Membership {
             voters, outgoing, ..
@@ -134,16 +134,16 @@ pub(crate) struct Gauges {
     pub checksums: Mutex<Comparison>,
     pub prefetched: AtomicU64,
     pub replicated: ReplicatedCounters,
-    /// When the last applied command was planned that says so, milliseconds since 1970; 0: not
-    /// known.
+    /// The planning time of the last applied command that has one, in milliseconds since the epoch;
+    /// 0 if unknown.
     pub written_ms: AtomicI64,
-    /// The last applied entry that is no mark of time.
+    /// The index of the last applied command that is not a time mark.
     pub worked: AtomicU64,
     /// The shortest election timeout in effect.
     pub election_timeout_ms: AtomicU64,
     /// Reads wait for the next round of proposals.
     pub gathers_reads: AtomicBool,
-    /// Whether writes had better say what they write to.
+    /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub has_open_transactions: AtomicBool,
 }
 
@@ -157,14 +157,14 @@ impl Gauges {
         }
     }
 
-    /// A command was applied that was planned at this time, if it says when.
+    /// Records the planning time of an applied command, if it has one.
     pub fn applied_command_of(&self, planned_ms: Option<i64>) {
         if let Some(planned_ms) = planned_ms {
             self.written_ms.store(planned_ms, Ordering::Release);
         }
     }
 
-    /// When the last write was planned that is applied here; `None`: not known.
+    /// The planning time of the last applied write; `None` if unknown.
     pub fn written_ms(&self) -> Option<i64> {
         Some(self.written_ms.load(Ordering::Acquire)).filter(|ms| *ms != 0)
     }
@@ -174,10 +174,10 @@ impl Gauges {
     }
 }
 
-/// Told of every change of status; runs on the core thread, so it must be quick.
+/// Called at every change of status. It runs in the core, so it must be quick.
 pub type Observer = Box<dyn Fn(&Arc<NodeStatus>) + Send + Sync>;
 
-/// The latest status and those who watch it.
+/// The latest status and its observers.
 pub(crate) struct StatusBoard {
     latest: RwLock<Arc<NodeStatus>>,
     observers: RwLock<Vec<Observer>>,
@@ -195,18 +195,17 @@ impl StatusBoard {
         self.latest.read().clone()
     }
 
-    /// Tells `observer` the latest status, and every one after it: none is missed, none comes out
-    /// of order.
+    /// Calls `observer` with the latest status and then with every later one, in order.
     pub fn observe(&self, observer: Observer) {
         let mut observers = self.observers.write();
         observer(&self.latest());
         observers.push(observer);
     }
 
-    /// Replaces the status, counting up its revision, and tells the observers.
+    /// Replaces the status, increments its revision, and notifies the observers.
     pub fn publish(&self, mut status: NodeStatus) {
-        // Held throughout: whoever comes to observe sees either this status as the latest, or its
-        // publication.
+        // Held throughout, so that a new observer gets this status either as the latest or through
+        // this notification.
         let observers = self.observers.read();
         status.revision = self.latest.read().revision + 1;
         let status = Arc::new(status);
@@ -259,8 +258,8 @@ mod tests {
         assert!(!decides(true, &[1], Some(&[1, 2])));
     }
 
-    /// A node that begins to lead just as its server starts to watch it would never be shown to
-    /// drivers as the primary.
+    /// Otherwise a node that becomes leader just as its server subscribes would never be reported
+    /// to drivers as the primary.
     #[test]
     fn a_status_published_while_an_observer_comes_is_not_missed() {
         let board = Arc::new(StatusBoard::new(status(1)));
@@ -275,7 +274,7 @@ mod tests {
                     publisher.publish(self::status(2));
                     done.try_send(()).ok();
                 });
-                // It either gets done now, or waits for this observer.
+                // The publication either completes now, or waits for this observer.
                 published.recv_timeout(Duration::from_millis(100)).ok();
             }
         }));

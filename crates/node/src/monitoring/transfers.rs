@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::monitoring::notices::{Notice, Notices, Part, Severity};
 
-/// Between two log lines about one transfer, and about failed attempts with one member.
+/// The minimum interval between log lines about one transfer, or about failures with one member.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 /// A snapshot transfer in progress.

@@ -2,7 +2,7 @@
 //!
 //! It uses the directory format of a server, so either can open what the other wrote. It binds no
 //! port, never asks other members for a repair, and writes nothing while idle. A storage fault or a
-//! panic on one of its threads ends the node, not the process; [`Node::exit_reason`] reports it.
+//! panic on one of its threads stops the node, not the process; [`Node::exit_reason`] reports it.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

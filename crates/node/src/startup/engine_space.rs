@@ -1,6 +1,7 @@
 //! Passes the current engine's full-disk reports to the core.
 //!
-//! A snapshot replaces the engine. The replaced one may never flush again, so it would never withdraw its report.
+//! A snapshot replaces the engine. The replaced one may never flush again, so it would never
+//! withdraw its report.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ impl EngineSpace {
         })
     }
 
-    /// The callback for a new engine. Withdraws the report of its predecessor, and ignores that one from now on.
+    /// The callback for a new engine. Withdraws the report of its predecessor, and ignores that one
+    /// from now on.
     pub fn next_engine(self: &Arc<Self>) -> OnFull {
         let mut current = self.current.lock();
         current.generation += 1;

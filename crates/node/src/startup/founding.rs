@@ -1,8 +1,8 @@
-//! Founding a cluster without running it.
+//! Bootstraps a cluster without running it.
 //!
-//! Where every node is started with addresses to join, none of them ever founds a cluster by
-//! itself: a first member that comes back with an empty disk asks to be taken in again, and does
-//! not begin a second history. Somebody has to begin the first one, once, and this is how.
+//! A node that is started with addresses to join never bootstraps a cluster by itself, so a first
+//! member that returns with an empty disk rejoins instead of starting a second history. If all
+//! nodes are started that way, this explicit step initializes the cluster once.
 
 use platform::{Disk, Entropy};
 
@@ -14,17 +14,17 @@ use crate::monitoring::notices::Part;
 use crate::startup::repair;
 use crate::startup::start::{found_cluster, others_to_join, take_directory};
 
-/// The member that a directory is.
+/// The result of initializing a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Founding {
-    /// Its cluster.
+    /// The cluster that it belongs to.
     pub cluster_id: [u8; 16],
-    /// False if the directory was a member's before; then nothing was changed.
+    /// False if the directory already belonged to a member; nothing was changed then.
     pub is_new: bool,
 }
 
-/// Makes an empty `config.data_dir` the first member of a new cluster, whatever `config.join` says.
-/// Leaves a member's directory as it is, so that it may be done again.
+/// Makes an empty `config.data_dir` the first member of a new cluster, ignoring `config.join`.
+/// Idempotent: a member's directory is left unchanged.
 pub fn found<D: Disk>(
     disk: &D,
     entropy: &dyn Entropy,
@@ -54,8 +54,8 @@ pub fn found<D: Disk>(
     })
 }
 
-/// Tells of a member that has a cluster to itself although it was told of others: a founder that
-/// waits for them, or one that was started too early and will never join theirs.
+/// Warns if a member is alone in its cluster although `--join` names others. Either it is waiting
+/// for them, or it was initialized by mistake and will never join their cluster.
 pub(crate) fn say_if_alone(node: &Node, config: &NodeConfig) {
     let others: Vec<&str> = others_to_join(config).map(String::as_str).collect();
     let status = node.status();

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::tests::{PATIENCE, config, start};
 
-    /// Each case is the directory after a crash with so many of the renames done.
+    /// Each case is the directory after a crash with `done` of the renames completed.
     #[test]
     fn an_interrupted_join_is_completed_and_keeps_the_former_files() {
         let renames = ["identity", "identity.copy", "wal", "engine", "uninitiated"];

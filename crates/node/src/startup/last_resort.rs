@@ -1,8 +1,8 @@
-//! What an operator does with a stopped directory: look whether it is whole, and, when the other
-//! members are lost for good or the only copy is damaged, go on with what is left of it.
+//! Offline operations on a data directory: an integrity check, and disaster recovery for when the
+//! other members are permanently lost or the only copy is corrupt.
 //!
-//! Going on gives promises up: acknowledged writes that stood only in what is lost are gone. So
-//! nothing here happens by itself, and the program around it asks first.
+//! Disaster recovery gives up durability: acknowledged writes that existed only in the lost data
+//! are gone. It therefore never runs automatically, and the calling program asks for confirmation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -34,17 +34,17 @@ use crate::startup::start::{lock, random_id, refuse_unusable, take_directory};
 const CACHE_BYTES: u64 = 8 << 20;
 const MEMTABLE_BYTES: u64 = 16 << 20;
 
-/// What stands in a stopped directory.
+/// The result of an offline integrity check.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DirectoryReport {
-    /// Sentences for an operator.
+    /// Informational messages for an operator.
     pub lines: Vec<String>,
-    /// What is damaged, and where; empty if everything is as it was written.
+    /// Each corruption and its location; empty if the directory is intact.
     pub damage: Vec<String>,
 }
 
-/// Reads all of a stopped directory and compares it with its checksums, and what is in the engine
-/// with itself: indexes with documents, counts with both. Changes nothing.
+/// Verifies all checksums of a stopped directory, and that indexes, documents and counts are
+/// consistent. Changes nothing.
 pub fn examine_directory<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -161,8 +161,8 @@ pub(crate) fn engines() -> LsmEngines {
     }
 }
 
-/// Keeps others out of a directory that is only read: of one that no process ever had open there is
-/// nothing to lock, and none can open one for writing that lies on a read-only file system.
+/// Locks a directory for a read-only check. No lock is needed if no process has ever opened it, or
+/// if its file system is read-only.
 fn lock_to_read<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<D::Lock>, StartError> {
     refuse_missing(disk, data_dir)?;
     refuse_unusable(disk, data_dir)?;
@@ -196,26 +196,26 @@ fn refuse_missing<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> 
     })
 }
 
-/// A stopped directory that an operator wants to go on with.
+/// A stopped directory that is locked for disaster recovery.
 pub struct LastResort<D: Disk> {
     disk: D,
     data_dir: PathBuf,
     identity: Identity,
-    /// Held until the end.
+    /// Held until the recovery has finished.
     _lock: D::Lock,
 }
 
-/// What an operator is ready to lose.
+/// The losses that an operator accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AcceptedLosses {
-    /// Go on without the other members: this one becomes a cluster of its own.
+    /// Drop the other members: this one becomes a new cluster.
     pub other_members: bool,
-    /// Cut the log where it is damaged.
+    /// Truncate the WAL at the corruption.
     pub damaged_log: bool,
 }
 
 impl<D: Disk> LastResort<D> {
-    /// Takes the directory. Changes nothing yet.
+    /// Locks the directory. Changes nothing yet.
     pub fn open(disk: D, data_dir: &Path) -> Result<Self, StartError> {
         refuse_missing(&disk, data_dir)?;
         let lock = take_directory(&disk, data_dir)?;
@@ -245,10 +245,10 @@ impl<D: Disk> LastResort<D> {
         hex(&self.identity.cluster_id)
     }
 
-    /// Goes on with what is left: the directory becomes a cluster of one member, in a new term.
-    /// Without the other members it becomes another cluster, so that none of them, should one come
-    /// back, is taken for a member. `now_ms` is the wall clock, from which the new terms begin.
-    /// Returns what was done, in sentences.
+    /// Recovers the remaining data as a single-member cluster, in a new term. If the other members
+    /// are dropped, the cluster gets a new id, so that one that returns is not taken for a member.
+    /// `now_ms` is the wall clock, from which the new terms start. Returns messages that describe
+    /// the actions taken.
     pub fn go_on(
         self,
         given_up: AcceptedLosses,
@@ -310,7 +310,7 @@ impl<D: Disk> LastResort<D> {
         Ok(done)
     }
 
-    /// The state on disk, only read; an engine that is damaged is of no use.
+    /// Opens the stored state read-only. A corrupt engine cannot be salvaged.
     fn state(&self) -> Result<StateMachine, String> {
         let root = engine_root(&self.data_dir);
         let opened = engine_dirs::current(&self.disk, &root)
@@ -327,8 +327,8 @@ impl<D: Disk> LastResort<D> {
         opened.map_err(|what| format!("{what}; that cannot be salvaged: restore a backup"))
     }
 
-    /// Makes the directory another cluster's. This comes before the new membership: with the new
-    /// cluster and the old members nobody answers it, the other way round somebody might.
+    /// Gives the directory a new cluster id. This precedes the new membership: no peer answers a
+    /// new id with the old members, but one might answer the old id with the new membership.
     fn found_cluster(
         &self,
         entropy: &dyn Entropy,
@@ -348,7 +348,7 @@ impl<D: Disk> LastResort<D> {
         Ok(())
     }
 
-    /// Writes membership and term of what the directory is from now on.
+    /// Writes the new membership and term to the WAL.
     fn begin_anew(
         &self,
         machine: &StateMachine,
@@ -389,7 +389,7 @@ impl<D: Disk> LastResort<D> {
         let held = entries.iter().find(|entry| entry.index == applied.index);
         let held = held.map(|entry| entry.term);
         if reconcile(position_of(group.start), held, applied) != Fit::Good {
-            // What is applied was committed; the log goes on from there.
+            // Applied entries were committed, so the WAL continues from them.
             log.reset(GROUP.0, start_of(applied))?;
             last = applied;
         }

@@ -1,24 +1,24 @@
-//! The term in which a cluster begins that goes on from an older state than others have seen: a
-//! restored backup, or what one member has left.
+//! The first term of a cluster that continues from an older state than clients may have seen: after
+//! a restore or disaster recovery.
 //!
-//! Drivers that stay connected compare primaries by their terms (`electionId`) and refuse for ever
-//! one whose term is lower than any they saw. How far the lost cluster had come nobody knows: its
-//! last terms may stand on no disk that is left. So the new one begins with the microseconds since
-//! 1970, since no cluster has a new leader in each of them.
+//! Drivers that stay connected compare primaries by term (`electionId`), and permanently reject one
+//! whose term is lower than any they have seen. The lost cluster's last term is unknown, because it
+//! may be on no surviving disk. So the new cluster starts at the microseconds since the epoch,
+//! since no cluster holds an election every microsecond.
 
 use consensus::Term;
 
-/// At least so many terms are passed over, should the clock be wrong.
+/// At least this many terms are skipped, in case the clock is wrong.
 const TERMS_PASSED_OVER_MIN: u64 = 1_000_000;
 
-/// The first term of a history that goes on from one that had come to `known`.
+/// The first term of a history that continues one whose last known term is `known`.
 pub(crate) fn first_term(known: Term, now_ms: i64) -> Term {
     let micros = u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000);
     Term(micros.max(known.0 + TERMS_PASSED_OVER_MIN))
 }
 
-/// The seconds since 1970 at which such a history began that has come to `term`; 0 of a cluster
-/// that was founded. Never runs backwards as terms go on.
+/// When the history that has reached `term` began, in seconds since the epoch; 0 for a cluster that
+/// was bootstrapped normally. Monotonic in `term`.
 pub fn terms_begin_at_s(term: Term) -> u64 {
     match is_of_new_history(term) {
         true => term.0 / 1_000_000,
@@ -26,7 +26,7 @@ pub fn terms_begin_at_s(term: Term) -> u64 {
     }
 }
 
-/// Whether a cluster that began with [`first_term`] can have come to this term, and no other.
+/// Whether only a cluster that began with [`first_term`] can have reached this term.
 pub(crate) fn is_of_new_history(term: Term) -> bool {
     term.0 >= TERMS_PASSED_OVER_MIN
 }

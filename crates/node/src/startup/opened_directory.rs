@@ -1,7 +1,7 @@
-//! A data directory, from its files to a state machine and a log that fit together.
+//! Opens a data directory as a state machine and a WAL that are consistent with each other.
 //!
-//! What is damaged is repaired first: a damaged engine from the log, if that holds everything, and
-//! all else from the other members (`repair`).
+//! Corruption is repaired first: a corrupt engine from the WAL, if that is complete, and anything
+//! else from the other members (`repair`).
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -30,13 +30,13 @@ use crate::workers::apply_worker::OpenEngine;
 use crate::workers::core_worker::Inboxes;
 use crate::workers::mailbox::Mailbox;
 
-/// An opening that takes longer says what took how long.
+/// A slower opening is logged with the duration of each phase.
 const LONG_OPENING: Duration = Duration::from_millis(50);
 
-/// What a directory holds.
+/// The contents of an opened directory.
 pub(crate) struct OpenedDirectory<D: Disk> {
     pub identity: Identity,
-    /// The engine reports to the core's.
+    /// Created here because the engine reports to the core's inbox.
     pub inboxes: Inboxes,
     pub state: OpenedState<D>,
     pub log: WriteAheadLog<D>,
@@ -47,18 +47,18 @@ pub(crate) struct OpenedDirectory<D: Disk> {
 pub(crate) struct OpenedState<D: Disk> {
     pub machine: StateMachine,
     pub engine: Arc<dyn Engine>,
-    /// Where that is.
+    /// The directory of the engine's generation.
     pub directory: PathBuf,
-    /// Opens the engine of a snapshot that takes its place.
+    /// Opens the engine of a snapshot that replaces it.
     pub open_engine: OpenEngine,
-    /// To be told who keeps what the engine's entries have changed.
+    /// To be filled with the change history, once that is open.
     pub history: HistorySlot<D>,
 }
 
-/// The engine is open before its history is, and must wait for that with each flush.
+/// The engine is opened before the change history, but each flush must sync that history first.
 pub(crate) type HistorySlot<D> = Arc<OnceLock<Arc<ChangeHistory<D>>>>;
 
-/// Opens a directory; one that is damaged is repaired first, if the others let it.
+/// Opens a directory, repairing it first if it is corrupt and the other members readmit it.
 pub(crate) fn open<D: Disk, C: Clock>(
     config: &NodeConfig,
     machine: &Machine<D, C>,
@@ -88,7 +88,7 @@ pub(crate) fn open<D: Disk, C: Clock>(
     open_once(config, machine, &mut identity)
 }
 
-/// Opens a directory; leaves in `known` who it is, as soon as that is known.
+/// Opens a directory, and stores its identity in `known` as soon as that has been read.
 fn open_once<D: Disk, C: Clock>(
     config: &NodeConfig,
     machine: &Machine<D, C>,
@@ -175,7 +175,7 @@ fn open_state<D: Disk>(
     })
 }
 
-/// Engines that tell the core what becomes of them.
+/// Opens engines that report flushes, faults and a full disk to the core.
 fn engine_opener<D: Disk>(
     engines: Arc<dyn Engines>,
     core: Arc<Mailbox<Event>>,
@@ -204,8 +204,8 @@ fn engine_opener<D: Disk>(
     })
 }
 
-/// Puts a damaged engine aside if the log holds everything that was ever in it, so that the start
-/// makes it anew. Returns whether that was so.
+/// Quarantines a corrupt engine if the WAL has every entry since the first, so that replay rebuilds
+/// it. Returns whether it did.
 fn rebuild_engine<D: Disk>(
     disk: &D,
     config: &NodeConfig,

@@ -1,7 +1,7 @@
-//! A node's parts, put together: what production and simulation share. Threads, sockets and the
-//! engine's files come in from outside.
+//! Assembles a node, for both production and simulation. The caller supplies threads, sockets and
+//! the engine's files.
 //!
-//! [`build`] has the order; [`Wiring`] builds each part from what all of them share.
+//! [`build`] defines the order; [`Wiring`] builds each component from the shared state.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,14 +50,14 @@ use crate::workers::core_worker::{CoreWorker, Exit, Inboxes};
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::log_worker::{FullDiskReporter, LogWorker, PendingSync};
 
-/// Asks the members at these addresses, for at most this long, to be admitted.
+/// Sends a join request to the members at these addresses, with a timeout.
 pub type Joiner = Box<
     dyn Fn(&[PeerAddress], &JoinRequest, Duration) -> Result<JoinReply, TransportError>
         + Send
         + Sync,
 >;
 
-/// The machine under a node.
+/// The environment that a node runs in.
 pub(crate) struct Machine<D, C> {
     pub disk: D,
     pub clock: C,
@@ -68,25 +68,25 @@ pub(crate) struct Machine<D, C> {
     pub is_embedded: bool,
 }
 
-/// What works a node's inboxes off.
+/// The workers that process a node's inboxes.
 pub(crate) struct Workers<D: Disk, C: Clock> {
     pub core: CoreWorker<C>,
     pub log: LogWorker<D>,
     pub apply: ApplySide<D>,
     pub background: BackgroundWorker<D>,
-    /// Where the log is archived.
+    /// Present if archiving is enabled.
     pub archiver: Option<Archiver<D, C>>,
 }
 
-/// Recovers the directory, which `lock` keeps others out of, and builds the node on it. `connect`
-/// is called once everything else has gone well.
+/// Recovers the directory, which `lock` protects, and builds the node on it. `connect` is called
+/// after recovery has succeeded.
 pub(crate) fn build<D: Disk, C: Clock>(
     config: &NodeConfig,
     machine: Machine<D, C>,
     lock: D::Lock,
     connect: impl FnOnce(&Identity, Inbound<D>) -> Result<Arc<dyn Peers>, StartError>,
 ) -> Result<(Node, Workers<D, C>), StartError> {
-    // Files: state and log, and what other members still need of them.
+    // Storage: the state, the WAL, and the versions pinned for other members.
     let OpenedDirectory {
         identity,
         inboxes,
@@ -122,8 +122,8 @@ pub(crate) fn build<D: Disk, C: Clock>(
         identity.clone(),
     ));
 
-    // The way to the other members.
-    // What an earlier run left over is looked at soon.
+    // The transport to the other members. The flag starts set, so that the leftovers of an earlier
+    // run are cleaned up soon.
     let upkeep = Arc::new(AtomicBool::new(true));
     let floor = feature_floor.clone();
     let staging = Staging::new(
@@ -147,7 +147,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     };
     let peers = connect(&identity, inbound)?;
 
-    // What has changed, for those who watch.
+    // The change history, for change streams.
     let history = Arc::new(ChangeHistory::open(
         machine.disk.clone(),
         change_history::directory(&config.data_dir),
@@ -156,7 +156,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         config.notices.clone(),
         state.machine.applied().index,
     ));
-    // Nobody else has the slot.
+    // Cannot fail: the slot is set only here.
     drop(state.history.set(history.clone()));
 
     // The workers, and the handle.
@@ -191,7 +191,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     Ok((node, workers))
 }
 
-/// The core, with its bounds.
+/// Builds the core with its limits.
 fn core<D: Disk>(
     config: &NodeConfig,
     identity: &Identity,
@@ -220,7 +220,7 @@ fn core<D: Disk>(
     core
 }
 
-/// What the parts of one node share.
+/// The state that the components of one node share.
 struct Wiring<'a, D, C> {
     config: &'a NodeConfig,
     disk: D,
@@ -230,7 +230,7 @@ struct Wiring<'a, D, C> {
     feature_floor: Arc<FeatureFloor<D>>,
     inboxes: Inboxes,
     peers: Arc<dyn Peers>,
-    /// The state machine's reading side.
+    /// The state machine's reader.
     reader: Arc<RwLock<Reader>>,
     /// Reads that wait for an index to be applied.
     waiters: Arc<AppliedWaiters>,
@@ -238,7 +238,7 @@ struct Wiring<'a, D, C> {
     gauges: Arc<Gauges>,
     transfers: Arc<Transfers>,
     exit: Arc<Exit>,
-    /// Set while the background worker has something to tidy up.
+    /// Set while the background worker has cleanup pending.
     upkeep: Arc<AtomicBool>,
     is_embedded: bool,
     requires_initiation: bool,
@@ -284,8 +284,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             pins,
             retired: Vec::new(),
             upkeep: self.upkeep.clone(),
-            // Advice only, and written again with the next change: a disk that is full must not end
-            // the node for it.
+            // The file is only a hint and is rewritten at the next change, so a full disk must not
+            // stop the node.
             record_peers: Box::new(move |text| drop(peers_file::store(&disk, &data_dir, text))),
             raise_feature_floor: self.feature_floor_writer(),
         }
@@ -367,7 +367,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             ticks_to_housekeeping: 0,
             upkeep: self.upkeep.clone(),
             let_apply_work: Box::new(|| {}),
-            // If even that cannot be written, the next start finds the damage by itself.
+            // If the marker cannot be written, the problem is detected again after the restart.
             record_damage: Box::new(move |marker, what| {
                 drop(repair::mark(&disk, &data_dir, marker, what))
             }),
@@ -434,8 +434,8 @@ fn consensus_config(config: &NodeConfig, identity: &Identity, seed: u64) -> Conf
     }
 }
 
-/// A lease lasts four fifths of the shortest election timeout: so much may the clocks of two
-/// members differ in pace.
+/// A lease lasts four fifths of the shortest election timeout. The rest is the margin for clock
+/// drift between members.
 fn lease_ticks(election_ticks_min: u32) -> u32 {
     let most = election_ticks_min.saturating_sub(2);
     (election_ticks_min - election_ticks_min / 5).min(most)

@@ -1,9 +1,9 @@
-//! Log and engine of a directory, fitted together.
+//! Crash recovery: reconciles the WAL with the storage engine.
 //!
-//! Nothing is guessed. A torn tail is cut; the end of an interrupted snapshot install is made up
-//! for; the damaged beginning of a log is dropped if the engine has, durably, all that stood in it.
-//! Everything else that is not as it was written is damage, by which this member may have lost an
-//! entry it acknowledged or a vote it gave: [`crate::startup::repair`].
+//! A torn tail is truncated, an interrupted snapshot install is completed, and a corrupt prefix of
+//! the WAL is dropped if the engine has all of its entries durably. Anything else is corruption,
+//! through which this member may have lost an acknowledged entry or a vote:
+//! [`crate::startup::repair`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ use crate::events::OlderLog;
 use crate::monitoring::notices::Part;
 use crate::startup::new_history::{first_term, is_of_new_history};
 
-/// Entries among which the time of the last write is looked for at a start.
+/// How many entries startup searches for the time of the last write.
 const TIMES_LOOKED_FOR: u64 = 100;
 
 /// Directory of the log inside a data directory.
@@ -44,7 +44,7 @@ pub(crate) fn engine_root(data_dir: &Path) -> PathBuf {
 pub(crate) fn log_options(config: &NodeConfig, directory: &[u8; 16]) -> write_ahead_log::Options {
     let (first, _) = directory.split_at(8);
     write_ahead_log::Options {
-        // A directory's log is its own: the votes in it are.
+        // Ties the WAL to this directory, because it holds this member's votes.
         log_id: u64::from_le_bytes(first.try_into().expect("eight bytes")),
         segment_bytes: config.log_segment_bytes,
         ..write_ahead_log::Options::default()
@@ -57,7 +57,7 @@ pub(crate) fn last_index(recovered: &Recovered) -> LogIndex {
     newest.map_or(recovered.applied, |entry| entry.index)
 }
 
-/// Bytes of a newer program are no damage.
+/// A record from a newer release is not corruption.
 fn unreadable(data_dir: &Path, what: &str, error: CodecError) -> StartError {
     match error {
         CodecError::Version(_) => StartError::NewerFormat {
@@ -75,8 +75,8 @@ fn broken(data_dir: &Path, what: String) -> StartError {
     }
 }
 
-/// Opens the log and fits it to the engine's durable state. Of a log that is longer than
-/// `read_bytes_min`, consensus gets only the end; [`older_log`] has the rest.
+/// Opens the WAL and reconciles it with the engine's durable state. If it is longer than
+/// `read_bytes_min`, consensus gets only its tail; [`older_log`] has the rest.
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -176,7 +176,7 @@ pub(crate) fn recover<D: Disk>(
     let untouched = entries.is_empty() && applied_at.index > LogIndex(0) && log_start == applied_at;
     let restored = untouched && identity.founder && is_founding(&membership, identity);
     let hard_state = match restored && !is_of_new_history(hard_state.term) {
-        // By a program that did not begin in a new term.
+        // Restored by a release that did not start a new term.
         true => HardState {
             term: first_term(hard_state.term, now_ms),
             ..hard_state
@@ -196,7 +196,7 @@ pub(crate) fn recover<D: Disk>(
     Ok((log, recovered))
 }
 
-/// What consensus and retention need to know of the entries up to `through`, once they are indexed.
+/// The terms and sizes of the entries up to `through`, once they are indexed.
 pub(crate) fn older_log(
     data_dir: &Path,
     log: &WalReader,
@@ -211,7 +211,7 @@ pub(crate) fn older_log(
     })
 }
 
-/// Whether the log is whole and holds every entry since the first.
+/// Whether the WAL is intact and holds every entry since the first.
 pub(crate) fn log_holds_everything<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -222,16 +222,16 @@ pub(crate) fn log_holds_everything<D: Disk>(
     Ok(from_the_first && judge(&found, LogIndex(0)).is_ok())
 }
 
-/// What is wrong with a log.
+/// The reason why a WAL cannot be used.
 enum Problem {
-    /// What its examination says.
+    /// Corruption, which the examination describes.
     Log,
     Unreadable(&'static str, CodecError),
     Other(String),
 }
 
-/// The hard state of a log that is whole, or whose damaged part is not needed; `needed` is the last
-/// entry that must have been in it. Changes nothing.
+/// The hard state of a WAL that is intact, or whose corrupt part is not needed; `needed` is the
+/// last entry that it must contain. Changes nothing.
 fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState, Problem> {
     let whole = found.damage().is_empty();
     let mut groups = match whole {
@@ -302,7 +302,7 @@ fn membership_of(
     Ok(stored)
 }
 
-/// Entries that stay on disk, of which consensus needs no more than the terms.
+/// Entries that stay on disk, because consensus needs only their terms.
 struct LogOnDisk<'a> {
     data_dir: &'a Path,
     reader: WalReader,
@@ -328,8 +328,8 @@ impl LogOnDisk<'_> {
         Ok(self.term_at(index)?.map(|term| LogPosition { index, term }))
     }
 
-    /// Where each run of one term begins among the entries from `first` to `last`, which the log
-    /// holds. Terms never go back, so few entries are read.
+    /// The first index of each term among the entries from `first` to `last`, which the WAL holds.
+    /// Terms never decrease, so this is a binary search.
     fn terms(&self, first: LogIndex, last: LogIndex) -> Result<Vec<(LogIndex, Term)>, StartError> {
         let term_at = |index| {
             let term = self.term_at(LogIndex(index))?;
@@ -340,7 +340,7 @@ impl LogOnDisk<'_> {
         while begin <= last.0 {
             let term = term_at(begin)?;
             runs.push((LogIndex(begin), term));
-            // The run goes on to `within` at least, and ends before `beyond`.
+            // The term includes `within`, and ends before `beyond`.
             let (mut within, mut beyond) = (begin, last.0 + 1);
             if term_at(last.0)? == term {
                 break;
@@ -374,8 +374,8 @@ pub(crate) fn position_of(start: Start) -> LogPosition {
     }
 }
 
-/// When the newest entry up to `applied` was proposed that says so, if it is among the last ones;
-/// milliseconds since 1970.
+/// The newest planning time among the last entries up to `applied`, in milliseconds since the
+/// epoch.
 pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
     let first = applied.0.saturating_sub(TIMES_LOOKED_FOR).max(1);
     (first..=applied.0).rev().find_map(|index| {
@@ -387,10 +387,10 @@ pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
     })
 }
 
-/// How log and engine fit together.
+/// How the WAL relates to the engine's state.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// The log goes on from the state.
+    /// The WAL continues from the state.
     Good,
     /// The log does not hold the entry that the state ends with.
     LogEndsBeforeState,
@@ -412,13 +412,13 @@ pub(crate) fn reconcile(log_start: LogPosition, held: Option<Term>, applied: Log
     }
 }
 
-/// Whether this is what a founder begins with, and nothing has followed.
+/// Whether this is still the bootstrap membership.
 fn is_founding(membership: &Membership, identity: &Identity) -> bool {
     *membership == founding_membership(identity)
 }
 
-/// A founder begins alone. The addresses follow as the first change of membership, so that they are
-/// in the log.
+/// The bootstrap membership, of this member alone. Its addresses follow as the first membership
+/// change, so that they are in the log.
 fn founding_membership(identity: &Identity) -> Membership {
     let context = MemberContext {
         directory: identity.directory,

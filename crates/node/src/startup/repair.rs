@@ -1,14 +1,13 @@
-//! A member whose data is damaged comes back as a new one.
+//! Repairs a corrupt member by replacing it with a new one.
 //!
-//! What it may have acknowledged, and whom it voted for, is not certain any more. So it never
-//! speaks under its old id again: it asks the others to let a new directory take the old member's
-//! place, in one change of the membership, and only when they have agreed are `wal/`, `engine/` and
-//! the identity moved to `damaged-<n>/`, and an empty directory with the new identity begun, which
-//! catches up like any joining member. A majority of the old members must agree without it; so
-//! nothing that was committed can be lost by it.
+//! Its acknowledgements and votes may be lost, so it never uses its old id again. It asks the
+//! others to replace the old member with a new directory, in one membership change. Only after they
+//! agree are `wal/`, `engine/` and the identity moved to `damaged-<n>/`; the empty directory gets
+//! the new identity and catches up like any joining member. A majority of the old members must
+//! agree without it, so no committed entry can be lost.
 //!
-//! `repairing` holds how far that has come. Each step may be cut short by a crash; the next start
-//! goes on. Until the others have agreed nothing else in the directory is changed.
+//! The file `repairing` records the progress. A crash may interrupt any step, and the next start
+//! resumes. Nothing else in the directory changes until the others have agreed.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,17 +27,17 @@ use crate::monitoring::notices::Part;
 use crate::startup::parts::Joiner;
 use crate::startup::start::{begin_log, random_id};
 
-/// How far a repair has come.
+/// Records the progress of a repair.
 pub const REPAIRING: &str = "repairing";
-/// Says what a running node found damaged.
+/// Describes the corruption that a running node detected.
 pub const DAMAGED: &str = "damaged";
-/// Says that the state differs from the majority's. It is quarantined together with that state.
+/// Marks a state that differs from the majority's. It is quarantined together with that state.
 pub const DIVERGED: &str = "diverged";
-/// What damaged parts are moved into, with a number.
+/// The prefix of the numbered quarantine directories.
 pub const ASIDE_PREFIX: &str = "damaged-";
-/// How long the others are asked before the start says that it waits.
+/// How long startup waits for readmission before it logs that it is waiting.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long each of them is asked then.
+/// The timeout for the request to each single member that follows.
 const EACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A file by which a running node asks the next start for a repair.
@@ -59,18 +58,18 @@ impl Marker {
     }
 }
 
-/// A repair under way.
+/// A repair in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Repair {
-    /// What is damaged, and where.
+    /// The corruption and its location.
     cause: String,
-    /// Who this directory was; `None` when that was lost too.
+    /// The former member id and cluster id; `None` if they were lost too.
     was: Option<(NodeId, [u8; 16])>,
     /// The new directory's identity.
     directory: [u8; 16],
-    /// Where the damaged parts go.
+    /// The quarantine directory.
     aside: String,
-    /// The cluster and id it was given.
+    /// The new member id and the cluster id, once admitted.
     admitted: Option<(NodeId, [u8; 16])>,
 }
 
@@ -109,7 +108,7 @@ impl Repair {
 
     fn load<D: Disk>(disk: &D, data_dir: &Path) -> Result<Option<Self>, StartError> {
         let text = small_file::read(disk, &data_dir.join(REPAIRING))?;
-        // One that is damaged is begun again: the others see that the old member has left, and
+        // A corrupt file restarts the repair: the others see that the old member has left, and
         // admit a new directory.
         Ok(text.as_deref().and_then(Self::parse))
     }
@@ -119,8 +118,8 @@ impl Repair {
     }
 }
 
-/// Goes on with a repair that was begun. Returns whether there was one: then the directory is a new
-/// member's now.
+/// Resumes an interrupted repair. Returns whether there was one, in which case the directory now
+/// belongs to a new member.
 pub(crate) fn resume<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -133,7 +132,7 @@ pub(crate) fn resume<D: Disk>(
     Ok(true)
 }
 
-/// Repairs a directory because of `cause`; `was` is who it is, if that is known.
+/// Repairs a directory because of `cause`; `was` is its identity, if known.
 pub(crate) fn run<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -178,7 +177,7 @@ fn go_on<D: Disk>(
     finish(disk, config, &repair)
 }
 
-/// Whom to ask. Without anybody the repair is not begun.
+/// The peers to contact. If there are none, the repair does not start.
 fn others<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -211,7 +210,7 @@ fn others<D: Disk>(
     })
 }
 
-/// Asks to take the old member's place.
+/// Asks the cluster to replace the old member.
 fn ask(
     config: &NodeConfig,
     joiner: &Joiner,
@@ -231,8 +230,8 @@ fn ask(
         cause: repair.cause.clone(),
         why,
     };
-    // All of them first, following who leads; then each by itself, to be able to say what each of
-    // them said.
+    // Try all of them first, following redirects to the leader; then each one alone, to report its
+    // individual reply.
     let each = others
         .iter()
         .map(|other| (std::slice::from_ref(other), EACH_TIMEOUT));
@@ -278,7 +277,7 @@ fn list(addresses: &[PeerAddress]) -> String {
     names.join(", ")
 }
 
-/// Moves the damaged parts aside and begins anew. What was moved before a crash stays moved.
+/// Quarantines the old files and initializes the new member. Idempotent after a crash.
 fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(), StartError> {
     let data_dir = &config.data_dir;
     let (node_id, cluster_id) = repair.admitted.expect("only an admitted one is finished");
@@ -314,7 +313,7 @@ fn finish<D: Disk>(disk: &D, config: &NodeConfig, repair: &Repair) -> Result<(),
     Ok(())
 }
 
-/// Moves those of `parts` that are there, and are not moved yet, into `aside`.
+/// Moves the `parts` that exist, and are not moved yet, into `aside`.
 pub(crate) fn move_aside<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -337,13 +336,13 @@ pub(crate) fn move_aside<D: Disk>(
     Ok(())
 }
 
-/// Whether the others have taken this directory in anew, and it is still to be begun.
+/// Whether the cluster has readmitted this directory, but the repair is not finished.
 pub(crate) fn is_admitted<D: Disk>(disk: &D, data_dir: &Path) -> Result<bool, StartError> {
     let repair = Repair::load(disk, data_dir)?;
     Ok(repair.is_some_and(|repair| repair.admitted.is_some()))
 }
 
-/// A name for what is moved aside that nothing has yet.
+/// An unused name for a quarantine directory.
 pub(crate) fn free_aside<D: Disk>(disk: &D, data_dir: &Path) -> Result<String, StartError> {
     free_name(disk, data_dir, ASIDE_PREFIX)
 }
@@ -364,7 +363,7 @@ pub(crate) fn free_name<D: Disk>(
     Ok(format!("{prefix}{next}"))
 }
 
-/// Says in the directory that what is in it is damaged.
+/// Writes a marker file with the cause.
 pub(crate) fn mark<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -375,7 +374,7 @@ pub(crate) fn mark<D: Disk>(
     small_file::replace(disk, data_dir, marker.file(), &text)
 }
 
-/// What a running node found damaged, if one did.
+/// The cause in a marker file, if it exists.
 pub(crate) fn marked<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -390,7 +389,7 @@ pub(crate) fn marked<D: Disk>(
     ))
 }
 
-/// Nothing is damaged, or it is repaired.
+/// Removes the corruption marker, after a successful check or repair.
 pub(crate) fn clear_mark<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> {
     remove(disk, &data_dir.join(DAMAGED))?;
     disk.sync_dir(data_dir)

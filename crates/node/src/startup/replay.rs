@@ -1,10 +1,10 @@
-//! Says how far the log has been applied again after a start, when that takes long.
+//! Logs the progress of a long WAL replay after a start.
 
 use consensus::LogIndex;
 
 use crate::monitoring::notices::{Notices, Part};
 
-/// Entries between two sentences; a start that has fewer to apply says nothing.
+/// Entries between two log lines; a shorter replay logs nothing.
 const STEP_ENTRIES: u64 = 100_000;
 
 /// Entries that were in the log when the node started and not in the engine.
@@ -16,7 +16,7 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// Of the entries after `applied` up to `last`.
+    /// Tracks the entries after `applied` up to `last`.
     pub fn new(applied: LogIndex, last: LogIndex, notices: Notices) -> Self {
         Replay {
             from: applied.0,

@@ -1,7 +1,7 @@
 //! From a directory to a running replica: lock, identity, recovery of log and engine, threads.
 //!
-//! What is damaged is repaired from the other members (`repair`), or the start is refused with what
-//! is wrong and what to do. While the others do not answer, the start goes on asking and says so.
+//! Corruption is repaired from the other members (`repair`), or startup fails with the cause and
+//! the remedy. While the others do not answer, startup keeps retrying and logs that.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -33,26 +33,25 @@ use crate::workers::{prefetch, threads};
 
 /// How long a joining node looks for a member that admits it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long it looks before it says who does not answer.
+/// The timeout of the first attempt, after which a warning is logged.
 const JOIN_FIRST_LOOK: Duration = Duration::from_secs(2);
-/// Pauses between the attempts of a damaged member to be taken in anew, after asking for a while.
+/// The backoff between a corrupt member's attempts to be readmitted.
 const ASK_PAUSE_MIN: Duration = Duration::from_secs(1);
 const ASK_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The machine a node runs on.
 pub struct Platform<D, C> {
-    /// Its files.
+    /// The file system.
     pub disk: D,
-    /// Its clocks.
+    /// The monotonic and wall clocks.
     pub clock: C,
-    /// Its source of randomness.
+    /// The source of randomness.
     pub entropy: Arc<dyn Entropy + Send + Sync>,
 }
 
 impl Node {
-    /// Opens `config.data_dir` and runs a replica on it: a founder's on an empty directory, a
-    /// member's after a join. Blocks until the directory is recovered and, for a joining node, a
-    /// member has admitted it.
+    /// Opens `config.data_dir` and runs a replica on it. An empty directory bootstraps a cluster or
+    /// joins one. Blocks until the directory is recovered and a joining node is admitted.
     pub fn start<D: Disk, C: Clock>(
         config: NodeConfig,
         platform: Platform<D, C>,
@@ -157,15 +156,15 @@ fn warn_if_voter_despite_flag(node: &Node, config: &NodeConfig) {
     }));
 }
 
-/// What memtables of this member grow to: up to a quarter less than they may, as drawn at its
-/// start. Members write the same entries; with memtables of one size all of them would flush and
-/// merge at the same moments, and so a majority at once.
+/// This member's memtable size: the limit, reduced by a random amount of up to a quarter. Members
+/// write the same entries, so with equal sizes all of them would flush and compact at once, slowing
+/// a majority.
 fn own_size(memtable_bytes: u64, drawn: u64) -> u64 {
     let spared = (u128::from(memtable_bytes / 4) * u128::from(drawn)) >> u64::BITS;
     memtable_bytes - spared as u64
 }
 
-/// Makes and locks the data directory; refuses one that is somebody else's.
+/// Creates and locks the data directory; rejects a foreign one.
 pub(crate) fn take_directory<D: Disk>(disk: &D, data_dir: &Path) -> Result<D::Lock, StartError> {
     disk.create_dir_all(data_dir)
         .map_err(|source| StartError::io("create", data_dir, source))?;
@@ -173,7 +172,7 @@ pub(crate) fn take_directory<D: Disk>(disk: &D, data_dir: &Path) -> Result<D::Lo
     lock(disk, data_dir)
 }
 
-/// Refuses a directory that is somebody else's, or of which a part is not there. Changes nothing.
+/// Rejects a directory that is foreign or incomplete. Changes nothing.
 pub(crate) fn refuse_unusable<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), StartError> {
     let entries = disk
         .list(data_dir)
@@ -205,8 +204,8 @@ pub(crate) fn refuse_unusable<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Log and engine may be links to other disks. What is missing because such a disk is not mounted
-/// is not lost.
+/// The WAL and the engine may be links to other disks. An unmounted disk must not be treated as
+/// lost data.
 fn refuse_unmounted<D: Disk>(
     disk: &D,
     path: &Path,
@@ -249,7 +248,7 @@ pub(crate) fn lock<D: Disk>(disk: &D, data_dir: &Path) -> Result<D::Lock, StartE
     })
 }
 
-/// Who the directory is: what it says, or what it becomes if it is fresh.
+/// Loads the directory's identity; a fresh directory gets one by bootstrapping or joining.
 pub(crate) fn identity_of<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -287,7 +286,7 @@ pub(crate) fn identity_of<D: Disk>(
     Ok(identity)
 }
 
-/// Whom the node is told to join: every node may be started with the addresses of all.
+/// The `--join` addresses except this node's own, so that all nodes can be given the same list.
 pub(crate) fn others_to_join(config: &NodeConfig) -> impl Iterator<Item = &String> {
     let own = &config.advertise.peer;
     let addresses = config.join.iter();
@@ -317,7 +316,7 @@ pub(crate) fn found_cluster<D: Disk>(
     Ok(identity)
 }
 
-/// A log that holds more than its first record has belonged to a member, whose identity is lost.
+/// A WAL with more than its first record has belonged to a member whose identity is lost.
 fn refuse_used_log<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
     if !is_fresh_log(disk, config)? {
         return Err(StartError::Inconsistent {
@@ -338,8 +337,8 @@ fn is_fresh_log<D: Disk>(disk: &D, config: &NodeConfig) -> Result<bool, StartErr
     Ok(found.damage().is_empty() && found.before().into_values().all(|group| group == fresh))
 }
 
-/// Writes the first record of the log. A directory with an identity and a log that holds nothing is
-/// then known to have lost it: votes and entries that others count on may have been in it.
+/// Writes the first record of the WAL. An empty WAL in a directory with an identity then proves
+/// data loss, possibly of votes and entries that other members rely on.
 pub(crate) fn begin_log<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -348,7 +347,7 @@ pub(crate) fn begin_log<D: Disk>(
     let options = log_options(config, directory);
     let wal = log_dir(&config.data_dir);
     let opened = match WriteAheadLog::open(disk.clone(), &wal, options.clone()) {
-        // Begun for an identity that a crash kept from being written.
+        // Left by a crash before its identity was written.
         Err(WalError::Foreign { .. }) if is_fresh_log(disk, config)? => {
             disk.remove_dir_all(&wal)
                 .map_err(|source| StartError::io("remove", &wal, source))?;
@@ -413,7 +412,7 @@ fn ask_to_join(
     }
 }
 
-/// The directory's identity, written down before anybody is told of it.
+/// The directory's identity, which is stored before it is sent in a join request.
 fn joining_directory<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -456,8 +455,8 @@ fn start_transport<D: Disk>(
     Ok(Transport::start(config, Arc::new(inbound))?)
 }
 
-/// Has the transport ask everybody for a proof of knowing the secret as long as no other member is
-/// recorded without a key file, and says when that changes.
+/// Makes the transport enforce keyfile authentication as long as no other member is recorded
+/// without a key file, and logs when that changes.
 fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
     if !config.security.has_key_file() {
         return;
@@ -471,7 +470,7 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
         let mut members = status.membership.members.iter();
         let all_can = members.all(|(id, member)| {
             let said = MemberContext::decode(&member.context);
-            // A founder's first record says nothing of it yet, not even where it is.
+            // The bootstrap record has neither this flag nor an address yet.
             *id == status.id || said.has_key_file || said.addresses.peer.is_empty()
         });
         // A removed member never learns of the others' key files, and accepts invitations.

@@ -1,4 +1,4 @@
-//! Reads that wait until the state machine has come far enough.
+//! Reads that wait until a log index is applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use crate::events::{ReadDone, ReadError};
 use crate::monitoring::status::Gauges;
 
-/// Most reads that may wait; more are refused as overloaded.
+/// Maximum number of waiting reads; more are rejected as overloaded.
 const WAITERS_MAX: usize = 65_536;
 
 /// Waiters by the index they wait for.
 ///
-/// What is committed is applied some day, on every member. An entry that is only in a leader's log may
-/// never be: who waits for one is told when the lead is lost.
+/// Every member eventually applies a committed entry. An uncommitted entry in a leader's log may
+/// never be applied, so its waiters fail when leadership is lost.
 pub(crate) struct AppliedWaiters {
     gauges: Arc<Gauges>,
     waiting: Mutex<ReadQueue>,
@@ -42,7 +42,7 @@ impl AppliedWaiters {
         }
     }
 
-    /// Calls `done` once `index` is applied: now, if it is.
+    /// Calls `done` once `index` is applied, immediately if it already is.
     pub fn wait(&self, index: u64, done: ReadDone) {
         self.wait_for(index, done, false);
     }
@@ -55,7 +55,7 @@ impl AppliedWaiters {
     fn wait_for(&self, index: u64, done: ReadDone, is_of_leader: bool) {
         if self.gauges.applied.load(Ordering::Acquire) < index {
             let mut waiting = self.waiting.lock();
-            // Looked at again under the lock: `release` sets the gauge before it takes the lock.
+            // Check again under the lock: `release` sets the gauge before it takes the lock.
             if self.gauges.applied.load(Ordering::Acquire) < index {
                 if waiting.count >= WAITERS_MAX {
                     drop(waiting);
@@ -95,8 +95,8 @@ impl AppliedWaiters {
         }
     }
 
-    /// This member does not lead: what only a leader waits for may never come. To be said again and
-    /// again, for somebody may have begun to wait meanwhile.
+    /// Fails the waiters that depend on this member's leadership. Call it repeatedly while the
+    /// member is not the leader, because new waiters may have arrived.
     pub fn not_leading(&self) {
         let mut lost = Vec::new();
         {
@@ -116,7 +116,7 @@ impl AppliedWaiters {
         }
     }
 
-    /// The node ends; nobody waits any longer.
+    /// At shutdown, fails all waiters.
     pub fn abandon(&self) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for waiting in waiting.by_index.into_values().flatten() {

@@ -1,9 +1,8 @@
-//! The apply thread's work: committed entries into the state machine, one by one, and answers to
-//! those who wait.
+//! The apply thread: applies committed entries to the state machine and answers their waiters.
 //!
-//! Promises: entries are applied in order, each once; a waiter hears of its own entry only after it
-//! is applied; the memtable is rotated only between entries. A storage fault ends the node: it is
-//! never answered to a client.
+//! Guarantees: entries are applied in order, exactly once; a waiter is answered only after its
+//! entry is applied; the memtable is rotated only between entries. A storage fault stops the node
+//! and is never returned to a client.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,10 +30,10 @@ use crate::workers::mailbox::Mailbox;
 use crate::workers::prefetch::LookAhead;
 use crate::workers::waiter::Waiter;
 
-/// Entries after which waiting reads are let through, so that a long batch does not hold them up.
+/// Waiting reads are released every this many entries, so that a long batch does not delay them.
 const RELEASE_EVERY: u64 = 64;
 
-/// Opens the engine in a directory; the node's settings and callbacks are inside.
+/// Opens the engine in a directory, with the node's settings and callbacks.
 pub(crate) type OpenEngine =
     Box<dyn Fn(&std::path::Path) -> Result<Arc<dyn Engine>, StorageFault> + Send>;
 
@@ -56,13 +55,13 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub replay: Replay,
     pub notices: Notices,
     pub gauges: Arc<Gauges>,
-    /// What those read who watch.
+    /// The source of change streams.
     pub history: Arc<ChangeHistory<D>>,
-    /// Where helpers look up what entries will need; `None` where there are no threads for it.
+    /// The prefetcher; `None` if it has no threads.
     pub look_ahead: Option<LookAhead>,
 }
 
-/// The worker, its inbox, and whom it tells how it ended.
+/// The apply worker with its inbox and the node's exit state.
 pub(crate) struct ApplySide<D: Disk> {
     pub worker: ApplyWorker<D>,
     pub inbox: Arc<Mailbox<ApplyWork>>,
@@ -70,13 +69,13 @@ pub(crate) struct ApplySide<D: Disk> {
 }
 
 impl<D: Disk> ApplySide<D> {
-    /// Works off `items`; false after a fault, when nothing more is to be done.
+    /// Processes `items`. Returns false after a fault, when the worker must stop.
     pub fn work(&mut self, items: &mut Vec<ApplyWork>) -> bool {
         let outcome = self.worker.process(items);
         outcome.map_err(|fault| self.fail(fault)).is_ok()
     }
 
-    /// The inbox is closed and worked off: the clean end.
+    /// Shuts down cleanly, after the inbox is closed and drained.
     pub fn finish(&mut self) {
         match self.worker.finish() {
             Ok(()) => self.exit.set(ExitReason::Stopped),
@@ -87,7 +86,7 @@ impl<D: Disk> ApplySide<D> {
     fn fail(&self, reason: ExitReason) {
         self.worker.core.push(Event::End(reason.clone()));
         self.inbox.close();
-        // Should the core have ended already, this is how the fault becomes known.
+        // If the core has already exited, only this reports the fault.
         self.exit.set(reason);
     }
 }
@@ -112,7 +111,7 @@ impl<D: Disk> ApplyWorker<D> {
                         }
                         last_command = Some(command.clone());
                     }
-                    // Whoever proposes a client's write waits for it.
+                    // A client's write has a waiter only on the member that proposed it.
                     let is_of_others = matches!(waiter, Waiter::Nobody);
                     if self.gauges.has_open_transactions.load(Ordering::Relaxed) {
                         self.machine.track_writes();
@@ -153,7 +152,7 @@ impl<D: Disk> ApplyWorker<D> {
                     last_command = None;
                     self.gauges.written_ms.store(0, Ordering::Release);
                     last = Some(self.install(staged)?);
-                    // The core thread waits for this answer, or has ended.
+                    // The core thread waits for this answer, or has exited.
                     done.try_send(()).ok();
                 }
             }
@@ -165,7 +164,7 @@ impl<D: Disk> ApplyWorker<D> {
         if let Some(index) = last {
             self.history.applied(index);
             self.release(index, &mut written);
-            // Nobody waits for the core to know it: those who wait for an index were told.
+            // No need to wake the core: the waiters for these indexes were released above.
             self.core.push_patiently(Event::Applied(LogIndex(index)));
         }
         Ok(())
@@ -190,15 +189,15 @@ impl<D: Disk> ApplyWorker<D> {
         self.engine.release_files();
         self.rotate();
         match self.engine.flush_all() {
-            // What a full disk kept from being flushed is in the log.
+            // Writes that a full disk kept from being flushed are still in the WAL.
             Err(fault) if fault.is_disk_full() => Ok(()),
             outcome => Ok(outcome?),
         }
     }
 
-    /// Has everything flushed up to this index, the last one applied.
+    /// Seals the memtable for flushing; `index` is the last applied entry.
     fn seal(&mut self, index: u64) {
-        // Said before the engine can say that it is flushed.
+        // Sent first, so that it precedes the engine's `Flushed` event.
         self.core.push(Event::Sealed(LogIndex(index)));
         self.rotate();
     }
@@ -213,7 +212,8 @@ impl<D: Disk> ApplyWorker<D> {
         self.engine.rotate();
     }
 
-    /// What cannot be read is not guessed at: this member would do something else than the others.
+    /// Stops at a command with an unknown format; applying it anyway could make this member
+    /// diverge.
     fn check_format(&self, entry: &Entry) -> Result<(), ExitReason> {
         let EntryKind::Command(payload) = &entry.kind else {
             return Ok(());
@@ -264,8 +264,7 @@ impl<D: Disk> ApplyWorker<D> {
         Ok(())
     }
 
-    /// Makes a staged snapshot the state. Snapshots that readers hold go on reading the old
-    /// generation's files.
+    /// Installs a staged snapshot. Open read snapshots keep reading the old generation's files.
     fn install(&mut self, staged: StagedSnapshot) -> Result<u64, Fault> {
         let index = staged.meta.position.index;
         engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
@@ -292,9 +291,8 @@ impl<D: Disk> ApplyWorker<D> {
     }
 }
 
-/// A panic in the middle of an entry ends the member: what is half applied must not be served, and
-/// this thread owns the state. The message tells which entry it was, so that it can be looked at,
-/// and nothing of what is stored.
+/// A panic during apply stops the member, because this thread owns the state and a partly applied
+/// entry must not be served. The message identifies the entry, but contains no user data.
 fn half_applied(position: LogPosition, command: &[u8], panic: &panics::Panic) -> ! {
     let summary = panics::catch(|| Command::decode(command).map(|command| command.summary()));
     let summary = match summary {

@@ -1,9 +1,8 @@
-//! The background thread's work: whatever may take long and must hold up neither consensus, log nor
-//! apply.
+//! The background thread: slow tasks that must not delay consensus, the WAL or apply.
 //!
-//! Indexes the part of the WAL that the start did not read, reads old log entries for followers that
-//! lag behind the leader's memory, starts snapshot streams, and removes from the engine's directory
-//! obsolete data.
+//! It indexes the part of the WAL that startup did not read, reads entries for followers that are
+//! behind the leader's entry cache, starts snapshot transfers, and removes obsolete data from the
+//! engine's directory.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,7 +36,7 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub peers: Arc<dyn Peers>,
     pub core: Arc<Mailbox<Event>>,
     pub apply: Arc<Mailbox<ApplyWork>>,
-    /// Its own, for work that is done in steps.
+    /// Its own inbox, for work that is done in steps.
     pub inbox: Arc<Mailbox<BackgroundWork>>,
     pub disk: D,
     pub data_dir: PathBuf,
@@ -46,9 +45,9 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub transfers: Arc<Transfers>,
     pub pins: Pins<D>,
     pub retired: Vec<RetiredEngine>,
-    /// Set while there is something to tidy up.
+    /// Set while cleanup is pending.
     pub upkeep: Arc<AtomicBool>,
-    /// Writes down who the members are.
+    /// Writes the peers file.
     pub record_peers: Box<dyn Fn(&str) + Send>,
     /// Stores the feature floor, if it has risen.
     pub raise_feature_floor: Box<dyn FnMut(u32) + Send>,
@@ -71,12 +70,12 @@ impl Drop for RetiredEngine {
 }
 
 impl<D: Disk> BackgroundWorker<D> {
-    /// Carries out everything in `work`; `Err` is a fault of this machine's storage.
+    /// Processes everything in `work`; `Err` is a local storage fault.
     pub fn round(&mut self, work: &mut Vec<BackgroundWork>) -> Result<(), Fault> {
         work.drain(..).try_for_each(|item| self.process(item))
     }
 
-    /// Carries out one piece of work; `Err` is a fault of this machine's storage.
+    /// Processes one item; `Err` is a local storage fault.
     fn process(&mut self, work: BackgroundWork) -> Result<(), Fault> {
         match work {
             BackgroundWork::Fetch(fetch) => {
@@ -158,9 +157,9 @@ impl<D: Disk> BackgroundWorker<D> {
             .collect()
     }
 
-    /// Lets go of what is not needed any more.
+    /// Removes obsolete staged snapshots, engine generations and pins.
     fn tidy(&mut self, now: Duration) -> Result<(), String> {
-        // Before looking, so that what is left over meanwhile is seen the next time.
+        // Cleared first, so that cleanup that is requested meanwhile is not lost.
         self.upkeep.store(false, Ordering::Release);
         self.staging.tidy(self.reader.read().applied_index())?;
         self.remove_retired();
@@ -174,8 +173,7 @@ impl<D: Disk> BackgroundWorker<D> {
         Ok(())
     }
 
-    /// Removes generations of the engine that nobody reads any more. What cannot be removed goes at
-    /// the next start.
+    /// Removes the engine generations that have no readers. The next start removes any that fail.
     fn remove_retired(&mut self) {
         let disk = &self.disk;
         self.retired.retain_mut(|retired| {
@@ -183,7 +181,7 @@ impl<D: Disk> BackgroundWorker<D> {
                 return true;
             }
             if !retired.seen_closed {
-                // Whoever held it last may still be closing it: removed at the next look.
+                // The last holder may still be closing it, so remove it on the next pass.
                 retired.seen_closed = true;
                 return true;
             }

@@ -1,8 +1,8 @@
-//! The core's side of one round: due ticks, housekeeping, and carrying out what the core asked for,
-//! in its order.
+//! Drives the core: delivers due ticks, runs housekeeping, and dispatches the core's outputs in
+//! order.
 //!
-//! Knows no threads: whoever runs it calls [`CoreWorker::wake`] when something waits or a tick is
-//! due.
+//! It is independent of threads: the caller invokes [`CoreWorker::wake`] when an event is queued or
+//! a tick is due.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,13 +28,13 @@ use crate::workers::applied_waiters::AppliedWaiters;
 use crate::workers::housekeeping::Housekeeping;
 use crate::workers::mailbox::Mailbox;
 
-/// Ticks made up for at most after the worker was held up; the rest of the lost time is let go.
+/// Maximum number of ticks delivered after a stall; the rest are skipped.
 const TICKS_PER_WAKE_MAX: u32 = 2;
-/// Ticks between looks at what the leader should propose on its own.
+/// Ticks between housekeeping passes, in which the leader proposes background commands.
 const HOUSEKEEPING_TICKS: u32 = 10;
-/// Turns on a processor after which it is looked how long they were waited for.
+/// The minimum number of times that the thread must be scheduled for a sample of its CPU wait.
 const TURNS: u64 = 8;
-/// Looks without a newly applied entry after which a node counts as idle: half a minute.
+/// Housekeeping passes without a new command after which a node counts as idle: half a minute.
 const IDLE_LOOKS: u32 = 300;
 
 type RecordDamage = Box<dyn Fn(Marker, &str) + Send>;
@@ -50,7 +50,7 @@ pub(crate) struct Inboxes {
 }
 
 impl Inboxes {
-    /// Empty ones, each of which refuses offers beyond so many items.
+    /// Creates empty inboxes, each of which rejects offers beyond `items_max` items.
     pub fn with_capacity(items_max: usize) -> Self {
         Inboxes {
             core: Arc::new(Mailbox::new(items_max)),
@@ -61,7 +61,7 @@ impl Inboxes {
         }
     }
 
-    /// Closes all inboxes, which ends every worker but the core.
+    /// Closes all inboxes, which stops every worker but the core.
     pub fn close(&self) {
         self.core.close();
         self.log.close();
@@ -71,7 +71,7 @@ impl Inboxes {
     }
 }
 
-/// How the node ended, once it has.
+/// The node's exit reason, once it has exited.
 #[derive(Default)]
 pub(crate) struct Exit {
     reason: Mutex<Option<ExitReason>>,
@@ -79,18 +79,18 @@ pub(crate) struct Exit {
 }
 
 impl Exit {
-    /// The first reason stays.
+    /// Only the first reason is kept.
     pub fn set(&self, reason: ExitReason) {
         self.reason.lock().get_or_insert(reason);
         self.known.notify_all();
     }
 
-    /// The reason, once the node has ended.
+    /// The reason, once the node has exited.
     pub fn known(&self) -> Option<ExitReason> {
         self.reason.lock().clone()
     }
 
-    /// Waits for the end, at most this long; whether it has come.
+    /// Waits at most `time` for the exit, and returns whether it has happened.
     pub fn wait_at_most(&self, time: Duration) -> bool {
         let mut reason = self.reason.lock();
         if reason.is_none() {
@@ -110,10 +110,10 @@ impl Exit {
     }
 }
 
-/// The core and everything it hands work to.
+/// The core and the components that it dispatches work to.
 pub(crate) struct CoreWorker<C: Clock> {
     pub core: Core,
-    /// What consensus asked for when it was made.
+    /// The effects that consensus returned when it was created.
     pub first: Option<consensus::Effects>,
     pub inboxes: Inboxes,
     pub peers: Arc<dyn Peers>,
@@ -127,28 +127,28 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub exit: Arc<Exit>,
     pub next_tick: Duration,
     pub ticks_to_housekeeping: u32,
-    /// Set while the background worker has something to tidy up.
+    /// Set while the background worker has cleanup pending.
     pub upkeep: Arc<AtomicBool>,
-    /// Called when the core is about to wait for the apply worker: does nothing where that one has
-    /// a thread of its own, runs it where it has not.
+    /// Called before the core waits for the apply worker. Runs that worker if it has no thread of
+    /// its own, and otherwise does nothing.
     pub let_apply_work: Box<dyn FnMut() + Send>,
     /// Writes a marker file with the cause, so that the next start repairs the directory.
     pub record_damage: RecordDamage,
-    /// The last entry applied when it was last looked, and how often it has been the same since.
+    /// The last applied command at the previous pass, and for how many passes it has not changed.
     pub idle_at: (u64, u32),
     pub replication: ReplicationClock,
-    /// How long this thread had waited for a processor when it was last looked.
+    /// This thread's total CPU wait at the last sample.
     pub processor_wait: ProcessorWait,
-    /// Hears when the disk fills up, and when there is free space again.
+    /// The server log.
     pub notices: Notices,
-    /// Tells the log who leads and who is lost.
+    /// Logs leader changes and unreachable members.
     pub chronicle: Chronicle,
-    /// The members as last handed on to be written down.
+    /// The content of the peers file as last queued for writing.
     pub recorded_peers: String,
 }
 
 impl<C: Clock> CoreWorker<C> {
-    /// Carries out what consensus asked for at its start.
+    /// Publishes the first status and handles the initial effects of consensus.
     pub fn begin(&mut self) {
         self.next_tick = self.clock.monotonic() + self.tick;
         self.publish(None);
@@ -163,7 +163,7 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    /// How long it may sleep if nothing comes in, and how many proposals may come in meanwhile.
+    /// How long the worker may sleep, and how many proposals may arrive before it must be woken.
     pub fn rest(&self) -> Hold {
         self.rest_from(self.clock.monotonic())
     }
@@ -173,12 +173,11 @@ impl<C: Clock> CoreWorker<C> {
         self.core.rest(now, self.next_tick.saturating_sub(now))
     }
 
-    /// Works off `events` and the ticks that are due. Returns false when the node has ended:
-    /// nothing more is to be done.
+    /// Processes `events` and the due ticks. Returns false when the node has exited.
     pub fn wake(&mut self, events: &mut Vec<Event>) -> bool {
         let (ticks, skipped) = self.due_ticks();
         if skipped {
-            // Before the reads that came in meanwhile: a lease may have ended.
+            // Must precede the reads that arrived meanwhile, because a lease may have expired.
             events.insert(0, Event::TicksSkipped);
         }
         if ticks >= self.ticks_to_housekeeping {
@@ -196,7 +195,7 @@ impl<C: Clock> CoreWorker<C> {
         true
     }
 
-    /// The ticks to make up for, and whether more time than theirs has passed.
+    /// The number of due ticks, and whether further ticks were skipped.
     fn due_ticks(&mut self) -> (u32, bool) {
         let now = self.clock.monotonic();
         let mut ticks = 0;
@@ -211,7 +210,7 @@ impl<C: Clock> CoreWorker<C> {
         (ticks, skipped)
     }
 
-    /// Logs new mismatches. Returns the reason to end if this member is the one that has diverged.
+    /// Logs new mismatches. Returns an exit reason if this member is the one that has diverged.
     fn compare_checksums(&self) -> Option<ExitReason> {
         let replica = self.core.replica();
         let (id, membership) = (replica.id(), replica.membership());
@@ -272,7 +271,7 @@ impl<C: Clock> CoreWorker<C> {
             return None;
         }
         let level = self.core.feature_level().0;
-        // Only others can be behind.
+        // Time marks measure replication lag, so they need other members.
         let marks = level >= Command::time_mark(0).feature_level()
             && self.core.replica().membership().members.len() > 1;
         let written_ms = marks.then(|| self.gauges.written_ms());
@@ -295,8 +294,8 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    /// A staged snapshot is stepped by itself, so that what is applied before and after it stays
-    /// apart.
+    /// Processes events. A staged snapshot is stepped on its own, to separate the entries that are
+    /// applied before and after it.
     pub fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
         while let Some(at) = events
             .iter()
@@ -335,7 +334,7 @@ impl<C: Clock> CoreWorker<C> {
         *self.gauges.peer_lag.write() = lag.filter(|(peer, _)| *peer != replica.id()).collect();
     }
 
-    /// Hands out what the core asks for.
+    /// Dispatches the core's outputs.
     fn hand_out(&mut self, out: Outputs) {
         self.housekeeping.observe(&out);
         if let Some(staged) = out.install
@@ -367,8 +366,8 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    /// Has the state replaced, and waits for it: the log may be reset only after the new state is
-    /// in place. False when the apply worker ended with a fault, whose event is on its way.
+    /// Installs a snapshot and waits for it: the WAL may be reset only after the new state is in
+    /// place. Returns false if the apply worker had a fault, whose event is then queued.
     fn install(&mut self, staged: StagedSnapshot) -> bool {
         let (done, installed) = crossbeam_channel::bounded(1);
         self.inboxes.apply.push(ApplyWork::Install { staged, done });
@@ -393,12 +392,12 @@ impl<C: Clock> CoreWorker<C> {
         self.replication.round(ends, now, counters);
     }
 
-    /// Has the members written down when they are others than before.
+    /// Queues a write of the peers file if the members have changed.
     fn record_peers(&mut self) {
         let status = self.board.latest();
         let membership = self.core.replica().membership();
         let known = KnownPeers::of(status.cluster_id, status.id, membership).render();
-        // A member that joins knows nobody yet, and was told whom to ask.
+        // A joining member has no membership yet, and uses its `--join` addresses.
         if known != self.recorded_peers && !membership.members.is_empty() {
             self.recorded_peers.clone_from(&known);
             let work = BackgroundWork::RecordPeers(known);
@@ -454,11 +453,11 @@ impl<C: Clock> CoreWorker<C> {
         self.board.publish(new);
     }
 
-    /// Everybody who waits is answered, those too whose request was not looked at yet.
+    /// Shuts down and answers every waiter, including requests that are still in the inbox.
     fn end(&mut self, reason: ExitReason, events: &mut Vec<Event>) {
         self.core.set_stopping();
-        // Before anybody is turned away: drivers that still find a primary here would come straight
-        // back.
+        // Publish before rejecting requests: drivers that still see a primary here would retry on
+        // this member at once.
         self.publish(None);
         self.inboxes.core.close();
         self.inboxes.core.take(events);
@@ -470,7 +469,7 @@ impl<C: Clock> CoreWorker<C> {
             ExitReason::Diverged(what) => (self.record_damage)(Marker::Diverged, what),
             _ => {}
         }
-        // Before the apply worker comes to its clean end and gives that as the reason.
+        // Set before the apply worker finishes and reports a clean shutdown.
         if reason != ExitReason::Stopped {
             self.exit.set(reason);
         }
@@ -482,7 +481,7 @@ impl<C: Clock> CoreWorker<C> {
     }
 }
 
-/// Why the node is to end, if it is: the first fault, which outranks a wish to stop.
+/// The exit reason in `events`, if any. The first fault takes precedence over a stop request.
 fn ending(events: &[Event]) -> Option<ExitReason> {
     let reasons = events.iter().filter_map(|event| match event {
         Event::End(reason) => Some(reason),

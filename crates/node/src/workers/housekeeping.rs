@@ -17,22 +17,23 @@ use super::session_horizon::SessionHorizon;
 use crate::core::Outputs;
 use crate::events::{Event, LogWork, ProposeOutcome};
 
-/// Sessions looked at by one command, at first and at most. Of a session that writes there are
-/// thousands of versions to pass over, and every member applies nothing else meanwhile: how many
-/// are right shows in how long a command takes.
+/// Sessions that one expiry command examines: the initial and the maximum number. An active session
+/// has thousands of versions to skip, which blocks apply on every member, so the number adapts to
+/// the command's latency.
 const SESSIONS_PER_COMMAND: u32 = 8;
 const SESSIONS_PER_COMMAND_MAX: u32 = 1_000;
-/// From when it is applied late until when it is applied soon, a command was of the right size.
+/// The target latency of an expiry command, from proposal to apply.
 const EXPIRY_COMMAND_TAKES: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_millis(20);
-/// Between two searches for sessions to forget.
+/// The interval between scans for expired sessions.
 const SESSION_EXPIRY_PERIOD: Duration = Duration::from_secs(60);
-/// Between two marks of time; drivers reckon with it (`idleWritePeriodMS` of their specifications).
+/// The interval between time marks. Drivers rely on it (`idleWritePeriodMS` in their
+/// specifications).
 const MARK_PERIOD: Duration = Duration::from_secs(10);
 /// No step of an index build is longer than this, so longer commands need not be decoded.
 const BUILD_STEP_BYTES_MAX: usize = 64;
 
-/// Decides what to propose next; one command is under way at a time.
+/// Chooses the next background command; at most one is in flight.
 pub(crate) struct Housekeeping<C: Clock> {
     clock: C,
     reader: Arc<RwLock<Reader>>,
@@ -44,15 +45,15 @@ pub(crate) struct Housekeeping<C: Clock> {
     has_built: Arc<AtomicBool>,
     /// The steps of index builds that have entered the log since the last proposal.
     build_steps: u32,
-    /// The last session that the search for old ones has passed; `None` between two searches.
+    /// The last session that the expiry scan has examined; `None` between scans.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
-    /// How many sessions the next command looks at.
+    /// How many sessions the next command examines.
     sessions_limit: Arc<AtomicU32>,
-    /// The time of the last write, and since when it is that one.
+    /// The planning time of the last write, and the monotonic time when it was first observed.
     last_write: (Option<i64>, Duration),
 }
 
-/// How many sessions a command looks at, after one that looked at `limit` took so long.
+/// The limit for the next expiry command, given the previous command's limit and latency.
 fn next_limit(limit: u32, took: Duration) -> u32 {
     if took > *EXPIRY_COMMAND_TAKES.end() {
         (limit / 4).max(1)
@@ -101,9 +102,9 @@ impl<C: Clock> Housekeeping<C> {
             && self.has_built.swap(false, Ordering::AcqRel)
     }
 
-    /// The next proposal for a cluster of this feature level; `None` when there is nothing to do or
-    /// the last one is still under way. `written_ms`: the time of the last write, where marks of
-    /// time are wanted.
+    /// The next proposal for a cluster at `feature_level`; `None` if there is nothing to do or the
+    /// previous one is in flight. `written_ms` is the time of the last write, or `None` to disable
+    /// time marks.
     pub fn next(&mut self, feature_level: u32, written_ms: Option<Option<i64>>) -> Option<Event> {
         if self.under_way.load(Ordering::Acquire) {
             return None;
@@ -146,7 +147,7 @@ impl<C: Clock> Housekeeping<C> {
         })
     }
 
-    /// A mark of time, if nothing has been written for a while.
+    /// A time mark, if nothing has been written for a while.
     fn mark(&mut self, written_ms: Option<i64>) -> Option<Command> {
         let now = self.clock.monotonic();
         if written_ms != self.last_write.0 {
@@ -220,7 +221,7 @@ mod tests {
 
     use super::*;
 
-    /// Two clocks that go as they are told.
+    /// A monotonic clock and a wall clock that the test controls.
     #[derive(Clone, Default)]
     struct Hands(Arc<Mutex<(Duration, i64)>>);
 
@@ -246,7 +247,7 @@ mod tests {
         }
     }
 
-    /// Lets `minutes` pass; the last bound that an expiry was proposed with.
+    /// Advances by `minutes`, and returns the cut-off of the last proposed expiry.
     fn watch(house: &mut Housekeeping<Hands>, hands: &Hands, minutes: u64) -> Option<i64> {
         let mut last = None;
         for _ in 0..minutes {
@@ -289,7 +290,7 @@ mod tests {
         assert_eq!(house.mark(Some(5_000)), None, "somebody wrote");
         hands.pass(Duration::from_secs(9));
         assert_eq!(house.mark(Some(5_000)), None);
-        // Even by a clock that was put back.
+        // A mark is due even if the wall clock was set back.
         hands.put(-60_000);
         hands.pass(Duration::from_secs(1));
         assert!(house.mark(Some(5_000)).is_some());
@@ -310,7 +311,7 @@ mod tests {
             let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
             let reader = Arc::new(RwLock::new(machine.reader()));
             let mut house = Housekeeping::new(Hands::default(), reader);
-            // Any proposal will do: only its reply is looked at.
+            // Any proposal will do: only its reply matters.
             let Some(Event::Propose { done, .. }) = house.next(crate::FEATURE_LEVEL, Some(None))
             else {
                 panic!("a mark of time is due");
@@ -346,8 +347,7 @@ mod tests {
         assert_eq!(watch(&mut house, &hands, 120), None);
     }
 
-    /// A write of this minute, whose answer got lost, is retried in the next: its session must be
-    /// there.
+    /// A write whose reply was lost is retried a minute later, so its session must still exist.
     #[test]
     fn a_clock_put_forward_makes_no_session_old() {
         let hands = Hands::default();

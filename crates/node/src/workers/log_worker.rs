@@ -1,11 +1,11 @@
-//! The log thread's work: append what consensus wants kept, sync once for all of it, then send what
-//! had to wait.
+//! The log thread: appends the state that consensus must persist, syncs once per batch (group
+//! commit), and then sends the messages that waited for the sync.
 //!
-//! Promises: nothing handed over as `then_send` leaves before everything handed over with it, or
-//! earlier, is on disk. After a failed write or sync it reports the fault and refuses everything.
-//! It never tries again: the operating system may have dropped what it could not write, and a
-//! second sync that succeeds would prove nothing. A full disk is no failure: the core is told of
-//! it, and what was to be written is held and done once there is free space.
+//! Guarantees: no `then_send` message is sent before the state queued with or before it is on disk.
+//! After a failed write or sync, the worker reports the fault and accepts no more work. It never
+//! retries: the operating system may have dropped the dirty pages, so a successful second sync
+//! would prove nothing. A full disk is not a fault: the worker reports it to the core, and
+//! completes the pending writes once there is free space.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use crate::monitoring::status::Gauges;
 use crate::startup::recovery::start_of;
 use crate::workers::mailbox::Mailbox;
 
-/// Most messages that are held back while the disk is full; the oldest are dropped, as a network
-/// may.
+/// Maximum number of messages held back while the disk is full. The oldest are dropped, which Raft
+/// treats as network loss.
 const HELD_MESSAGES_MAX: usize = 1_024;
 
 /// Owns the write-ahead log.
@@ -32,17 +32,17 @@ pub(crate) struct LogWorker<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub peers: Arc<dyn Peers>,
     pub gauges: Arc<Gauges>,
-    /// What waits for the sync of what the log has buffered.
+    /// The work that waits for the next sync.
     pub pending: PendingSync,
-    /// Of syncs.
+    /// Reports a full disk in a sync.
     pub sync_report: FullDiskReporter,
-    /// Of the next segment, or a reserve.
+    /// Reports a full disk in the preallocation of a segment or reserve.
     pub segments_report: FullDiskReporter,
-    /// Told when the log has been reset, durably, to a snapshot that was installed.
+    /// Called when the WAL has been durably reset to an installed snapshot.
     pub installed: Box<dyn Fn(LogIndex) -> Result<(), Fault> + Send>,
 }
 
-/// What a sync is for.
+/// The effects of the next sync.
 #[derive(Default)]
 pub(crate) struct PendingSync {
     entries: u64,
@@ -67,8 +67,7 @@ impl PendingSync {
     }
 }
 
-/// Tells the core when a part of the storage finds the disk full, and when it finds free space
-/// again.
+/// Notifies the core when a storage component finds the disk full, and when it has space again.
 pub(crate) struct FullDiskReporter {
     part: StoragePart,
     core: Arc<Mailbox<Event>>,
@@ -84,7 +83,7 @@ impl FullDiskReporter {
         }
     }
 
-    /// Looks at how something ended; `None` where it found the disk full.
+    /// Reports a change of the disk-full condition. Returns `None` if the disk was full.
     pub fn checked<T>(&mut self, outcome: Result<T, WalError>) -> Result<Option<T>, Fault> {
         let (done, what) = match outcome {
             Ok(done) => (Some(done), None),
@@ -100,8 +99,8 @@ impl FullDiskReporter {
 }
 
 impl<D: Disk> LogWorker<D> {
-    /// Carries out everything in `work`, in order, with one sync. Where the disk is full it stays
-    /// to be done. Returns whether free disk space was to be looked for.
+    /// Processes `work` in order, with one sync. If the disk is full, the work stays pending.
+    /// Returns whether a check for free space was requested.
     pub fn process(&mut self, work: &mut Vec<LogWork>) -> Result<bool, Fault> {
         let mut looks = false;
         for item in work.drain(..) {
@@ -130,14 +129,14 @@ impl<D: Disk> LogWorker<D> {
             return Ok(looks);
         }
         self.synced()?;
-        // Elsewise the next sync does it; but there may be none before segments are freed.
+        // The next sync would do this, but there may be none before segments are freed.
         if looks && self.log.is_dirty() {
             self.sync()?;
         }
         Ok(looks)
     }
 
-    /// Does what waited for the sync.
+    /// Completes the work that waited for the sync.
     fn synced(&mut self) -> Result<(), Fault> {
         let done = std::mem::take(&mut self.pending);
         if done.synced_up_to.is_some() {
@@ -165,8 +164,8 @@ impl<D: Disk> LogWorker<D> {
         Ok(())
     }
 
-    /// [`LogWorker::process`]; what segments need is left to their own thread, so that nothing but
-    /// a sync holds up another.
+    /// [`LogWorker::process`], leaving segment maintenance to the segments thread, so that a sync
+    /// is delayed only by another sync.
     pub fn round_beside(
         &mut self,
         work: &mut Vec<LogWork>,
@@ -179,8 +178,8 @@ impl<D: Disk> LogWorker<D> {
         Ok(())
     }
 
-    /// [`LogWorker::process`]; then segments are made ready and freed a step, and on while nothing
-    /// waits: for a node without threads.
+    /// For a node without threads: [`LogWorker::process`], then one step of segment maintenance,
+    /// and further steps while the inbox is empty.
     pub fn round(
         &mut self,
         work: &mut Vec<LogWork>,
@@ -196,7 +195,7 @@ impl<D: Disk> LogWorker<D> {
         }
     }
 
-    /// Whether what is buffered is durable now; it is not while the disk is full.
+    /// Syncs, and returns false if the disk is full.
     fn sync(&mut self) -> Result<bool, Fault> {
         let synced = self.log.sync();
         Ok(self.sync_report.checked(synced)?.is_some())

@@ -1,10 +1,10 @@
-//! A bounded inbox that one thread drains whole.
+//! A bounded inbox that one thread drains in batches.
 //!
-//! Promises: items come out in the order they went in; `drain` returns everything that waits in one
-//! swap, so a wake-up costs one lock however many items came; a sleeping reader is woken only by
-//! the first item. An item offered with [`Mailbox::offer`] is refused when `capacity` items wait;
-//! one put in with [`Mailbox::push`] is always taken: that is for answers of the node's own
-//! threads, of which there are never more than requests under way.
+//! Guarantees: items are delivered in FIFO order; `drain` returns all queued items at once, so a
+//! wake-up costs one lock however many there are; only the first item wakes a sleeping reader.
+//! [`Mailbox::offer`] rejects an item when `capacity` items are queued. [`Mailbox::push`] always
+//! accepts it: it is for replies from the node's own threads, whose number is bounded by the
+//! requests in flight.
 //!
 //! An inbox may have a [`Substitute`], which lets a sender do the sleeping reader's work instead of
 //! waking it.
@@ -41,13 +41,13 @@ pub enum Urgency {
 struct State<T> {
     items: Vec<T>,
     reader_sleeps: bool,
-    /// So many items that have time wake a sleeping reader.
+    /// The number of patient items that wakes a sleeping reader.
     enough: usize,
     closed: bool,
 }
 
 impl<T> Mailbox<T> {
-    /// An empty inbox that refuses offers beyond `capacity` waiting items.
+    /// An empty inbox that rejects offers beyond `capacity` queued items.
     pub fn new(capacity: usize) -> Self {
         assert!(
             capacity > 0,
@@ -72,7 +72,7 @@ impl<T> Mailbox<T> {
         assert!(is_first, "an inbox has one reader");
     }
 
-    /// Puts `item` in unless the inbox is full or closed; gives it back then.
+    /// Queues `item`, or returns it if the inbox is full or closed.
     pub fn offer(&self, item: T) -> Result<(), T> {
         let mut state = self.state.lock();
         if state.closed || state.items.len() >= self.capacity {
@@ -161,7 +161,7 @@ impl<T> Mailbox<T> {
         self.wake(&mut self.state.lock());
     }
 
-    /// Puts `item` in whatever waits already. After [`Mailbox::close`] it is dropped.
+    /// Queues `item` regardless of the capacity. After [`Mailbox::close`] it is dropped.
     pub fn push(&self, item: T) {
         let mut state = self.state.lock();
         if !state.closed {
@@ -181,8 +181,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// [`Mailbox::push`] of something that has time: a sleeping reader is not woken, and finds it
-    /// once its timeout is over or something else has come.
+    /// [`Mailbox::push`] without waking the reader, which gets the item after its timeout or with
+    /// the next item that wakes it.
     pub fn push_patiently(&self, item: T) {
         let mut state = self.state.lock();
         if !state.closed {
@@ -202,8 +202,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Waits until something is there, the inbox is closed or `timeout` is over, then moves all of
-    /// it into `into`. Returns false when the inbox is closed and empty.
+    /// Waits for an item, for `timeout` or until the inbox is closed, then moves all items into
+    /// `into`. Returns false when the inbox is closed and empty.
     pub fn drain(&self, into: &mut Vec<T>, timeout: Option<Duration>) -> bool {
         let mut state = self.state.lock();
         self.sleep(&mut state, timeout, 0);
@@ -237,22 +237,22 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Moves what waits into `into`, without waiting for anything. Returns false when the inbox is
-    /// closed and empty.
+    /// Moves the queued items into `into` without waiting. Returns false when the inbox is closed
+    /// and empty.
     pub fn take(&self, into: &mut Vec<T>) -> bool {
         let mut state = self.state.lock();
         into.append(&mut state.items);
         !(state.closed && into.is_empty())
     }
 
-    /// Waits until `time` is over or the inbox is closed, whatever comes in meanwhile.
+    /// Sleeps for `time` or until the inbox is closed, ignoring new items.
     pub fn rest(&self, time: Duration) {
         let mut state = self.state.lock();
         self.filled
             .wait_while_for(&mut state, |state| !state.closed, time);
     }
 
-    /// Whether nothing waits.
+    /// Whether no item is queued.
     pub fn is_empty(&self) -> bool {
         self.state.lock().items.is_empty()
     }
@@ -262,7 +262,7 @@ impl<T> Mailbox<T> {
         self.state.lock().closed
     }
 
-    /// Takes nothing more; the reader gets what waits and is then told the end.
+    /// Rejects further items. The reader still receives the queued ones.
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;

@@ -1,14 +1,13 @@
-//! Looks up, side by side, what entries that wait to be applied will look up. They are applied one
-//! after the other: where the documents they change come from a disk, the apply thread would wait
-//! for one read after the other.
+//! Prefetches, in parallel, the keys that queued entries will read when they are applied. Entries
+//! are applied serially, so the apply thread would otherwise wait for one disk read after another.
 //!
-//! Promises: only what is in memory depends on it; entries are looked into only while applying is
-//! seen to wait for a disk; what has been applied meanwhile is passed over; a fault is left to the
-//! apply thread, which meets it again. The engine keeps what was found for the apply thread, so
-//! that little is looked up twice.
+//! Guarantees: prefetching affects only caches; entries are decoded only while apply is reading
+//! from disk; entries that have been applied meanwhile are skipped; faults are ignored, because the
+//! apply thread hits them again. The engine caches the results for the apply thread, so few keys
+//! are looked up twice.
 //!
-//! To wake a thread costs more than to find a key whose block is in memory. So one helper is woken
-//! for several commands, and those that had to wait for the disk call the next one to what is left.
+//! Waking a thread costs more than a lookup in a cached block. So one helper is woken for several
+//! commands, and a helper that had to read from disk wakes another for the remaining ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,21 +20,21 @@ use state_machine::{PrefetchKey, Reader};
 use crate::events::ApplyWork;
 use crate::monitoring::status::Gauges;
 
-/// Threads that look up. More reads at once gain little on the disks of one machine.
+/// Prefetch threads. More concurrent reads gain little on the disks of one machine.
 pub(crate) const HELPERS: usize = 8;
-/// Keys that one of them looks up before others may take the rest of a command.
+/// Keys that a helper looks up itself; it queues the rest of a command for other helpers.
 const KEYS_AT_ONCE: usize = 16;
-/// Commands that one of them takes at once.
+/// Commands that a helper takes at once.
 const COMMANDS_AT_ONCE: usize = 4;
-/// Commands for which one of them is woken.
+/// Commands per woken helper.
 const COMMANDS_PER_HELPER: usize = 12;
-/// Entries after which is decided anew whether to look ahead.
+/// Entries between decisions whether to prefetch.
 const DECIDE_EVERY: u64 = 256;
-/// Looking ahead is worth its time when applying reads that much from a disk for an entry, on the
-/// average: one block for every 16 entries.
+/// Prefetching pays off when apply reads this many bytes per entry from disk on average: one block
+/// for every 16 entries.
 const BYTES_PER_ENTRY: u64 = 256;
 
-/// What is to be looked up for the entry at an index.
+/// The lookups for the entry at an index.
 struct Job {
     index: u64,
     what: What,
@@ -46,11 +45,11 @@ enum What {
     Keys(Vec<PrefetchKey>),
 }
 
-/// What the apply thread and the helpers share.
+/// The state that the apply thread and the helpers share.
 pub(crate) struct Prefetcher {
     queue: Mutex<Queue>,
     filled: Condvar,
-    /// What helpers have had read from a disk since it was last decided.
+    /// Bytes that the helpers have read from disk since the last decision.
     bytes_from_disk: AtomicU64,
     gauges: Arc<Gauges>,
 }
@@ -71,12 +70,12 @@ impl Prefetcher {
         }
     }
 
-    /// Looks up until the queue is closed; `reader` is what the apply thread publishes.
+    /// Runs a helper until the queue is closed; the apply thread publishes `reader`.
     pub fn help(&self, reader: &RwLock<Reader>) {
         let mut before = platform::bytes_from_disk();
         let mut jobs = Vec::with_capacity(COMMANDS_AT_ONCE);
         while self.next(&mut jobs) {
-            // Not kept longer than for these: it holds the engine's files.
+            // Held only for this batch, because it pins the engine's files.
             let reader = reader.read().clone();
             for job in jobs.drain(..) {
                 self.look_up(&reader, job);
@@ -110,7 +109,7 @@ impl Prefetcher {
             if reader.applied_index() >= index {
                 return;
             }
-            // The apply thread meets the fault again.
+            // The apply thread hits the same fault again.
             let _ = reader.prefetch(key);
             self.gauges.prefetched.fetch_add(1, Ordering::Relaxed);
         }
@@ -121,13 +120,13 @@ impl Prefetcher {
         let mut queue = self.queue.lock();
         self.filled
             .wait_while(&mut queue, |queue| queue.jobs.is_empty() && !queue.closed);
-        // From the end: the apply thread comes from the front.
+        // Take from the back, because the apply thread works from the front.
         let kept = queue.jobs.len().saturating_sub(COMMANDS_AT_ONCE);
         jobs.extend(queue.jobs.drain(kept..).rev());
         !queue.closed
     }
 
-    /// Adds jobs and wakes a helper for every `per_helper` of them, as many as sleep at most.
+    /// Adds jobs, and wakes one sleeping helper for every `per_helper` of them.
     fn add(&self, jobs: impl Iterator<Item = Job>, per_helper: usize) {
         let mut queue = self.queue.lock();
         let before = queue.jobs.len();
@@ -152,11 +151,11 @@ impl Prefetcher {
     }
 }
 
-/// The apply thread's side. Ends the helpers when it is dropped.
+/// The apply thread's handle to the prefetcher. Dropping it stops the helpers.
 pub(crate) struct LookAhead {
     prefetcher: Arc<Prefetcher>,
     need: Need,
-    /// What the apply thread itself had had read from a disk when it was last decided.
+    /// The apply thread's own total of bytes read from disk, at the last decision.
     own_bytes: u64,
 }
 
@@ -169,7 +168,7 @@ impl LookAhead {
         }
     }
 
-    /// To be called by the apply thread before it begins with `work`.
+    /// The apply thread calls this before it processes `work`.
     pub fn begin(&mut self, work: &[ApplyWork]) {
         if self.need.is_due() {
             let own_bytes = platform::bytes_from_disk();
@@ -183,7 +182,7 @@ impl LookAhead {
         }
     }
 
-    /// Tells the helpers of all but the first, which is applied at once.
+    /// Queues all entries for the helpers except the first, which is applied at once.
     fn tell(&self, work: &[ApplyWork]) {
         let jobs = work.iter().skip(1).filter_map(|item| match item {
             ApplyWork::Entry { entry, .. } => match &entry.kind {
@@ -205,11 +204,11 @@ impl Drop for LookAhead {
     }
 }
 
-/// Whether to look ahead, by what was read from a disk of late.
+/// Decides from recent disk reads whether to prefetch.
 #[derive(Default)]
 struct Need {
     is_there: bool,
-    /// Since it was decided.
+    /// Entries since the last decision.
     entries: u64,
 }
 
@@ -218,7 +217,7 @@ impl Need {
         self.entries >= DECIDE_EVERY
     }
 
-    /// So much was read for the entries since the last time.
+    /// `bytes_from_disk` were read since the last decision.
     fn decide(&mut self, bytes_from_disk: u64) {
         self.is_there = bytes_from_disk >= self.entries * BYTES_PER_ENTRY;
         self.entries = 0;

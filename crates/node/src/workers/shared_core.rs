@@ -19,7 +19,7 @@ use crate::events::Event;
 use crate::workers::core_worker::CoreWorker;
 use crate::workers::mailbox::{Mailbox, Substitute};
 
-/// The body of the core thread: returns when the node has ended.
+/// The body of the core thread. Returns when the node has exited.
 pub(crate) fn run<C: Clock>(mut worker: CoreWorker<C>) {
     worker.begin();
     let inbox = worker.inboxes.core.clone();
@@ -39,7 +39,7 @@ pub(crate) fn run<C: Clock>(mut worker: CoreWorker<C>) {
 
 struct SharedCore<C: Clock> {
     inbox: Arc<Mailbox<Event>>,
-    /// `None` once the node has ended or a round has panicked.
+    /// `None` once the node has exited or a round has panicked.
     running: Mutex<Option<Running<C>>>,
 }
 

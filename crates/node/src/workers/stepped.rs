@@ -1,10 +1,10 @@
-//! A node without threads: the same workers, stepped by the caller in an order of its choosing. For
-//! simulations, and for programs that bring an event loop of their own.
+//! A node without threads: the caller steps the same workers in any order. For simulation, and for
+//! programs with their own event loop.
 //!
-//! Promises: everything a [`Node`] promises, once each worker is stepped until it has nothing to
-//! do; nothing happens between steps. Every method of [`Node`] is there, save that those which
-//! block for the node's progress ([`Node::stop`], [`Node::wait`], [`Node::wait_until`]) would block
-//! for ever: use [`SteppedNode::request_stop`], then step until [`SteppedNode::exited`].
+//! It has all the guarantees of a [`Node`], provided that each worker is stepped until it is idle;
+//! nothing happens between steps. Every method of [`Node`] is available, but those that wait for
+//! the node's progress ([`Node::stop`], [`Node::wait`], [`Node::wait_until`]) would block forever:
+//! use [`SteppedNode::request_stop`], then step until [`SteppedNode::exited`].
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -33,21 +33,21 @@ use crate::workers::mailbox::Mailbox;
 
 /// The machine and the network a stepped node runs on.
 pub struct SteppedPlatform<D, C> {
-    /// Its files.
+    /// The file system.
     pub disk: D,
-    /// Its clocks.
+    /// The monotonic and wall clocks.
     pub clock: C,
-    /// Its source of randomness.
+    /// The source of randomness.
     pub entropy: Arc<dyn Entropy + Send + Sync>,
-    /// The way to the other members.
+    /// The transport to the other members.
     pub peers: Arc<dyn Peers>,
-    /// Where its engines come from.
+    /// The storage engine factory.
     pub engines: Arc<dyn Engines>,
-    /// Asks to be admitted; called during the start of a directory that joins.
+    /// Sends the join request; called at startup if the directory joins a cluster.
     pub joiner: Joiner,
 }
 
-/// A node that moves only when it is stepped.
+/// A node that runs only when it is stepped.
 pub struct SteppedNode<D: Disk, C: Clock> {
     node: Node,
     handler: Arc<dyn Handler>,
@@ -62,7 +62,7 @@ struct SteppedWorker<W, T> {
     worker: W,
     inbox: Arc<Mailbox<T>>,
     items: Vec<T>,
-    /// It has worked off its closed inbox, or failed.
+    /// It has drained its closed inbox, or failed.
     ended: bool,
 }
 
@@ -76,7 +76,7 @@ impl<W, T> SteppedWorker<W, T> {
         }
     }
 
-    /// Hands what waits to `work`; whether something was there.
+    /// Passes the queued items to `work`, and returns whether there were any.
     fn step(
         &mut self,
         core: &Mailbox<Event>,
@@ -116,11 +116,11 @@ impl<D: Disk> SteppedWorker<ApplySide<D>, ApplyWork> {
     }
 }
 
-/// The leader's answer to a directory that asks to be admitted.
+/// The leader's pending reply to a join request.
 pub struct JoinAnswer(Receiver<JoinReply>);
 
 impl JoinAnswer {
-    /// The answer, once it is there.
+    /// The reply, once it has arrived.
     pub fn take(&self) -> Option<JoinReply> {
         self.0.try_recv().ok()
     }
@@ -156,7 +156,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
             log,
             apply,
             background,
-            // Archives on a thread of its own, which there is none of here.
+            // The archiver needs a thread of its own, so a stepped node does not archive.
             archiver: _,
         } = workers;
         let inboxes = core.inboxes.clone();
@@ -176,7 +176,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
         })
     }
 
-    /// Steps the core with all that waits and the ticks that are due. False when there was neither.
+    /// Steps the core with the queued events and the due ticks. False if there were none.
     pub fn step_core(&mut self) -> bool {
         let core = &mut self.core;
         if core.ended {
@@ -190,25 +190,23 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
         true
     }
 
-    /// Writes, syncs and sends what waits for that. False when nothing did.
+    /// Writes and syncs the WAL, then sends the messages that waited for it. False if idle.
     pub fn step_log(&mut self) -> bool {
         self.log.step(&self.core.inbox, LogWorker::round)
     }
 
-    /// Applies what is committed; at the end of a stopped node, flushes. False when there was
-    /// nothing to do.
+    /// Applies committed entries, and flushes at a clean shutdown. False if idle.
     pub fn step_apply(&mut self) -> bool {
         self.apply.lock().step_apply()
     }
 
-    /// Does what may take long. False when there was nothing to do.
+    /// Runs the queued background tasks. False if idle.
     pub fn step_background(&mut self) -> bool {
         self.background
             .step(&self.core.inbox, |worker, items, _| worker.round(items))
     }
 
-    /// Whether the core, the log, the apply and the background worker have something to do, ticks
-    /// aside.
+    /// Whether the core, log, apply and background workers have work, not counting ticks.
     pub fn has_work(&self) -> [bool; 4] {
         let apply = self.apply.lock();
         [
@@ -224,39 +222,39 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
         self.core.worker.next_tick
     }
 
-    /// What takes messages and snapshots from other members. `Handler::join` blocks: use
+    /// The handler for messages and snapshots from other members. `Handler::join` blocks: use
     /// [`SteppedNode::begin_join`].
     pub fn handler(&self) -> Arc<dyn Handler> {
         self.handler.clone()
     }
 
-    /// Asks this member to admit a directory, without waiting for the answer.
+    /// Submits a join request to this member, without waiting for the reply.
     pub fn begin_join(&self, request: JoinRequest) -> JoinAnswer {
         JoinAnswer(self.node.admit(request))
     }
 
-    /// What this node has to ask of others, over and over, until it is `None`: that the membership
-    /// shows what is true of it now, or who leads.
+    /// The request that updates this node's membership record or finds the leader. The caller
+    /// repeats it until this returns `None`.
     pub fn announcement(&self) -> Option<Announcement> {
         self.node.announcement()
     }
 
-    /// What came of an announcement.
+    /// Handles the reply to an announcement.
     pub fn announced(&self, reply: &JoinReply) {
         self.node.announced(reply);
     }
 
-    /// Begins the clean end.
+    /// Starts a clean shutdown.
     pub fn request_stop(&self) {
         self.core.inbox.push(Event::End(ExitReason::Stopped));
     }
 
-    /// Why the node ended, once it has.
+    /// The exit reason, once the node has exited.
     pub fn exited(&self) -> Option<ExitReason> {
         self.node.exit_reason()
     }
 
-    /// The consensus state, for checking it.
+    /// The consensus state, for invariant checks.
     pub fn replica(&self) -> &Replica {
         self.core.worker.core.replica()
     }

@@ -1,7 +1,6 @@
-//! The node's threads: each sleeps on its worker's inbox and lets the worker work it off.
+//! The node's threads. Each waits on its worker's inbox and runs the worker.
 //!
-//! A storage fault or a panic on any of them ends all of
-//! them.
+//! A storage fault or a panic on any thread stops all of them.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -22,9 +21,9 @@ use crate::workers::mailbox::Mailbox;
 use crate::workers::prefetch::{LookAhead, Prefetcher};
 use crate::workers::shared_core;
 
-/// How many times as long as it took the rest after a step of the segments' allocator is.
+/// After each step, the segment allocator pauses for this multiple of the step's duration.
 const SEGMENTS_REST_RATIO: u32 = 4;
-/// The longest such rest.
+/// The longest such pause.
 const SEGMENTS_REST_MAX: Duration = Duration::from_millis(50);
 
 /// Starts the threads of a node, among them `prefetch_threads` helpers of the apply thread.
@@ -82,10 +81,10 @@ impl Threads {
         self.spawn_worker("segments", inboxes.segments, move |work| {
             work.clear();
             let mut began = Instant::now();
-            // While the disk is full it is asked to again.
+            // On a full disk the loop ends, and the core requests a retry later.
             while segments_report.checked(allocator.step())? == Some(true) && !resting.is_closed() {
-                // The log's syncs go between; should the log need a segment sooner, it makes it
-                // itself.
+                // The pause lets the WAL's syncs through. If the WAL needs a segment sooner, it
+                // creates one itself.
                 let rest = began.elapsed() * SEGMENTS_REST_RATIO;
                 resting.rest(rest.min(SEGMENTS_REST_MAX));
                 began = Instant::now();
@@ -107,8 +106,8 @@ impl Threads {
         self.spawn("core", None, move || shared_core::run(core))
     }
 
-    /// Starts a thread that feeds `work` what its inbox holds until it is closed; a fault is told
-    /// to the core.
+    /// Starts a thread that passes its inbox's items to `work` until the inbox is closed. A fault
+    /// is reported to the core.
     fn spawn_worker<T: Send + 'static>(
         &mut self,
         name: &str,
@@ -127,7 +126,7 @@ impl Threads {
         })
     }
 
-    /// Starts a thread whose panic ends the node. A server's panic hook aborts the process first.
+    /// Starts a thread whose panic stops the node. A server's panic hook aborts the process first.
     fn spawn(
         &mut self,
         name: &str,
@@ -153,8 +152,8 @@ impl Threads {
     }
 }
 
-/// The apply thread: works its inbox off, then flushes, so that the next start has nothing to
-/// replay. After a panic it flushes nothing more, because an entry may be half applied.
+/// The apply thread: drains its inbox, then flushes, so that the next start has nothing to replay.
+/// After a panic it flushes nothing more, because an entry may be half applied.
 fn run_apply<D: Disk>(mut side: ApplySide<D>) {
     let inbox = side.inbox.clone();
     let outcome = catch_unwind(AssertUnwindSafe(|| {

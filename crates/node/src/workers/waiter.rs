@@ -1,4 +1,4 @@
-//! Who waits for a proposal, and what each hears of its end: all of it is said here.
+//! The waiters of proposals, and the reply that each kind gets for every outcome.
 
 use consensus::{Membership, MembershipRefusal};
 use crossbeam_channel::Sender;
@@ -9,17 +9,17 @@ use crate::cluster::member_context::MemberContext;
 use crate::directory::entry_codec::encode_membership;
 use crate::events::{MembershipDone, MembershipOutcome, ProposeDone, ProposeOutcome};
 
-/// Who waits for a proposal.
+/// The requester of a proposal.
 pub(crate) enum Waiter {
     Client(ProposeDone),
-    /// A directory that asks to be a member.
+    /// A join request.
     Join {
         directory: [u8; 16],
         reply: Sender<JoinReply>,
     },
-    /// An operator's change of the members.
+    /// An operator's membership change.
     Change(MembershipDone),
-    /// The node proposed it by itself.
+    /// No local requester.
     Nobody,
 }
 
@@ -42,7 +42,7 @@ impl Waiter {
         }
     }
 
-    /// It was not applied here, and `outcome` says what is known of it.
+    /// The proposal was not applied here; `outcome` is all that is known about it.
     pub fn not_applied(self, outcome: ProposeOutcome) {
         match self {
             Waiter::Client(done) => done(outcome),
@@ -70,7 +70,7 @@ impl Waiter {
         }
     }
 
-    /// Consensus refused the change of the members.
+    /// Consensus rejected the membership change.
     pub fn refused(self, refusal: MembershipRefusal) {
         match self {
             Waiter::Join { reply, .. } => {
@@ -83,7 +83,7 @@ impl Waiter {
     }
 }
 
-/// Whoever asked may have given up waiting.
+/// The requester may have stopped waiting.
 fn say(reply: &Sender<JoinReply>, answer: JoinReply) {
     reply.try_send(answer).ok();
 }
@@ -92,7 +92,7 @@ fn not_now(reason: String) -> JoinReply {
     JoinReply::NotNow { reason }
 }
 
-/// What a directory hears once a membership is applied that was to admit it.
+/// The reply to a join request, once its membership entry is applied.
 fn admission(directory: [u8; 16], membership: &Membership, cluster_id: [u8; 16]) -> JoinReply {
     let admitted = membership
         .members

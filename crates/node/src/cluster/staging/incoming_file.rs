@@ -1,8 +1,8 @@
-//! The file `incoming`: a header with the position of the snapshot that is being received and, for an
-//! export, the chunks as they came.
+//! The file `incoming`: a header with the position of the snapshot that is being received and, for
+//! an export, the received chunks.
 //!
-//! What a crash tore at its end fails its checksum and is cut. The end marker is not kept: it always
-//! comes again.
+//! A torn tail fails its checksum and is truncated. The end marker is not stored, because it is
+//! always sent again.
 
 use std::io;
 use std::path::Path;
@@ -15,8 +15,8 @@ const MAGIC: [u8; 8] = *b"CSTORSNP";
 const VERSION: u32 = 1;
 /// Magic, version, checksum of the rest, index, term.
 pub(super) const HEADER_BYTES: usize = 32;
-/// Bytes of chunks that a power cut may take. Synced in small pieces, which others on the same disk
-/// notice least.
+/// Bytes of chunks that a power failure may lose. Small syncs interfere least with other I/O on the
+/// same disk.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 const WRITE: OpenOptions = OpenOptions {
@@ -28,7 +28,7 @@ const WRITE: OpenOptions = OpenOptions {
 /// The open file.
 pub(super) struct IncomingFile<D: Disk> {
     file: D::File,
-    /// Of the header and the accepted chunks.
+    /// The length of the header and the accepted chunks.
     bytes: u64,
     unsynced_bytes: u64,
 }
@@ -66,7 +66,7 @@ impl<D: Disk> IncomingFile<D> {
         file.sync_data()
     }
 
-    /// Opens the file and offers its chunks to `accept`, until that rejects one. Cuts off the rest.
+    /// Opens the file, offers its chunks to `accept` until one is rejected, and truncates the rest.
     pub fn reload(
         disk: &D,
         path: &Path,
@@ -107,7 +107,7 @@ impl<D: Disk> IncomingFile<D> {
     }
 }
 
-/// The chunk at an offset of the file; `None` at its end, or where no whole chunk stands.
+/// The chunk at offset `at`; `None` at the end of the file or if the chunk is incomplete.
 fn read_chunk<F: DiskFile>(file: &F, at: u64, length: u64) -> io::Result<Option<Vec<u8>>> {
     let mut header = [0; CHUNK_HEADER_BYTES];
     if file.read_at(&mut header, at)? < CHUNK_HEADER_BYTES {

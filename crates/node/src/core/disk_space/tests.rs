@@ -49,7 +49,7 @@ fn tick(core: &mut Core) -> Outputs {
     step(core, Event::Applied(applied), 1)
 }
 
-/// Leads two others.
+/// The leader of three voters.
 fn leader_of_three() -> Core {
     let mut core = core(0, &[OWN, OTHER, THIRD]);
     core.watch_disk_space("/data".to_owned(), SEGMENT_BYTES);
@@ -94,7 +94,7 @@ fn a_lone_leader_refuses_while_log_or_engine_finds_the_disk_full_and_looks_for_s
         "{what}"
     );
     assert!(core.writable(), "reads go on");
-    // It looks again and again, ever more rarely.
+    // It keeps checking for free space, with backoff.
     let mut looks = Vec::new();
     for tick in 0..1_000 {
         let out = core.process(&mut Vec::new(), 1, LATER);
@@ -197,7 +197,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
     let event = append(&core, &[command(), EntryKind::Noop]);
     step(&mut core, event, 0);
     assert_eq!(core.replica.last().index.0, taken + 2);
-    // It says so when its leader asks.
+    // It reports the full disk in its heartbeat reply.
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 7,

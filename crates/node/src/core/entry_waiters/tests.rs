@@ -1,4 +1,4 @@
-//! Which waiters an applied entry settles, and how.
+//! Tests of the outcome that an applied entry decides for each waiter.
 
 use std::sync::mpsc;
 

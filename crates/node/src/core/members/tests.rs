@@ -1,4 +1,4 @@
-//! Joins and changes of the members, as a leader and as a member that does not lead.
+//! Joins and membership changes, on the leader and on other members.
 
 use std::sync::{Arc, Mutex};
 
@@ -26,7 +26,7 @@ fn context(directory: u8, peer: &str) -> MemberContext {
     }
 }
 
-/// Members 1, 2, … of which the first so many vote.
+/// Members 1, 2, … of which the first `voters` vote.
 fn members(voters: u64, contexts: &[MemberContext]) -> Membership {
     let ids = (1..).map(NodeId);
     let members = ids.zip(contexts.iter().map(|it| Member::new(it.encode())));
@@ -42,7 +42,7 @@ fn fresh(context: &MemberContext) -> JoinRequest {
     JoinRequest::fresh(context.directory, context.encode().to_vec())
 }
 
-/// Asks to join; the answer if there is one at once, and the membership in force afterwards.
+/// Sends a join request. Returns the immediate reply, if any, and the resulting membership.
 fn join(core: &mut Core, request: JoinRequest) -> (Option<JoinReply>, Membership) {
     let (reply, answer) = crossbeam_channel::bounded(1);
     step(core, Event::Join { request, reply }, 0);
@@ -60,7 +60,7 @@ fn change(
     (outcome, out)
 }
 
-/// The other member has everything.
+/// The other member acknowledges the whole log.
 fn acknowledge(core: &mut Core) -> Outputs {
     let last = core.replica.last().index;
     let accepted = Message::AppendReply {
@@ -77,7 +77,7 @@ fn pass(core: &mut Core, ticks: u32) {
     }
 }
 
-/// Applies what comes out, as the apply thread would, and answers whoever waits for it.
+/// Applies the outputs as the apply thread would, and answers their waiters.
 fn apply(out: Outputs) -> Vec<LogIndex> {
     let mut memberships = Vec::new();
     for work in out.apply {
@@ -96,7 +96,7 @@ fn apply(out: Outputs) -> Vec<LogIndex> {
     memberships
 }
 
-/// One voter leads; the second member is a learner that was never heard of.
+/// One voter leads; the second member is a learner that has never responded.
 fn leader_and_a_silent_learner(learner: &MemberContext) -> Core {
     let mut core = core_with(0, members(1, &[context(1, "a:1"), learner.clone()]));
     lead(&mut core);
@@ -161,7 +161,7 @@ fn a_removed_member_is_told_so_by_whoever_knows_and_stays_out() {
         "{answer:?}"
     );
     assert_eq!(membership.members.len(), 2);
-    // One that this member cannot know of yet may have been added since.
+    // An id that this member does not know yet may have been added since.
     let (answer, _) = join(&mut core, announcement(4));
     assert!(
         matches!(answer, Some(JoinReply::NotNow { .. })),
@@ -175,7 +175,7 @@ fn a_member_learns_that_it_was_removed_from_its_log_or_from_others() {
     left.members.remove(&OWN);
     left.voters = [OTHER].into();
     assert!(core_with(5, left).removed());
-    // A joiner that has the membership of before it came is not removed.
+    // A joining node that has only a membership from before its admission is not removed.
     let mut core = core_with(
         5,
         Membership {
@@ -211,7 +211,7 @@ fn a_directory_of_another_cluster_or_a_copied_one_is_refused() {
     }
 }
 
-/// Members that all restarted on new addresses find each other by it, though nobody leads.
+/// This lets members that all restarted on new addresses find each other without a leader.
 #[test]
 fn a_member_that_says_where_it_is_now_is_reached_there_whoever_leads() {
     let both = members(2, &[context(1, "a:1"), context(2, "b:1")]);
@@ -244,7 +244,7 @@ fn nothing_is_written_that_a_member_cannot_read() {
         needed: 2,
     };
     assert_eq!(outcome.lock().expect("one thread").take(), Some(refused));
-    // A priority waits.
+    // A priority is not recorded at this feature level.
     let preferred = MemberContext {
         priority: 5,
         ..context(8, "d:1")
@@ -283,7 +283,7 @@ fn a_priority_is_recorded_with_the_member_that_asks_for_it() {
 
 #[test]
 fn a_change_through_a_joint_membership_is_answered_by_the_last_of_the_two() {
-    // The own member and two dead ones vote, the other member learns and keeps up.
+    // This member is the only voter, and the other is a learner that keeps up.
     let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
     lead(&mut core);
     acknowledge(&mut core);
@@ -328,12 +328,12 @@ fn a_member_reads_of_itself_what_it_wrote() {
         ..context(1, "a:1")
     };
     assert_eq!(MemberContext::decode(&own.encode()), own);
-    // As the first version wrote it.
+    // A record in the format of the first release.
     let old = MemberContext::decode(b"directory=01010101010101010101010101010101\npeer=a:1\n");
     assert_eq!((old.feature_level, old.priority), (1, DEFAULT_PRIORITY));
 }
 
-/// Found by the simulator: the wiped machine waited for ever for the upgrade of the member it was.
+/// Otherwise a wiped machine would wait forever for the upgrade of the member that it replaces.
 #[test]
 fn what_a_lost_member_could_read_does_not_keep_its_machine_out() {
     let old = |directory, peer| MemberContext {
@@ -357,14 +357,14 @@ fn what_a_lost_member_could_read_does_not_keep_its_machine_out() {
     assert_eq!(ids, [OWN, THIRD, NodeId(4)]);
 }
 
-/// Found by the simulator: a voter was counted as there though its machine had been wiped a moment
-/// before, and another one was removed. Nothing could ever be decided again.
+/// If a voter that has just been wiped counted as active, a membership change could lose the quorum
+/// permanently.
 #[test]
 fn a_voter_that_died_a_moment_ago_is_not_counted_on() {
     let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
     lead(&mut core);
     acknowledge(&mut core);
-    // It has everything and dies: its vote would be the one that is needed.
+    // It has caught up and then dies; its vote would be needed for a quorum.
     let (outcome, _) = change(&mut core, MembershipChange::Promote(OTHER));
     pass(&mut core, 10);
     assert_eq!(*outcome.lock().expect("one thread"), None, "it waits");
@@ -383,8 +383,8 @@ fn a_voter_that_died_a_moment_ago_is_not_counted_on() {
     assert_eq!(core.replica.membership().voters.len(), 1);
 }
 
-/// Found by the simulator: the answer to a repeated question named an id that was only in the
-/// leader's log. The leader died, and its successor gave the id to another directory.
+/// If a repeated request got an id that is only in the leader's log, the next leader could give
+/// that id to another directory.
 #[test]
 fn an_id_is_told_only_once_it_is_committed() {
     let mut core = core_with(0, members(1, &[context(1, "a:1")]));
@@ -392,7 +392,7 @@ fn an_id_is_told_only_once_it_is_committed() {
     let ask = |core: &mut Core| {
         let (reply, answer) = crossbeam_channel::bounded(1);
         let request = fresh(&context(9, "c:1"));
-        // The disk has not answered: what is appended is not committed.
+        // Without a `Durable` event, the appended entry is not committed.
         let out = core.process(&mut vec![Event::Join { request, reply }], 0, LATER);
         out.answers.into_iter().for_each(|answer| answer());
         answer.try_recv().ok()

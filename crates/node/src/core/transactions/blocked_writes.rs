@@ -26,7 +26,7 @@ struct Waiting {
 }
 
 impl BlockedWrites {
-    /// Hands back the writes whose timeout has passed.
+    /// Rejects the writes that have timed out.
     pub fn expire(&mut self, now: Duration, out: &mut Outputs) {
         let is_due = |it: &mut Waiting| *it.deadline.get_or_insert(now + it.write.timeout) <= now;
         self.0.retain(|holder, queue| {
@@ -37,7 +37,7 @@ impl BlockedWrites {
         });
     }
 
-    /// Hands back all writes: the node stops.
+    /// At shutdown, rejects all waiting writes.
     pub fn stop(&mut self, out: &mut Outputs) {
         for waiting in std::mem::take(&mut self.0).into_values().flatten() {
             out.answer(waiting.done, ProposeOutcome::Stopping);

@@ -1,7 +1,7 @@
 //! Answers that name a log index at or after every write admitted so far.
 //!
-//! The index of a proposal that waits for its round cannot be predicted: a membership entry may come
-//! before it, and consensus may reject it. So these answers wait for that round. This adds no
+//! The index of a proposal that waits for its batch cannot be predicted: a membership entry may
+//! come before it, and consensus may reject it. So these answers wait for that batch. This adds no
 //! latency, because the caller then waits until the index is applied.
 
 use super::{Core, Outputs};
@@ -37,7 +37,7 @@ impl Core {
         }
     }
 
-    /// Fails the waiters: the node stops.
+    /// At shutdown, fails the waiters.
     pub(in crate::core) fn stop_log_end_waiters(&mut self, out: &mut Outputs) {
         for waiter in self.log_end_waiters.drain(..) {
             match waiter {

@@ -1,5 +1,5 @@
-//! Whether what an engine holds agrees with itself: every index with its documents, the counts with
-//! both, and nothing that neither catalog nor reclaiming knows.
+//! Checks an engine's consistency: indexes against documents, counts against both, and that all
+//! data is either in the catalog or waiting for reclamation.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use storage_engine::Engines;
 use super::DirectoryReport;
 use crate::scan_on_idle_cores;
 
-/// Adds what was read, and what is wrong where, to `report`.
+/// Adds the totals and every inconsistency to `report`.
 pub(super) fn examine(
     engines: &dyn Engines,
     directory: &Path,

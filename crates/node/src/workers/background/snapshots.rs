@@ -35,14 +35,14 @@ type StartStream = Box<dyn FnOnce(&[u8]) -> Result<Stream, String> + Send>;
 
 /// Progress is in the unit of the [`SnapshotContent`].
 struct Stream {
-    /// What the receiver has already.
+    /// The progress that the receiver has already made.
     progress: u64,
     chunks: Box<dyn Iterator<Item = Result<Chunk, String>> + Send>,
 }
 
 struct Chunk {
     bytes: Vec<u8>,
-    /// With this chunk.
+    /// The progress after this chunk.
     progress: u64,
 }
 

@@ -1,5 +1,5 @@
-//! One node in this process, on real disks and sockets, and small parts by themselves; what
-//! clusters need, too.
+//! Tests of one in-process node, on real disks and sockets, and of small components. Also holds the
+//! helpers for cluster tests.
 
 mod clusters;
 mod divergence;
@@ -59,7 +59,7 @@ pub(crate) fn insert(id: i32) -> Vec<u8> {
     insert_document(bson::rawdoc! { "_id": id, "text": "x".repeat(100) })
 }
 
-/// The text is one that does not compress.
+/// Inserts a document whose text does not compress.
 fn insert_text(id: i32, bytes: usize) -> Vec<u8> {
     let mut state = u64::try_from(id).expect("ids count up") + 1;
     let letters = (0..bytes).map(|_| {
@@ -234,7 +234,7 @@ fn who_waits_for_an_entry_finds_what_it_has_changed() {
     for id in 1..200 {
         let (sender, receiver) = crossbeam_channel::bounded(1);
         let (asked, next) = (node.clone(), last + 1);
-        // Called by whoever applies the entry, or at once if that was quicker.
+        // Called by the thread that applies the entry, or at once if it is already applied.
         node.wait_applied(
             next,
             Box::new(move |applied| {
@@ -246,7 +246,7 @@ fn who_waits_for_an_entry_finds_what_it_has_changed() {
         last = write(std::slice::from_ref(&node), id);
         let batch = receiver.recv_timeout(PATIENCE).expect("it is applied");
         let records = batch.expect("nothing is dropped so soon").records;
-        // Else the node has put something of its own before it.
+        // Otherwise one of the node's own entries came first.
         if last == next {
             assert_eq!(records.first().map(|(index, _)| *index), Some(next));
             compared += 1;
@@ -306,7 +306,7 @@ fn a_directory_that_lost_its_log_is_refused() {
     };
     assert!(matches!(error, StartError::Unrepairable { .. }), "{error}");
     assert!(error.to_string().contains("wal/ was emptied"), "{error}");
-    // Nor when the engine is gone too: a founder would begin a second history under the same name.
+    // Also when the engine is gone: the member would start a second history under the same id.
     std::fs::remove_dir_all(directory.path().join("engine")).expect("removes");
     assert!(matches!(
         start(settings.clone()),
@@ -331,8 +331,8 @@ fn generations_without_the_file_that_names_the_current_one_are_not_removed() {
     let engine = directory.path().join("engine");
     std::fs::rename(engine.join("1"), engine.join("2")).expect("moves");
     std::fs::remove_file(engine.join("CURRENT")).expect("removes");
-    // The log holds everything since the first entry: the engine is made anew from it, the other
-    // one put aside.
+    // The WAL holds every entry since the first, so the engine is rebuilt from it and the old one
+    // is quarantined.
     let node = start(settings).expect("the log is enough");
     // The answer to a write comes after everything before it is applied.
     write(std::slice::from_ref(&node), 2);
@@ -456,8 +456,7 @@ fn log_and_engine_must_fit_together() {
     assert_eq!(fit(None, position(4, 2)), Fit::Gap);
 }
 
-/// To apply it as a failed command, or not at all, would leave this member with another state than
-/// the others.
+/// Skipping the command, or applying it as a failure, would make this member diverge.
 #[test]
 fn a_command_that_only_a_newer_program_reads_ends_the_node_with_a_clear_message() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -470,7 +469,7 @@ fn a_command_that_only_a_newer_program_reads_ends_the_node_with_a_clear_message(
     let reason = node.wait();
     assert!(matches!(reason, ExitReason::NewerFormat(_)), "{reason}");
     assert!(reason.to_string().contains("newer version"), "{reason}");
-    // It stays in the log: the same program ends the same way.
+    // The entry stays in the log, so the same release exits again.
     let node = start(settings).expect("starts again");
     assert!(matches!(node.wait(), ExitReason::NewerFormat(_)));
 }

@@ -97,7 +97,7 @@ impl Rig {
         Gauges::set(&self.gauges.applied, LogIndex(self.last));
     }
 
-    /// A write that was planned at a time.
+    /// Appends a write with the planning time `now_ms`.
     fn write(&mut self, now_ms: i64) {
         let command = state_machine::Command::Write(state_machine::WriteCommand {
             namespace: crate::tests::namespace(),
@@ -148,7 +148,7 @@ fn open(disk: &SimulatedDisk, backup: u64) -> Result<Archive<SimulatedDisk>, Arc
     Archive::open(disk.clone(), Path::new(DIRECTORY), CLUSTER, backup)
 }
 
-/// Every entry up to the plan's last, read.
+/// Reads every entry up to the plan's last.
 fn replay(archive: &mut Archive<SimulatedDisk>, backup: u64, plan: Plan) {
     for index in backup + 1..=plan.last {
         let entry = archive.entry(index).expect("planned");
@@ -199,8 +199,8 @@ fn a_time_is_between_the_writes_it_is_between() {
     let mut rig = Rig::new(disk.clone(), 1);
     rig.write(1_000);
     rig.write(2_000);
-    // Without a time of its own; archived long after, but a write that follows shows that it was
-    // made by then.
+    // This entry has no planning time and is archived much later, but the next write bounds its
+    // time.
     rig.append(EntryKind::Noop);
     rig.write(3_000);
     rig.append(EntryKind::Noop);
@@ -232,7 +232,7 @@ fn a_gap_is_named_and_another_members_archive_fills_it() {
         first.write(time);
         second.write(time);
     }
-    // The log leaves before it is archived.
+    // The WAL is truncated before these entries are archived.
     first.remove_up_to(15);
     first.archive_all();
     let gap = first.archiver.status().lock().gap;
@@ -259,7 +259,7 @@ fn a_gap_is_named_and_another_members_archive_fills_it() {
     replay(&mut archive, 5, plan);
 }
 
-/// A member that has just joined has an empty log, and then one that begins behind a snapshot.
+/// A member that has just joined has an empty WAL, and then one that starts after a snapshot.
 #[test]
 fn what_came_before_a_member_is_not_missing_in_its_archive() {
     let disk = SimulatedDisk::new(1);
@@ -317,8 +317,8 @@ fn damage_is_named_unless_somebody_else_has_the_entries() {
     );
 }
 
-/// Power fails at every sync of the archive: what counted as archived is there, and it goes on
-/// without a gap.
+/// After repeated power failures, some during a sync, every entry that counted as archived is
+/// present, and archiving resumes without a gap.
 #[test]
 fn power_cuts_lose_nothing_that_counted_as_archived() {
     let disk = SimulatedDisk::new(5);
@@ -389,7 +389,7 @@ fn another_history_is_not_appended_to_the_archive() {
         rig.write(time);
     }
     rig.archive_all();
-    // The same member with a log that was cut by an operator.
+    // The same member, after disaster recovery has truncated its WAL.
     let mut cut = Rig::new(disk.clone(), 1);
     for time in 1..=3 {
         cut.write(time);

@@ -1,4 +1,4 @@
-//! Backups written, damaged, and restored.
+//! Tests that write, corrupt and restore backups.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ fn what_was_written_is_read_and_hashed_alike() {
     assert_eq!(Some(summary.collections[0].hash), hash.expect("sound"));
 }
 
-/// Every kind of place, every length.
+/// Covers corruption and truncation throughout the file.
 #[test]
 fn damage_and_cuts_are_named_with_chunk_and_offset() {
     let whole = backup(&machine(1_000));
@@ -320,8 +320,8 @@ fn an_interrupted_restore_is_not_started() {
     assert!(error.to_string().contains("cstore restore"), "{error}");
 }
 
-/// Drivers that stay connected follow the greatest term they saw, also where a released version
-/// made the directory.
+/// Drivers that stay connected follow the highest term that they have seen. This must also hold for
+/// a directory that an older release restored.
 #[test]
 fn a_restored_cluster_begins_above_all_earlier_terms() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -335,7 +335,7 @@ fn a_restored_cluster_begins_above_all_earlier_terms() {
         node.stop();
         term
     };
-    // As the first version left it: in the backup's own term.
+    // As the first release left it: in the backup's own term.
     let wal = crate::startup::recovery::log_dir(&config.data_dir);
     let options = write_ahead_log::Options::default();
     let (mut log, _) = write_ahead_log::WriteAheadLog::open(OsDisk, &wal, options).expect("sound");

@@ -14,7 +14,7 @@ fn open(disk: &SimulatedDisk, durable: u64) -> ChangeHistory<SimulatedDisk> {
     ChangeHistory::open(disk.clone(), directory, CLUSTER, SMALL, notices, durable)
 }
 
-/// What the entry at `index` has changed; some have changed nothing.
+/// The change record of the entry at `index`; some are empty.
 fn record(index: u64) -> Vec<u8> {
     let mut random = index;
     let length = match splitmix64(&mut random) % 10 {
@@ -32,7 +32,7 @@ fn apply(history: &ChangeHistory<impl Disk>, entries: std::ops::RangeInclusive<u
     history.applied(*entries.end());
 }
 
-/// All that came after `index`, read in batches of a size.
+/// All records after `index`, read in batches of `bytes_max`.
 fn read(
     history: &ChangeHistory<impl Disk>,
     mut index: u64,
@@ -76,7 +76,7 @@ fn after_a_crash_it_tells_what_it_told_before() {
                 drop(history);
                 disk.crash();
                 history = open(&disk, durable);
-                // The log tells the rest again.
+                // Log replay rewrites the rest.
                 apply(&history, durable + 1..=last.max(durable + 1));
                 last = last.max(durable + 1);
             }
@@ -138,7 +138,7 @@ fn what_cannot_be_read_is_a_new_beginning_and_no_silent_gap() {
     );
     apply(&history, 401..=500);
     assert_eq!(read(&history, 400, 500, 1 << 20), Ok(expected(400, 500)));
-    // A file that is gone, and one of another cluster.
+    // The files of another cluster are discarded.
     history.sync(500);
     drop(history);
     let other = ChangeHistory::open(

@@ -1,4 +1,4 @@
-//! The core by itself, its workers played by the test.
+//! Tests of the core alone; the test acts as its workers.
 
 mod batching;
 mod retention;
@@ -67,7 +67,7 @@ pub(super) fn core_with(log_start: u64, membership: Membership) -> Core {
     core
 }
 
-/// Steps, with a disk that is done at once; what the apply thread would get stays with it.
+/// Steps the core with a disk that syncs instantly. Nothing is applied.
 pub(super) fn step(core: &mut Core, event: Event, ticks: u32) -> Outputs {
     let mut out = core.process(&mut vec![event], ticks, LATER);
     while let Some(position) = synced(&out) {
@@ -98,7 +98,7 @@ pub(super) fn lead(core: &mut Core) {
     step(core, Event::Applied(core.replica.commit()), 0);
 }
 
-/// What became of a proposal so far.
+/// Proposes a command, and returns its immediate outcome, if any.
 fn propose(core: &mut Core, bytes: usize) -> Option<ProposeOutcome> {
     let outcome = Arc::new(Mutex::new(None));
     let told = outcome.clone();
@@ -145,7 +145,7 @@ fn proposals_wait_for_the_round_under_way_and_are_turned_away_where_it_is_the_la
         Some(ProposeOutcome::Stopping)
     ));
     assert_eq!(core.replica.last(), before);
-    // The first is the apply thread's now.
+    // The first waiter has already been passed to the apply thread.
     assert_eq!(core.abandon().len(), 2);
 }
 
@@ -172,7 +172,7 @@ fn a_lone_proposal_after_a_crowd_wakes_the_core() {
     assert_eq!((rest.time, rest.until_more), (tick, 0));
 }
 
-/// What the other voter answers, if it agrees with everything.
+/// The other voter's replies, if it accepts everything.
 fn agreed(core: &Core, out: &Outputs) -> Vec<Event> {
     let after_sync = out.log.iter().flat_map(|work| match work {
         LogWork::Persist { then_send, .. } => &then_send[..],
@@ -207,7 +207,7 @@ fn agreed(core: &Core, out: &Outputs) -> Vec<Event> {
     replies.collect()
 }
 
-/// Steps, with a disk and another voter that are done at once.
+/// Steps the core with a disk and another voter that respond instantly.
 fn step_with_other(core: &mut Core, mut events: Vec<Event>, ticks: u32, now: Duration) {
     let mut out = core.process(&mut events, ticks, now);
     loop {
@@ -260,7 +260,7 @@ fn reads_ask_with_the_next_round_only_while_processors_are_short() {
     assert_eq!((asks(&out), core.waiting_reads.len()), (1, 0));
     assert!(synced(&out).is_some(), "together with the proposal");
 
-    // Those that still wait are turned away at the end.
+    // Reads that are still held are rejected at shutdown.
     drop(core.process(&mut reads(), 0, now + rest.time));
     assert_eq!(core.turn_away(&mut Vec::new()).len(), 2);
 }
@@ -337,8 +337,7 @@ fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
     assert_eq!(core.replica.last().index, LogIndex(last + 1));
 }
 
-/// Else a snapshot that takes longer than the retained entries last would be followed by another,
-/// for ever.
+/// Otherwise a snapshot transfer that outlasts the retained entries would be repeated forever.
 #[test]
 fn the_log_goes_on_where_a_snapshot_under_way_will_end() {
     let start = 5 * LOG_HELD_ENTRIES_MAX;
@@ -409,7 +408,7 @@ fn the_log_waits_for_the_archive_within_bounds() {
     step(&mut core, Event::Archived(last), 0);
     assert_eq!(core.removed.0, last.0 - 1, "one is kept for others");
 
-    // One that has stood still for too long.
+    // An archive that has stalled for too long.
     let start = 2 * LOG_HELD_ENTRIES_MAX;
     let mut core = self::core(start, &[OWN]);
     lead(&mut core);
@@ -451,7 +450,7 @@ fn requests_that_come_with_the_end_are_answered() {
     );
 }
 
-/// Makes it the leader of two, with the other's votes.
+/// Elects this member as the leader of two, with the other's votes.
 pub(super) fn elect(core: &mut Core) {
     for _ in 0..100 {
         let term = core.replica.term();
@@ -475,8 +474,8 @@ pub(super) fn elect(core: &mut Core) {
     panic!("it never led");
 }
 
-/// Deposes a leader with a proposal under way by a successor whose entry at that index has `term`
-/// and is committed.
+/// Deposes a leader that has a proposal in flight. The successor commits an entry that either
+/// follows the proposal or overwrites it.
 fn deposed(successor_keeps_it: bool) -> (Outputs, Arc<Mutex<Option<ProposeOutcome>>>) {
     let mut core = core(0, &[OWN, OTHER]);
     elect(&mut core);
@@ -537,8 +536,7 @@ fn deposed(successor_keeps_it: bool) -> (Outputs, Arc<Mutex<Option<ProposeOutcom
     (out, outcome)
 }
 
-/// Two faults within one operation are one more than drivers make good: a deposed leader says what
-/// became of it.
+/// Drivers retry only once, so a deposed leader must report the outcome of a proposal.
 #[test]
 fn a_deposed_leader_answers_what_its_successor_kept() {
     let (out, outcome) = deposed(true);

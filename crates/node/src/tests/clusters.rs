@@ -1,5 +1,5 @@
-//! Small clusters in this process: joining, fail-over, snapshots, removal, priorities, and members
-//! that move.
+//! Small in-process clusters: joining, failover, snapshots, removal, priorities and address
+//! changes.
 
 use super::*;
 
@@ -97,7 +97,7 @@ fn fill_empty_follower(leader_holds_files: bool) {
     let received_bytes = follower.transfers().received_bytes;
     assert!(received_bytes > 0 && leader.transfers().sent_bytes >= received_bytes);
     divergence::await_agreement(&follower, later);
-    // The generation it began with is read by nobody any more.
+    // Its first engine generation has no more readers, and is removed.
     let engine = directories[1].path().join("engine");
     let deadline = Instant::now() + PATIENCE;
     while engine.join("1").exists() || engine.join("incoming").exists() {
@@ -111,8 +111,8 @@ fn fill_empty_follower(leader_holds_files: bool) {
     leader.stop();
 }
 
-/// Whoever is away must not fill the others' disks: what they keep is bounded in bytes too, and it
-/// gets a snapshot instead.
+/// An unreachable member must not fill the others' disks: WAL retention is also limited in bytes,
+/// and the member gets a snapshot instead.
 #[test]
 fn the_log_stays_within_its_bound_while_a_member_is_away() {
     const RETAINED: u64 = 256 << 10;
@@ -138,14 +138,14 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
     for id in 0..200 {
         write_text(&nodes, id, 20_000);
     }
-    // What is kept on purpose, what is not in tables yet, and the segments these begin and end in;
-    // the next in waiting.
+    // The retained bytes, the unflushed memtables, the partial segments at their ends, and the
+    // preallocated next segment.
     let bound = RETAINED + 3 * MEMTABLE + 4 * SEGMENT;
     let mut ids = 2_000..;
     for node in &nodes {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            // What is not needed any more goes with the next sync; there is none for that alone.
+            // Truncation takes effect with the next sync, and triggers none itself.
             write(&nodes, ids.next().expect("there is no end to them"));
             let space = node.space();
             assert!(space.log_spare_bytes <= 4 * SEGMENT, "{space:?}");
@@ -157,8 +157,7 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
         }
     }
     nodes.push(start(configs[away].clone()).expect("starts again"));
-    // What it is sent may be newer than this write; the next one it gets from the log, like
-    // everybody.
+    // Its snapshot may be newer than this write; it gets the next one from the log.
     let first = write(&nodes, 1_000);
     await_applied(&nodes[2], first);
     let last = write(&nodes, 1_001);
@@ -169,8 +168,8 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
     }
 }
 
-/// The swap of a snapshot is durable before the log is reset to it: a crash in between is mended at
-/// the next start.
+/// A snapshot is installed durably before the WAL is reset to it. The next start recovers from a
+/// crash in between.
 #[test]
 fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
     let directories: Vec<_> = (0..3)
@@ -234,7 +233,7 @@ fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
     }
 }
 
-/// Nobody is where the others remember it: one address given by `--join` is enough for all of them.
+/// All addresses have changed; one `--join` address is enough for all members.
 #[test]
 fn members_that_all_restart_on_new_addresses_find_each_other() {
     let directories: Vec<tempfile::TempDir> = (0..3)
@@ -305,7 +304,7 @@ fn a_member_is_removed_while_it_is_away_and_learns_of_it_when_it_comes_back() {
     nodes.iter().for_each(|node| drop(node.stop()));
 }
 
-/// With leases too, which are to change nothing but the cost of a read.
+/// Also enables leases, which must change nothing but the cost of a read.
 #[test]
 fn the_member_of_the_highest_priority_is_handed_the_lead() {
     let directories: Vec<tempfile::TempDir> = (0..3)
@@ -338,7 +337,8 @@ fn the_member_of_the_highest_priority_is_handed_the_lead() {
     nodes.iter().for_each(|node| drop(node.stop()));
 }
 
-/// It was admitted and went down before it heard of anybody; meanwhile its address became another.
+/// The node was admitted but stopped before it received the membership, and then changed its
+/// address.
 #[test]
 fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
     let directories = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));

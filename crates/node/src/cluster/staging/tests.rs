@@ -1,5 +1,4 @@
-//! Snapshots sent by hand from one directory to another, on real files, broken off wherever that
-//! can happen.
+//! Snapshot transfers between two directories, on real files, interrupted at every possible point.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ fn things() -> Namespace {
     }
 }
 
-/// Writes a document; in a circle, so that older versions are overwritten.
+/// Upserts one of 300 documents in rotation, so that older versions are overwritten.
 fn command(number: u64) -> Vec<u8> {
     let id = (number * 7919 % 300) as i32;
     let filler = format!("{number} ").repeat(if id % 4 == 0 { 5000 } else { 10 });
@@ -67,7 +66,7 @@ fn hash(machine: &StateMachine) -> Option<[u8; 16]> {
     snapshot.collection_hash(&things()).expect("no fault")
 }
 
-/// A member that sends, and can be restarted; its log is played by the numbers of its commands.
+/// A restartable sender. Its log is simulated by generating each command from its index.
 struct Sender {
     root: PathBuf,
     engine: Arc<dyn Engine>,
@@ -120,7 +119,7 @@ impl Sender {
         }
     }
 
-    /// Ends without a word and comes back: what was not flushed is applied again.
+    /// Crashes and restarts; unflushed entries are applied again.
     fn restart(self) -> Self {
         let Sender {
             root,
@@ -143,7 +142,7 @@ impl Sender {
         sender
     }
 
-    /// Pins the state as of now and says what it is.
+    /// Pins the current state, and returns its position and hash.
     fn pin(&mut self) -> (AppliedPosition, Option<[u8; 16]>) {
         let snapshot = self.machine.reader().snapshot();
         let export = Export::new(snapshot.clone()).expect("the latest");
@@ -180,7 +179,7 @@ fn meta(leader: u64, term: u64, applied: &AppliedPosition) -> SnapshotMeta {
     }
 }
 
-/// A member that receives, and can be restarted.
+/// A restartable receiver.
 struct Receiver {
     root: PathBuf,
     core: Arc<Mailbox<Event>>,
@@ -228,7 +227,7 @@ impl Receiver {
         })
     }
 
-    /// What was staged, opened as it would be after its installation.
+    /// The hash of the staged snapshot, opened as it would be after its installation.
     fn hash(&self) -> Option<[u8; 16]> {
         let staged = self.staged().expect("a whole snapshot");
         let engine = engines()
@@ -272,7 +271,7 @@ fn a_stream_that_breaks_after_any_chunk_goes_on_from_there() {
                 .begin(meta(1, 5, &applied))
                 .expect("goes on");
             let rest = sender.chunks(&sink.progress());
-            // The end mark always comes again.
+            // The end marker is always sent again.
             assert_eq!(rest.len(), all - broken_after.min(all - 1));
             for chunk in &rest {
                 sink.chunk(chunk).expect("taken");
@@ -454,7 +453,7 @@ fn what_nobody_needs_any_more_is_removed() {
     );
     receiver.staging.tidy(applied.index).expect("tidies");
     assert_eq!(receiver.names(), ["CURRENT"], "the log got there first");
-    // One that was whole and then refused.
+    // A snapshot that was complete and then rejected.
     let mut sink = receiver
         .staging
         .begin(meta(1, 5, &applied))

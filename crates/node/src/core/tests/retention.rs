@@ -124,7 +124,7 @@ fn a_new_leader_holds_what_its_predecessor_held_and_tells_the_followers() {
         })
     };
     assert_eq!(announced(&mut core), Some(7));
-    // Once the leader has given up on the member, the followers do too.
+    // Once the leader has released its hold for the member, the followers do too.
     measure(&mut core, 0);
     assert_eq!(announced(&mut core), Some(core.replica.last().index.0));
 }

@@ -1,5 +1,5 @@
-//! Who may write what, with the workers of the core played by the test. Documents are bare hashes
-//! here, save where the core has to look at commands itself.
+//! Tests of locks and write conflicts; the test acts as the core's workers. Documents are bare
+//! hashes, except where the core must decode commands itself.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,7 +21,7 @@ mod histories;
 const ONE: TransactionId = TransactionId(1);
 const TWO: TransactionId = TransactionId(2);
 
-/// What a request was told so far.
+/// The answer to a request, once there is one.
 struct Told<T>(Arc<Mutex<Option<T>>>);
 
 impl<T: Send + 'static> Told<T> {
@@ -50,7 +50,7 @@ fn leader() -> Core {
     core
 }
 
-/// Opens a transaction; what it reads at least.
+/// Opens a transaction, and returns its read index.
 fn begin(core: &mut Core, id: TransactionId) -> u64 {
     let (told, done) = Told::new();
     let out = step(core, Event::BeginTransaction { id, done }, 0);
@@ -111,7 +111,7 @@ fn apply(core: &mut Core) {
     turn(core, vec![Event::Applied(core.replica.commit())]);
 }
 
-/// What a write hears at once: nothing if it is in the log.
+/// Proposes a write, and returns its immediate outcome: `None` if it is in the log.
 fn write(core: &mut Core, written: &[u64]) -> Option<ProposeOutcome> {
     let (told, event) = proposal(documents(written));
     step(core, event, 0);
@@ -134,7 +134,7 @@ fn commit_if(id: TransactionId, condition: Option<ReadCondition>) -> (Told<Propo
     (told, event)
 }
 
-/// One turn with a disk that has done nothing yet: of two proposals, the second waits for a round.
+/// One round without a sync, so that of two proposals the second waits for the next batch.
 fn turn(core: &mut Core, mut events: Vec<Event>) -> Outputs {
     let mut out = core.process(&mut events, 0, Duration::from_secs(1));
     for answer in std::mem::take(&mut out.answers) {
@@ -178,7 +178,7 @@ fn what_was_written_since_it_reads_a_transaction_may_not_write() {
         write(&mut core, &[6]).is_none(),
         "what was refused is held by nobody"
     );
-    // Who reads the write may write on top of it.
+    // A transaction whose snapshot includes the write may overwrite it.
     assert_eq!(
         hold(&mut core, ONE, written_at - 1, &[7]),
         HoldOutcome::Changed
@@ -186,7 +186,7 @@ fn what_was_written_since_it_reads_a_transaction_may_not_write() {
     assert!(is_held(hold(&mut core, ONE, written_at, &[7])));
 }
 
-/// A write has no place in the log as long as the round before it is under way.
+/// A write has no log index while the previous batch is in flight.
 #[test]
 fn a_write_that_waits_for_its_round_counts_already() {
     let mut core = leader();
@@ -199,7 +199,7 @@ fn a_write_that_waits_for_its_round_counts_already() {
     let last = core.replica.last().index.0;
     let pending = [read_index, last, last + 1]
         .map(|read_index| ask_to_hold(&mut core, ONE, Some(read_index), documents(&[7])));
-    // A transaction that has not read yet reads behind it.
+    // A transaction without a snapshot takes one after that write.
     let held = ask_to_hold(&mut core, ONE, None, documents(&[7]));
     let position = synced(&out).expect("the first round is to be synced");
     step(&mut core, Event::Durable(position), 0);
@@ -260,7 +260,7 @@ fn requests_that_wait_for_a_round_are_answered_at_shutdown() {
     assert!(matches!(checked.take(), Some(ProposeOutcome::Stopping)));
 }
 
-/// The core looks at what nobody has named.
+/// A real command, for proposals whose write set the core must compute itself.
 fn insertion(id: i32) -> Command {
     Command::Write(WriteCommand {
         namespace: Namespace::new("atlas", "places"),
@@ -346,7 +346,7 @@ fn a_commit_has_its_place_before_whatever_it_kept_away() {
         0,
     );
     apply(&mut core);
-    // For the other one, what was committed is written like anything else.
+    // For the other transaction, the commit counts like any other write.
     let committed_at = before.0 + 1;
     for (read_index, is_free) in [
         (before.0, false),
@@ -394,7 +394,7 @@ fn a_collection_that_gets_another_name_or_other_rules_ends_who_has_written_to_it
     );
 }
 
-/// A condition of one that has looked up a document and read through a collection.
+/// The commit condition of a transaction that has looked up a document and scanned a collection.
 fn has_read(document: u64, place: u64, read_index: u64, checked: u64) -> Option<ReadCondition> {
     Some(ReadCondition {
         reads: TransactionReads {
@@ -406,7 +406,7 @@ fn has_read(document: u64, place: u64, read_index: u64, checked: u64) -> Option<
     })
 }
 
-/// What a write to a document of a collection names.
+/// The write set of a write to one document of a collection.
 fn document_at(document: u64, place: u64) -> WriteSet {
     WriteSet {
         places: vec![place],
@@ -427,7 +427,7 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
         step(&mut core, event, 0);
         told.take()
     };
-    // Somebody has written to the collection: whether to what was read, the core does not know.
+    // The collection was written to, and the core cannot tell whether that affects the scan.
     assert!(matches!(
         end(has_read(7, 100, read_index, read_index)),
         Some(ProposeOutcome::CheckAgain { log_end }) if log_end == written_at
@@ -446,7 +446,7 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
     ));
 }
 
-/// Each has a collection to itself, and has written to the other's: neither could ever end.
+/// A deadlock: each has locked one collection and written to the other's.
 #[test]
 fn two_that_keep_each_other_from_ending_do_not_both_wait() {
     const PLACES: [u64; 2] = [100, 200];
@@ -496,7 +496,7 @@ fn a_commit_that_finds_no_place_may_be_proposed_again() {
     assert!(!core.has_open_transactions());
 }
 
-/// So many writes are noted that the oldest have to go, and with them those who read before them.
+/// When the oldest recorded writes are dropped, transactions with older snapshots get a conflict.
 #[test]
 fn whoever_reads_too_old_a_state_may_write_nothing() {
     let mut core = leader();
@@ -517,7 +517,7 @@ fn whoever_reads_too_old_a_state_may_write_nothing() {
         hold(&mut core, ONE, first, &[u64::MAX / 2]),
         HoldOutcome::Changed
     );
-    // One that begins now reads what is still known.
+    // A new transaction's snapshot is within the recorded range.
     assert!(begin(&mut core, TWO) >= first);
     for id in [ONE, TWO] {
         step(&mut core, Event::EndTransaction { id }, 0);
@@ -550,7 +550,7 @@ fn no_transaction_outlives_the_leadership_it_began_under() {
     }
     assert!(is_held(hold(&mut core, ONE, last.0, &[7])));
 
-    // Somebody else asks for votes in a newer term. What comes in the same turn is too late as well.
+    // A leader of a newer term appears. A commit in the same round fails too.
     let (committed, commit_one) = commit(ONE);
     let newer = Envelope {
         from: OTHER,

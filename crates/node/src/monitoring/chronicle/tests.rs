@@ -1,4 +1,4 @@
-//! What is said of a cluster of three, one status after another.
+//! The log lines for sequences of statuses in a cluster of three.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -58,7 +58,7 @@ fn status(role: RoleName, term: u64, leader: Option<u64>) -> NodeStatus {
     }
 }
 
-/// A chronicle and what it has told since it was last asked.
+/// A chronicle and the notices that it has emitted since they were last taken.
 struct Told {
     chronicle: Chronicle,
     notices: Arc<Mutex<Vec<Notice>>>,
@@ -202,7 +202,7 @@ fn a_member_is_lost_once_and_regained_once() {
         chronicle.look(last, &peers, now);
         told.sentences()
     };
-    // It was never there: there is nothing to lose.
+    // A member that was never reachable is not reported.
     assert_eq!(look(PeerState::Unreachable, ms(0)), [""; 0]);
     assert_eq!(look(PeerState::Connected, ms(100)), [""; 0]);
     assert_eq!(

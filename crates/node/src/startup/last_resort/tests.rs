@@ -60,7 +60,7 @@ fn one_of_three_goes_on_alone_as_another_cluster() {
     assert!(done.iter().any(|what| what.contains(&before)), "{done:?}");
     let node = check_serves(&configs[1], 30);
     assert_ne!(hex(&node.status().cluster_id), before);
-    // A member of the old cluster that comes back is not taken for one of this.
+    // A returning member of the old cluster is not taken for a member of the new one.
     let old = start(configs[2].clone()).expect("starts");
     assert!(
         !old.wait_until(std::time::Duration::from_millis(500), |status| status
@@ -146,8 +146,7 @@ fn a_running_or_missing_directory_is_refused() {
     assert!(!missing.exists());
 }
 
-/// An entry that a fault took out of an index: no checksum shows it, the comparison with the
-/// documents does.
+/// A missing index entry passes all checksums; only the comparison with the documents detects it.
 #[test]
 fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -228,7 +227,7 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     );
 }
 
-/// What an operator has left of a damaged member may be in files that no list names any more.
+/// The salvageable data of a corrupt member may be in files that no manifest lists any more.
 #[test]
 fn looking_at_a_directory_changes_no_byte_of_it() {
     let (_directories, configs) = stopped(3);

@@ -1,4 +1,4 @@
-//! Nodes of this process on real directories, damaged while they are stopped.
+//! In-process nodes on real directories, which are corrupted while the nodes are stopped.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use crate::{Node, Notices};
 
 mod flips;
 
-/// Stopped members with some writes in them, and what their starts will say.
+/// Stopped members with some writes, and the server log of their next starts.
 struct Stopped {
     directories: Vec<TempDir>,
     configs: Vec<NodeConfig>,
@@ -22,8 +22,7 @@ struct Stopped {
     said: Arc<Mutex<Vec<String>>>,
 }
 
-/// A cluster that has stopped. The engine holds `flushed` writes, the log all of them; its segments
-/// are small.
+/// A stopped cluster of `size` members, each of which has applied `written` writes.
 fn stopped(size: usize, written: i32) -> Stopped {
     let directories: Vec<_> = (0..size)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
@@ -89,7 +88,7 @@ impl Stopped {
             .collect()
     }
 
-    /// Everything is there on every member, and all vote.
+    /// Checks that every member has all writes and is a voter.
     fn check(&mut self, nodes: &[Node]) {
         for node in nodes {
             let voters = nodes.len();
@@ -112,7 +111,7 @@ impl Stopped {
     }
 }
 
-/// Damages member 2 of three; it must come back as a new member.
+/// Corrupts the last of three members, which must return as a new member.
 fn assert_repaired(damage: impl FnOnce(&Stopped)) {
     let mut run = stopped(3, 30);
     let before = Identity::load(&OsDisk, run.directories[2].path(), &Notices::default())
@@ -144,8 +143,7 @@ fn after(bytes: &[u8], what: &[u8]) -> usize {
     found.expect("it is in the file")
 }
 
-/// A log that is not there because its disk is not mounted is not lost: nothing is put aside, and
-/// nobody asked for help.
+/// A WAL on an unmounted disk is not lost: nothing is quarantined, and no repair starts.
 #[test]
 fn a_log_whose_disk_is_not_mounted_is_waited_for() {
     let stopped = stopped(3, 2);
@@ -168,7 +166,7 @@ fn a_log_whose_disk_is_not_mounted_is_waited_for() {
         assert!(refused.contains(what), "{refused}");
         assert!(refused.contains("is that disk mounted"), "{refused}");
         assert_eq!(names(), before);
-        // The next time the place is there, and nothing is mounted on it.
+        // In the second iteration the mount point exists, but is empty.
         std::fs::create_dir_all(&mounted).expect("writable");
     }
     std::fs::remove_dir(&mounted).expect("it is empty");
@@ -203,7 +201,7 @@ fn a_lost_identity_is_repaired_with_what_the_peers_file_knows() {
     });
 }
 
-/// The last batch had been synced and perhaps acknowledged: what says so stands behind it.
+/// The sync marker after the last batch shows that it was durable, and perhaps acknowledged.
 #[test]
 fn a_decayed_last_record_is_repaired() {
     assert_repaired(|run| {
@@ -214,7 +212,7 @@ fn a_decayed_last_record_is_repaired() {
     });
 }
 
-/// The engine can be made anew from the log while that holds everything.
+/// The engine can be rebuilt from the WAL while that holds every entry.
 #[test]
 fn a_damaged_engine_whose_log_is_whole_needs_nobody() {
     let mut run = stopped(1, 30);
@@ -306,7 +304,7 @@ fn a_lone_member_with_a_damaged_identity_says_which_file_it_is() {
     }
 }
 
-/// Nobody may admit them: each start says what it waits for, and goes on asking.
+/// No majority can admit them, so each start logs what it waits for and keeps retrying.
 #[test]
 fn when_a_majority_is_damaged_nobody_is_taken_in() {
     let run = stopped(3, 30);
@@ -320,7 +318,7 @@ fn when_a_majority_is_damaged_nobody_is_taken_in() {
     let mut config = run.configs[2].clone();
     let (sender, said) = crossbeam_channel::unbounded();
     config.notices = Notices::new(move |what| drop(sender.send(what.sentence.clone())));
-    // It never ends: the test does.
+    // This start never returns; its thread ends with the test process.
     std::thread::spawn(move || start(config).err().map(|error| panic!("{error}")));
     let hear = || {
         said.recv_timeout(PATIENCE)
@@ -339,7 +337,7 @@ fn when_a_majority_is_damaged_nobody_is_taken_in() {
     whole.stop();
 }
 
-/// A crash anywhere in the moving aside: the next start goes on where it was.
+/// After a crash at any point of the quarantine, the next start resumes it.
 #[test]
 fn a_repair_goes_on_after_a_crash_at_any_point() {
     let directory = tempfile::tempdir().expect("temporary directory");

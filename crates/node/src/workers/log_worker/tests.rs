@@ -1,4 +1,4 @@
-//! Group commit: what is synced when, counted at the disk.
+//! Tests of group commit that count the disk's syncs.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::*;
 use crate::cluster::peers::{GROUP, SnapshotDone};
 use crate::tests::{cluster, config, propose, start, write};
 
-/// Remembers how many syncs the disk had seen when each message left.
+/// Records the disk's sync count at the time each message is sent.
 struct Watched {
     disk: SimulatedDisk,
     sent: Mutex<Vec<u64>>,
@@ -78,7 +78,7 @@ fn all_that_waits_goes_in_one_sync_and_nothing_leaves_before_it() {
         segments_report: FullDiskReporter::new(StoragePart::Segments, &core),
         installed: Box::new(|_| Ok(())),
     };
-    // The first one begins the first segment, which takes syncs of its own.
+    // The first write creates the first segment, which needs extra syncs.
     let begun = worker.round_beside(&mut vec![persist(1)], &segments);
     begun.expect("the disk works");
     let before = disk.syncs();
@@ -117,8 +117,8 @@ fn a_lone_writer_costs_one_sync_a_write() {
         assert!(matches!(outcome, crate::ProposeOutcome::Applied { .. }));
     }
     let after = node.metrics().log;
-    // What a node proposes by itself after its start may still come: a batch of its own, or with
-    // one of these.
+    // The node's own proposals after startup may add entries, in a separate batch or in one of
+    // these.
     let entries = after.entries - before.entries;
     let syncs = after.syncs - before.syncs;
     assert!(
@@ -128,8 +128,8 @@ fn a_lone_writer_costs_one_sync_a_write() {
     node.stop();
 }
 
-/// Commits travel with the next entries or heartbeats and are no reason to sync: each member syncs
-/// once a write.
+/// The commit index travels with the next entries or heartbeats and needs no sync, so each member
+/// syncs once per write.
 #[test]
 fn with_three_members_each_syncs_once_a_write() {
     let directories: Vec<_> = (0..3)

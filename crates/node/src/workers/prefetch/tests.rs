@@ -20,7 +20,7 @@ fn entry(index: u64, command: Vec<u8>) -> ApplyWork {
     }
 }
 
-/// Inserts of so many documents in one command.
+/// One command that inserts `count` documents.
 fn inserts(count: i32) -> Vec<u8> {
     insert_documents((0..count).map(|id| bson::rawdoc! { "_id": id }))
 }

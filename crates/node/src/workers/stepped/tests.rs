@@ -1,4 +1,4 @@
-//! A lone node that is stepped by hand.
+//! Tests of a single node that is stepped manually.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,7 +17,7 @@ use crate::{Addresses, ProposeOutcome};
 mod disk_faults;
 mod drops;
 
-/// Nobody else is there.
+/// A network without other members.
 struct Alone;
 
 impl Peers for Alone {
@@ -90,7 +90,7 @@ fn start_on<D: Disk>(
     SteppedNode::start(config, platform)
 }
 
-/// Steps until nothing moves, tick after tick, until `over`.
+/// Steps all workers until they are idle, tick after tick, until `over` holds.
 fn run<D: Disk>(
     node: &mut SteppedNode<D, Hand>,
     clock: &Hand,
@@ -163,8 +163,8 @@ fn a_lone_node_founds_announces_writes_stops_and_comes_back() {
     assert!(node.indices().applied >= index, "a clean stop flushes");
 }
 
-/// Drivers that are turned away by a member whose status still shows a writable leader come
-/// straight back, and give up.
+/// Drivers that are rejected by a member whose status still shows a writable leader would retry on
+/// it at once, and then give up.
 #[test]
 fn an_ending_leader_says_that_it_takes_no_writes_before_it_turns_any_away() {
     let directory = tempfile::tempdir().expect("a temporary directory");

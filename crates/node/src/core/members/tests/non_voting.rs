@@ -47,7 +47,7 @@ fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
     assert!(is_non_voting(core.replica.membership(), OTHER));
 }
 
-/// One voter and one learner: promoting a dead learner would end the quorum for good.
+/// With one voter and one learner, promoting a dead learner would lose the quorum permanently.
 #[test]
 fn a_learner_that_has_just_disconnected_is_not_promoted_automatically() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));

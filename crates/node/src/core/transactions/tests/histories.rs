@@ -1,8 +1,8 @@
-//! Random histories of writers and transactions on a few documents: the core decides, a state
-//! machine applies, and a map says what must come of it. Disk and apply thread lag behind at random.
+//! Random histories of writers and transactions on a few documents: the core orders them, a state
+//! machine applies them, and a map models the expected result. Syncs and apply lag at random.
 //!
-//! Every change depends on the document it meets, so an update that is lost shows. What strict
-//! transactions change depends on other documents, too.
+//! Every change depends on the document's current value, so a lost update is detected. The changes
+//! of strict transactions also depend on other documents.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -23,22 +23,22 @@ use crate::events::ApplyWork;
 const DOCUMENTS: i32 = 4;
 const TRANSACTIONS: usize = 3;
 
-/// What happens to one document.
+/// A change of one document.
 #[derive(Debug, Clone, Copy)]
 enum Change {
-    /// One more than before; there is none before the first.
+    /// Increments the counter, which starts at 0.
     Count(i32),
-    /// Put in, if there is none.
+    /// Inserts the document if it is absent.
     Insert(i32),
-    /// The same by an upsert that looks for something else.
+    /// The same, with an upsert whose filter is on another field.
     Upsert(i32),
     Delete(i32),
-    /// One more than another one. Only where nobody changes what was read.
+    /// Sets `to` to one more than `from`. Valid only if the read is validated.
     CountOn {
         from: i32,
         to: i32,
     },
-    /// One more than all together; the same.
+    /// Sets the document to one more than the sum of all; also valid only with validation.
     Total(i32),
 }
 
@@ -55,11 +55,11 @@ enum Step {
     Statement(usize, Change),
     Commit(usize),
     GiveUp(usize),
-    /// The disk has what it was given.
+    /// The pending sync completes.
     Sync,
     /// One entry is applied.
     Apply,
-    /// Time passes: a round that is held goes.
+    /// Time passes, so that a held batch starts.
     Wait,
 }
 
@@ -73,7 +73,7 @@ fn change() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// What only a strict transaction may do.
+/// Changes that only a strict transaction may make.
 fn dependent() -> impl Strategy<Value = Change> {
     let id = || 0..DOCUMENTS;
     prop_oneof![
@@ -123,7 +123,7 @@ impl Change {
         matches!(self, Change::CountOn { .. } | Change::Total(_))
     }
 
-    /// What does this to the state that is shown.
+    /// The command that makes this change to `state`.
     fn command(self, state: &dyn ReadableState) -> Command {
         let update = |filter: Document, update: Document| Operation::Update {
             filter: raw(&filter),
@@ -170,7 +170,7 @@ impl Change {
     }
 }
 
-/// One more than these together, and never very much.
+/// One more than the sum of `values`, modulo 1,000.
 fn after(values: impl IntoIterator<Item = i32>) -> i32 {
     (values.into_iter().sum::<i32>() + 1) % 1_000
 }
@@ -216,24 +216,24 @@ struct Open {
     id: TransactionId,
     term: u64,
     transaction: Transaction,
-    /// What it must see.
+    /// The state that it must see.
     expected: Model,
-    /// What it has changed, in order.
+    /// Its changes, in order.
     changes: Vec<Change>,
-    /// Its client has seen something of it.
+    /// Its client has seen a result, so it can no longer restart on a newer snapshot.
     is_settled: bool,
-    /// It notes what it reads, and ends only if that is still so.
+    /// It records its reads, and commits only if they are still valid.
     is_strict: bool,
 }
 
 impl Open {
-    /// What is seen is noted as well: to be asked of a strict one only at its end.
+    /// The check is itself a recorded read, so call it on a strict transaction only at its end.
     fn check(&self) {
         assert_eq!(shown(self.transaction.view()), self.expected);
     }
 }
 
-/// What a proposal was to change, and what became of it.
+/// A proposal's changes and its outcome.
 type Ended = (Vec<Change>, ProposeOutcome);
 
 struct Member {
@@ -243,9 +243,9 @@ struct Member {
     unsynced: Option<PersistPosition>,
     unapplied: VecDeque<ApplyWork>,
     reads: Vec<(LogIndex, crate::events::ReadDone)>,
-    /// Proposals that have ended, and nobody has looked at.
+    /// Finished proposals that the test has not checked yet.
     ended: Arc<Mutex<Vec<Ended>>>,
-    /// What must be there, as of each index.
+    /// The expected state as of each index.
     models: BTreeMap<u64, Model>,
     open: [Option<Open>; TRANSACTIONS],
     issued: u64,
@@ -335,7 +335,7 @@ impl Member {
             .unwrap_or_default();
         let (changes, outcome) = self.take_ended().expect("one waits for each entry");
         match outcome {
-            // All that others do was seen by the leader.
+            // The leader has seen every conflict, so apply must reject nothing.
             ProposeOutcome::Applied { reply, .. } => {
                 assert!(
                     matches!(reply, Reply::Write(_) | Reply::Committed),
@@ -357,7 +357,7 @@ impl Member {
         self.ended.lock().expect("one thread").pop()
     }
 
-    /// Until this index is applied, and no further.
+    /// Applies entries up to `index`, and no further.
     fn apply_to(&mut self, index: u64) {
         for _ in 0..1_000 {
             if self.applied() >= index {
@@ -407,7 +407,7 @@ impl Member {
         }
     }
 
-    /// A transaction on the newest state, and what it must see.
+    /// A transaction on the newest state, and the state that it must see.
     fn read(&self, is_strict: bool) -> (Transaction, Model) {
         let snapshot = self.machine.reader().snapshot();
         let transaction = match is_strict {
@@ -492,12 +492,12 @@ impl Member {
                 }
                 Some(HoldOutcome::HeldBy(_) | HoldOutcome::Changed) => {
                     let HoldOutcome::Held { log_end } = self.hold(open.id, None, &written) else {
-                        // Its holder has to end first.
+                        // The lock holder has to end first.
                         break;
                     };
                     self.apply_to(log_end);
                     (open.transaction, open.expected) = self.read(open.is_strict);
-                    // So it may not fail again.
+                    // With the locks and a new snapshot, it must not conflict again.
                     open.is_settled = true;
                     let command = change.command(open.transaction.view());
                     let executed = open

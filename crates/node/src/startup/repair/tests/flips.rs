@@ -1,5 +1,5 @@
-//! One flipped byte anywhere in the directory of a stopped lone member: its start shows the same
-//! state, or says what is damaged. Nobody else could help, so nothing may be dropped.
+//! Flips one byte anywhere in the directory of a stopped single member. It must restart with the
+//! same state or report the corruption: there is no other copy, so nothing may be dropped.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A lone member's directory; if `short`, the log has lost its beginning, and the engine is needed.
+/// A single member's directory. If `short`, the WAL's prefix is truncated, so the engine is needed.
 fn template(short: bool) -> (TempDir, NodeConfig) {
     let directory = tempfile::tempdir().expect("temporary directory");
     let mut config = config(directory.path(), &[]);
@@ -41,8 +41,7 @@ fn template(short: bool) -> (TempDir, NodeConfig) {
     (directory, config)
 }
 
-/// What a start of the directory shows: the documents' hash, or the reason it gives for not showing
-/// it.
+/// Starts the directory, and returns the hash of its documents or the error.
 fn outcome(config: &NodeConfig) -> Result<String, String> {
     let node = start(config.clone()).map_err(|error| error.to_string())?;
     let (sender, ended) = crossbeam_channel::bounded(1);

@@ -1,4 +1,4 @@
-//! Faults of the disk under a whole node: what ends it, what it bears, what keeps it from starting.
+//! Disk faults under a whole node: those that stop it, that it tolerates, or that prevent a start.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::ReadError;
 const DIR: &str = "/data";
 const SEGMENT_BYTES: u64 = 16 << 10;
 
-/// An engine that forgets everything at the end of its process: the log is what is tested.
+/// An engine that keeps nothing across restarts, so that the tests exercise the WAL.
 struct Forgetful;
 
 impl Engines for Forgetful {
@@ -49,7 +49,7 @@ fn leader(disk: &SimulatedDisk, clock: &Hand) -> Lone {
     node
 }
 
-/// What becomes of an insert; `None`: the node ended without an answer.
+/// The outcome of an insert; `None` if the node exited without an answer.
 fn insert(node: &mut Lone, clock: &Hand, id: i32) -> Option<ProposeOutcome> {
     let outcome = Arc::new(Mutex::new(None));
     let told = outcome.clone();
@@ -81,8 +81,8 @@ fn read(node: &mut Lone, clock: &Hand) -> Result<u64, ReadError> {
     index.lock().take().expect("it was just there")
 }
 
-/// The node ends and says what failed; what was not acknowledged may be there at the next start,
-/// what was is.
+/// Checks that the node exits and reports the fault. Acknowledged writes must survive the restart;
+/// unacknowledged ones may.
 fn ends(break_disk: impl Fn(&SimulatedDisk), says: &str) {
     let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
     let mut node = leader(&disk, &clock);
@@ -184,7 +184,7 @@ fn what_cannot_be_read_keeps_the_node_from_starting_and_is_left_alone() {
         said.contains("wal") && said.contains("unreadable"),
         "{said}"
     );
-    // Written again, the sector can be read: nothing else was touched.
+    // The failed start has left the segment in place.
     let options = OpenOptions {
         write: true,
         ..OpenOptions::default()

@@ -1,4 +1,4 @@
-//! What a node tells its engine: the table format, and when dropped data is no longer read.
+//! Tests that the node sets the engine's table format, and releases dropped data.
 
 use state_machine::limits::DROPPED_DATA_READABLE;
 use storage_engine::{BulkLoad, Callbacks, Engine, MemoryEngine, StorageFault, TableFormat};

@@ -6,27 +6,27 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A source of time.
 pub trait Clock: Clone + Send + Sync + 'static {
-    /// Time since an arbitrary start; never goes back, and goes on while the machine is suspended.
+    /// Time since an arbitrary start. Never decreases, and advances while the machine is suspended.
     fn monotonic(&self) -> Duration;
     /// Milliseconds since 1970-01-01 UTC; may jump either way.
     fn wall_ms(&self) -> i64;
-    /// How long the calling thread has waited for a processor since it started; nothing where that is not counted.
+    /// The calling thread's total run-queue wait; zero if the system does not report it.
     fn processor_wait(&self) -> ProcessorWait {
         ProcessorWait::default()
     }
 }
 
-/// Time in which a thread could have run, but had no processor.
+/// The time that a thread was runnable but waiting for a CPU.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessorWait {
-    /// All of it.
+    /// The total wait.
     pub time: Duration,
-    /// How often it got a processor.
+    /// The number of time slices that it has run.
     pub turns: u64,
 }
 
 impl ProcessorWait {
-    /// The mean for each turn since `before`; `None` for fewer turns than `turns_min`.
+    /// The mean wait per time slice since `before`; `None` for fewer than `turns_min` slices.
     pub fn mean_since(&self, before: &Self, turns_min: u64) -> Option<Duration> {
         let turns = self.turns.saturating_sub(before.turns);
         let time = self.time.saturating_sub(before.time);
@@ -55,9 +55,9 @@ impl Default for OsClock {
     }
 }
 
-/// Time since the machine was started, suspended or not.
+/// Time since boot, including suspend.
 fn since_boot() -> Duration {
-    // The ordinary monotonic clock stands still while a Linux machine is suspended, and a lease would outlast it.
+    // On Linux, `CLOCK_MONOTONIC` stops during suspend, which would extend a lease.
     #[cfg(target_os = "linux")]
     const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
     // On macOS this one continues during sleep, unlike the clock behind `Instant`.
@@ -90,11 +90,12 @@ impl Clock for OsClock {
 }
 
 thread_local! {
-    /// What Linux counts of the thread that opened it.
+    /// The current thread's scheduler statistics, on Linux.
     static SCHEDULED: Option<File> = File::open("/proc/thread-self/schedstat").ok();
 }
 
-/// Nanoseconds on a processor, nanoseconds waiting for one, turns (Linux, `Documentation/scheduler/sched-stats.rst`).
+/// The fields are CPU time (ns), run-queue wait (ns) and time slices; see Linux's
+/// `Documentation/scheduler/sched-stats.rst`.
 fn read_processor_wait(mut file: &File) -> io::Result<ProcessorWait> {
     let mut text = [0; 80];
     file.seek(SeekFrom::Start(0))?;
@@ -124,7 +125,7 @@ mod tests {
             return;
         }
         while clock.processor_wait().turns < before.turns + 3 {
-            // Whoever waits for another thread gives up its turn.
+            // Blocking on another thread ends the current time slice.
             std::thread::spawn(|| {}).join().unwrap();
         }
         let now = clock.processor_wait();

@@ -1,8 +1,8 @@
 //! Files and directories.
 //!
-//! Durability rules callers live by: bytes are on disk after `sync_data`, a file's name (created, renamed or
-//! removed) after `sync_dir` of its directory. After a failed sync the bytes may be gone though a later sync
-//! succeeds: stop, restart and recover.
+//! Data is durable after `sync_data`, and a file's creation, rename or removal after `sync_dir` of
+//! its directory. After a failed sync the data may be lost even if a later sync succeeds, so the
+//! caller must stop, restart and recover.
 //!
 //! A write never changes a file's other hard links, so `cp -al` of a data directory is a stable copy.
 //!
@@ -26,7 +26,7 @@ mod hard_links;
 pub struct OpenOptions {
     /// Create the file if it is missing.
     pub create: bool,
-    /// Create the file; `AlreadyExists` if it is there.
+    /// Create the file, or fail with `AlreadyExists`.
     pub create_new: bool,
     /// Open for writing as well as reading.
     pub write: bool,
@@ -65,12 +65,13 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// An exclusive lock on a path, released when dropped or when the process ends.
     type Lock: Send + Sync + 'static;
 
-    /// Creates the directory and its missing ancestors, durably: the directory's name is on disk when this returns, were it
-    /// made now or by a program that was killed before it could say so.
+    /// Durably creates the directory and its missing ancestors. Also syncs the name of an existing
+    /// directory, whose creator may have been killed before it did.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Opens a file for reading and, if asked, writing.
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Self::File>;
-    /// Files and directories directly within `path`, sorted by name. One that another thread removes meanwhile is listed or not.
+    /// Files and directories directly within `path`, sorted by name. An entry that is removed
+    /// concurrently may or may not be listed.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Renames within one file system, replacing the target.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -99,15 +100,15 @@ pub trait DiskFile: Send + Sync + 'static {
     fn sync_data(&self) -> io::Result<()>;
     /// Makes bytes and all metadata durable.
     fn sync_all(&self) -> io::Result<()>;
-    /// Makes the file `len` bytes long with zeros really written, so that later writes within it need no
-    /// change of metadata. Existing bytes below the old length stay.
+    /// Extends the file to `len` bytes by writing zeros, so that later writes within it change no
+    /// metadata. Existing bytes are kept.
     fn allocate(&self, len: u64) -> io::Result<()>;
-    /// Sets the length, cutting or extending with a hole.
+    /// Sets the length, truncating or extending with a hole.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Hands a written range to the disk and waits for it, so that a later sync is short. Makes nothing durable. A failure may
-    /// not be reported again by that sync.
+    /// Writes back a range of dirty pages and waits, so that a later sync is short. Makes nothing
+    /// durable. A failure may not be reported again by that sync.
     fn write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
@@ -157,7 +158,7 @@ impl Disk for OsDisk {
         }
         if missing.is_empty() {
             match self.sync_dir(parent(path)) {
-                // Whoever made it in a directory that is not ours answers for it.
+                // If the parent is unreadable, syncing it is up to the directory's creator.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
                 done => done?,
             }
@@ -231,7 +232,7 @@ impl Disk for OsDisk {
     }
 }
 
-/// The directory that holds this one's name.
+/// The parent directory; `.` for a bare relative name.
 fn parent(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
@@ -292,8 +293,9 @@ impl DiskFile for OsFile {
             return Ok(());
         }
         let file = self.file_to_change()?;
-        // Reserving first keeps the blocks together and finds a full disk early; not every file system can.
-        // On macOS the writes below have to do: its call counts from the end of the file, and APFS is copy-on-write.
+        // `fallocate` keeps the blocks contiguous and detects a full disk early, but not every file
+        // system supports it. macOS relies on the writes below: its call counts from the end of the
+        // file, and APFS is copy-on-write.
         #[cfg(target_os = "linux")]
         match rustix::fs::fallocate(&*file, rustix::fs::FallocateFlags::empty(), 0, len) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}

@@ -1,4 +1,4 @@
-//! Randomness from outside: seeds and identifiers.
+//! External randomness, for seeds and identifiers.
 
 /// A source of random bits.
 pub trait Entropy {

@@ -1,10 +1,10 @@
-//! Clock, disk and entropy, and their operating-system versions.
+//! Traits for the clock, disk and entropy, and their OS implementations.
 //!
-//! Everything above reaches the machine through these traits, so that tests and the simulator can stand in
-//! for it. This crate holds no policy: no retries, no caching, no naming of files.
+//! Higher layers reach the machine through these traits, so that tests and the simulator can
+//! replace it. This crate holds no policy: no retries, caching or file naming.
 //!
-//! [`SimulatedDisk`] is a deterministic in-memory disk that loses what was not synced; it is for tests and
-//! for the simulator, and production code never names it.
+//! [`SimulatedDisk`] is a deterministic in-memory disk that loses unsynced data. Only tests and the
+//! simulator use it.
 
 #![deny(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -19,15 +19,15 @@ mod idle_cores;
 mod macos;
 mod memory;
 pub mod panics;
-// Another: what the process has taken of the machine.
+// Calls `getrusage`.
 #[allow(unsafe_code)]
 mod process_usage;
 mod resources;
 mod simulated_disk;
-// System calls that no library gives: how long a thread's turns are, what it had read from a disk.
+// Calls `sched_setattr`, `sched_getattr` and `getrusage`, which no library wraps safely.
 #[allow(unsafe_code)]
 mod thread;
-// Another: to write a file's pages without a sync.
+// Calls `sync_file_range`.
 #[allow(unsafe_code)]
 mod write_back;
 

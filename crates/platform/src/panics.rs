@@ -1,11 +1,10 @@
-//! What a panic ends.
+//! The panic policy: abort the process, unless the work opts into containment.
 //!
-//! Everything, as a rule: a thread that stopped in the middle may have left state half-changed, and nobody must be served from it
-//! ([`end_process`]). Work that owns no state but its own is the exception, and says so before it begins ([`catch`]): then only
-//! the work ends.
+//! By default a panic aborts the process ([`end_process`]), because the thread may have left shared
+//! state inconsistent. Work that changes only its own state can run inside [`catch`], where a panic
+//! ends only that work.
 //!
-//! A panic's text may hold what a user stored, so it is never part of what [`Panic`] tells, unless it stands in the program's
-//! source as it is.
+//! A panic message may contain user data, so [`Panic`] includes it only if it is a string literal.
 
 use std::any::Any;
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -16,16 +15,17 @@ use std::pin::Pin;
 use std::task::Poll;
 
 thread_local! {
-    /// How many calls of [`catch`] this thread is in.
+    /// The nesting depth of [`catch`] on this thread.
     static CATCHING: Cell<u32> = const { Cell::new(0) };
     /// Where the panic that is being caught happened.
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// A panic that was caught: where it happened, and why as far as that is the program's own text.
+/// A caught panic: its location, and its message if that is a literal.
 #[derive(Debug)]
 pub struct Panic {
-    /// File, line and column, and with `RUST_BACKTRACE` who called; `None` unless [`end_process`] was called before.
+    /// File, line and column, plus a backtrace with `RUST_BACKTRACE`. `None` unless [`end_process`]
+    /// was called.
     place: Option<String>,
     reason: Option<&'static str>,
 }
@@ -57,7 +57,7 @@ impl fmt::Display for Panic {
     }
 }
 
-/// From now on a panic on any thread ends the process at once, after its message was written, save within [`catch`].
+/// Installs a hook that prints any panic outside [`catch`] and aborts the process.
 pub fn end_process() {
     let write = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -82,8 +82,8 @@ fn place_of(panic: &PanicHookInfo<'_>) -> String {
     }
 }
 
-/// Does work whose panic ends nothing else. Whatever the work shares with others must be whole at every point at which it can
-/// panic; locks and reservations are released as it unwinds.
+/// Runs `work` and contains its panic. Any state that it shares must be consistent wherever it can
+/// panic; locks and reservations are released by unwinding.
 pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     CATCHING.set(CATCHING.get() + 1);
     let outcome = std::panic::catch_unwind(AssertUnwindSafe(work));
@@ -94,7 +94,7 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     })
 }
 
-/// Runs work that changes shared state on a thread that may be inside [`catch`]: its panic ends the process all the same.
+/// Runs work that changes shared state. Its panic aborts the process even inside [`catch`].
 pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
     struct Restore(u32);
     impl Drop for Restore {
@@ -106,7 +106,7 @@ pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// [`catch`] for work that waits in between, on whichever threads.
+/// [`catch`] for a future, which may be polled on different threads.
 pub async fn catch_async<T>(mut work: Pin<&mut impl Future<Output = T>>) -> Result<T, Panic> {
     std::future::poll_fn(|context| match catch(|| work.as_mut().poll(context)) {
         Ok(poll) => poll.map(Ok),

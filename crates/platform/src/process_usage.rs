@@ -1,39 +1,39 @@
-//! What the process has taken of the machine since it started.
+//! The process's resource usage since it started.
 
 use std::time::Duration;
 
 /// macOS reports `ru_maxrss` in bytes, Linux in KiB.
 const MAXRSS_UNITS_PER_KIB: u64 = if cfg!(target_os = "macos") { 1024 } else { 1 };
 
-/// Counts of `getrusage(2)`; 0 where the system does not keep them.
+/// The counters of `getrusage(2)`; 0 where the system does not maintain them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessUsage {
-    /// Processor time of its own code.
+    /// User CPU time.
     pub user_time: Duration,
-    /// Processor time that the system took for it.
+    /// System CPU time.
     pub system_time: Duration,
-    /// The most memory it has had, KiB.
+    /// The peak resident set size, in KiB.
     pub resident_kib_max: u64,
-    /// Blocks of 512 bytes that were read from a disk for it.
+    /// Blocks of 512 bytes read from disk.
     pub blocks_read: u64,
-    /// Blocks of 512 bytes that it had written.
+    /// Blocks of 512 bytes written.
     pub blocks_written: u64,
-    /// Pages that were in memory when it asked for them.
+    /// Minor page faults, served without I/O.
     pub page_reclaims: u64,
-    /// Pages that had to be read from a disk.
+    /// Major page faults, which read from disk.
     pub page_faults: u64,
-    /// How often its threads waited for something.
+    /// Context switches because a thread blocked.
     pub voluntary_switches: u64,
-    /// How often they had to give a processor to others.
+    /// Context switches because a thread was preempted.
     pub involuntary_switches: u64,
 }
 
-/// Of this process; `None` where the system does not say.
+/// The usage of this process; `None` if the call fails.
 pub fn process_usage() -> Option<ProcessUsage> {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
-    // SAFETY: the pointer is to memory of a `rusage`, which the kernel fills and keeps nothing of.
+    // SAFETY: the pointer is valid for writing a `rusage`, and the kernel does not retain it.
     let outcome = unsafe { libc::getrusage(libc::RUSAGE_SELF, usage.as_mut_ptr()) };
-    // SAFETY: the call succeeded, so it has filled all of it.
+    // SAFETY: the call succeeded, so the structure is initialized.
     let usage = (outcome == 0).then(|| unsafe { usage.assume_init() })?;
     let count = |value: libc::c_long| u64::try_from(value).unwrap_or_default();
     let time = |value: libc::timeval| {

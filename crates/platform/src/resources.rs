@@ -1,4 +1,4 @@
-//! How much the machine has left: disk space, open files, ports, CPUs.
+//! Machine resources and limits: disk space, open files, ports and CPUs.
 
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
@@ -9,15 +9,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 #[cfg(target_os = "macos")]
 use crate::macos::sysctl;
 
-/// Most files that [`raise_open_files_max`] asks for: clients, tables and what else a server has open.
+/// The limit that [`raise_open_files_max`] requests, for clients, SSTables and other files.
 const OPEN_FILES: u64 = 65_536;
 
-/// A file system's size, and what is free of it.
+/// A file system's size and free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileSystemSpace {
-    /// All of it, bytes.
+    /// The total size.
     pub total_bytes: u64,
-    /// What this process may still use, bytes.
+    /// The space available to unprivileged processes.
     pub available_bytes: u64,
 }
 
@@ -30,7 +30,7 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
     })
 }
 
-/// How many files this process may have open; as many as one can count if nothing limits that.
+/// The open-files limit of this process; `u64::MAX` if unlimited.
 pub fn open_files_max() -> u64 {
     within_kernel_limit(getrlimit(Resource::Nofile).current)
 }
@@ -46,8 +46,8 @@ fn within_kernel_limit(limit: Option<u64>) -> u64 {
     limit.unwrap_or(u64::MAX)
 }
 
-/// Has the system let this process have 65,536 files open, or as many as it allows without privileges. Many start programs with
-/// 1,024, macOS with 256.
+/// Raises the soft open-files limit to 65,536, or as far as the hard limit allows. The default is
+/// often 1,024, and 256 on macOS.
 pub fn raise_open_files_max() -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     let wanted = within_kernel_limit(limit.maximum).min(OPEN_FILES);
@@ -70,13 +70,13 @@ pub fn runnable_threads() -> Option<usize> {
     threads.split_once('/')?.0.parse().ok()
 }
 
-/// The user whose rights this process has.
+/// The effective user id.
 pub fn user_id() -> u32 {
     rustix::process::geteuid().as_raw()
 }
 
-/// What else may hold a port that no server listens on: the system gives those of a range to outgoing connections, of any
-/// program. Empty for a port outside of it.
+/// A hint for a bind error: a port in the ephemeral range may be in use by any program's outgoing
+/// connection. Empty for other ports.
 pub fn taken_port_hint(port: u16) -> String {
     ephemeral_ports().map_or_else(String::new, |range| hint(port, &range))
 }

@@ -1,14 +1,14 @@
 //! A deterministic in-memory disk that loses what was not synced; for tests and the simulator.
 //!
-//! Model. A write changes what later reads see at once, and 512-byte sectors of it become durable at
-//! `sync_data`/`sync_all` of the file. [`SimulatedDisk::crash`] lets each unsynced sector survive or not by a
-//! seeded choice of its own, so sectors reach the medium out of order; or a first part of them, the last torn. Names
-//! (create, rename, remove) become durable at `sync_dir`; a crash keeps a prefix of the others. Directories are durable
-//! at once. A failed sync, as on Linux, forgets that the sectors were unsynced: reads still show them, a crash loses
-//! them. [`SimulatedDisk::kill_process`] loses nothing but what was open.
+//! Writes are visible to reads at once, and become durable in 512-byte sectors at `sync_data` or
+//! `sync_all`. [`SimulatedDisk::crash`] keeps a seeded choice of the unsynced sectors: any subset,
+//! which models reordering, or a prefix whose last sector is torn. Names (create, rename, remove)
+//! become durable at `sync_dir`; a crash keeps a prefix of the unsynced changes. Directories are
+//! durable at once. As on Linux, a failed sync marks the sectors clean: reads still see them, but a
+//! crash loses them. [`SimulatedDisk::kill_process`] loses only open handles.
 //!
-//! Faults are armed by the caller ([`SimulatedDisk::fail_sync_after`] and its neighbours); operations take no time, but
-//! say how long they would have taken ([`SimulatedDisk::take_delay`]).
+//! The caller injects faults, for example with [`SimulatedDisk::fail_sync_after`]. Operations
+//! return at once and accumulate a simulated delay ([`SimulatedDisk::take_delay`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -52,9 +52,9 @@ pub struct SimulatedLock {
 
 #[derive(Debug)]
 struct State {
-    /// What decides the fate of what is not synced.
+    /// The generator state that decides which unsynced data survives.
     random: u64,
-    /// Counts crashes; handles of an earlier epoch are dead.
+    /// Incremented by each crash or kill, which invalidates older handles.
     epoch: u64,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
@@ -66,14 +66,14 @@ struct State {
     locks: BTreeSet<PathBuf>,
     armed: Armed,
     costs: DiskCosts,
-    /// How long operations took that nobody has asked about.
+    /// The simulated delay since the last `take_delay`.
     delay: Duration,
     capacity_bytes: Option<u64>,
     read_only: bool,
     syncs: u64,
 }
 
-/// Paths and their new file, or none.
+/// Paths with their new inode, or `None` for a removal.
 type NameChange = Vec<(PathBuf, Option<u64>)>;
 
 impl SimulatedDisk {
@@ -100,12 +100,13 @@ impl SimulatedDisk {
         }
     }
 
-    /// The power fails: what was not synced survives in parts, open files and locks die.
+    /// Simulates a power failure: unsynced data partly survives, and handles and locks are
+    /// invalidated.
     pub fn crash(&self) {
         self.state().crash();
     }
 
-    /// The process dies: open files and locks with it, nothing that was written.
+    /// Simulates a killed process: handles and locks are invalidated, but no written data is lost.
     pub fn kill_process(&self) {
         let mut state = self.state();
         state.epoch += 1;
@@ -166,7 +167,7 @@ impl State {
         self.pending_names.push(change);
     }
 
-    /// Durable at once, as is everything about directories, with the names in it.
+    /// Like all directory operations, this is durable at once, including the names inside.
     fn rename_directory(&mut self, from: &Path, to: &Path) {
         let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| to.join(rest));
         let below = |change: &NameChange| change.iter().any(|(path, _)| path.starts_with(from));
@@ -345,7 +346,7 @@ impl Disk for SimulatedDisk {
 
     fn lock(&self, path: &Path) -> io::Result<SimulatedLock> {
         let mut state = self.state();
-        // It is opened for writing.
+        // A real lock file is opened for writing.
         state.check_writable()?;
         if !state.locks.insert(path.to_path_buf()) {
             return Err(io::ErrorKind::WouldBlock.into());
@@ -455,7 +456,7 @@ impl DiskFile for SimulatedFile {
         let more = usize::try_from(len - old).map_err(|_| io::ErrorKind::InvalidInput)?;
         self.with(|state, inode| {
             state.check_writable()?;
-            // The file system reserves the space before it writes: all of it or nothing.
+            // Like `fallocate`, reserve all of the space or none.
             let at = usize::try_from(old).map_err(|_| io::ErrorKind::InvalidInput)?;
             if !state.has_space_for(more as u64) {
                 return Err(io::ErrorKind::StorageFull.into());

@@ -1,32 +1,32 @@
-//! Scheduling of threads, and their memory.
+//! Thread scheduling, huge pages and per-thread I/O accounting.
 
 use std::io;
 
-/// A turn that suits a thread which answers: it works for microseconds and sleeps again.
+/// The time slice of a latency-sensitive thread, which runs for microseconds between sleeps.
 #[cfg(target_os = "linux")]
 const SHORT_TURN_NS: u64 = 300_000;
-/// The kernel's own length of a turn.
+/// Selects the kernel's default time slice.
 #[cfg(target_os = "linux")]
 const ORDINARY_TURN_NS: u64 = 0;
 
-/// What `getrusage` counts in.
+/// The block size of the `getrusage` counters.
 #[cfg(target_os = "linux")]
 const RUSAGE_BLOCK_BYTES: u64 = 512;
 
-/// Asks for short turns on the processor, for the calling thread and those it starts from now on. The kernel (Linux since 6.12)
-/// lets such a thread, when it wakes, take the place of one with longer turns at once, where it would wait for the end of that
-/// turn else: several milliseconds for each thread that merges tables. Its share of the processor stays the same.
+/// Requests short time slices for the calling thread and those that it starts later. Since Linux
+/// 6.12, such a thread preempts one with a longer slice as soon as it wakes, instead of waiting
+/// several milliseconds for each compaction thread. Its CPU share stays the same.
 ///
-/// Errors: the system's, where it refuses. Kernels that know only one length take the call and ignore the length; other
-/// systems have nothing like it.
+/// Returns the OS error if the call is refused. Older kernels ignore the length, and on other
+/// systems this does nothing.
 pub fn prefer_short_turns() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     schedule(|attributes| attributes.sched_runtime = SHORT_TURN_NS)?;
     Ok(())
 }
 
-/// Makes the calling thread yield to others: raises its niceness (0 to 19), and its turns are of ordinary length. Only on Linux
-/// does this touch the one thread; elsewhere it would change the whole process, so it does nothing.
+/// Raises the calling thread's nice value (0 to 19) and restores the default time slice. Does
+/// nothing outside Linux, where it would affect the whole process.
 pub fn lower_thread_priority(niceness: i32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
@@ -34,7 +34,7 @@ pub fn lower_thread_priority(niceness: i32) -> io::Result<()> {
             attributes.sched_nice = niceness;
             attributes.sched_runtime = ORDINARY_TURN_NS;
         });
-        // Containers may forbid the one call and allow the other.
+        // A container may forbid `sched_setattr` but allow `setpriority`.
         if both.is_err() {
             rustix::process::setpriority_process(None, niceness)?;
         }
@@ -44,8 +44,8 @@ pub fn lower_thread_priority(niceness: i32) -> io::Result<()> {
     Ok(())
 }
 
-/// Changes how the calling thread is scheduled (`sched_setattr(2)`), unless it was put into a class where niceness and turns mean
-/// nothing.
+/// Changes the calling thread's scheduling attributes (`sched_setattr(2)`), unless its policy has
+/// no nice values or time slices.
 #[cfg(target_os = "linux")]
 fn schedule(change: impl FnOnce(&mut libc::sched_attr)) -> io::Result<()> {
     let mut attributes = scheduled()?;
@@ -54,8 +54,8 @@ fn schedule(change: impl FnOnce(&mut libc::sched_attr)) -> io::Result<()> {
         return Ok(());
     }
     change(&mut attributes);
-    // SAFETY: the kernel reads as many bytes at the pointer as the structure says, which is live and of that size, and keeps
-    // nothing of it; 0 is the calling thread, and there are no flags.
+    // SAFETY: the kernel reads `attributes.size` bytes, the size of this live structure, and does
+    // not retain the pointer. 0 is the calling thread, and there are no flags.
     let outcome = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
     match outcome {
         0 => Ok(()),
@@ -63,7 +63,7 @@ fn schedule(change: impl FnOnce(&mut libc::sched_attr)) -> io::Result<()> {
     }
 }
 
-/// How the calling thread is scheduled.
+/// The calling thread's scheduling attributes.
 #[cfg(target_os = "linux")]
 fn scheduled() -> io::Result<libc::sched_attr> {
     let mut attributes = libc::sched_attr {
@@ -86,16 +86,16 @@ fn scheduled() -> io::Result<libc::sched_attr> {
     }
 }
 
-/// Has the kernel give this process memory in small pages only. A huge one is cleared in one go when it is first touched, which
-/// takes milliseconds where a virtual machine has to get it from its host, and nothing else runs on that processor.
+/// Disables transparent huge pages for this process. A huge page is zeroed all at once on first
+/// touch, which blocks the CPU for milliseconds if a virtual machine must get it from its host.
 pub fn avoid_huge_pages() -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(true)?;
     Ok(())
 }
 
-/// Bytes that had to come from a disk because the calling thread read them, since it started (`getrusage(2)`). Grows by
-/// nothing when a file was in the system's cache; always 0 on systems, and for file systems, that do not count by thread.
+/// The bytes that the calling thread has read from disk (`getrusage(2)`), not counting page cache
+/// hits. Always 0 on systems and file systems without per-thread accounting.
 pub fn bytes_from_disk() -> u64 {
     #[cfg(target_os = "linux")]
     if let Some(blocks) = blocks_from_disk() {
@@ -107,9 +107,9 @@ pub fn bytes_from_disk() -> u64 {
 #[cfg(target_os = "linux")]
 fn blocks_from_disk() -> Option<u64> {
     let mut usage = std::mem::MaybeUninit::<libc::rusage>::uninit();
-    // SAFETY: the pointer is to memory of a `rusage`, which the kernel fills and keeps nothing of.
+    // SAFETY: the pointer is valid for writing a `rusage`, and the kernel does not retain it.
     let outcome = unsafe { libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr()) };
-    // SAFETY: the call succeeded, so it has filled all of it.
+    // SAFETY: the call succeeded, so the structure is initialized.
     let usage = (outcome == 0).then(|| unsafe { usage.assume_init() })?;
     u64::try_from(usage.ru_inblock).ok()
 }
@@ -118,7 +118,7 @@ fn blocks_from_disk() -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Niceness and length of turns that the kernel has for the calling thread.
+    /// The calling thread's nice value and time slice.
     fn now() -> (i32, u64) {
         let attributes = scheduled().expect("a thread may ask about itself");
         (attributes.sched_nice, attributes.sched_runtime)
@@ -141,7 +141,7 @@ mod tests {
             prefer_short_turns().expect("needs no privilege");
             let (kept, short) = now();
             assert_eq!(kept, niceness);
-            // Kernels before 6.12 have one length for all, and tell 0.
+            // Kernels before 6.12 have no per-thread time slice, and report 0.
             assert!(short == SHORT_TURN_NS || short == ordinary);
             let inherited = std::thread::spawn(now).join().expect("it does not panic");
             assert_eq!(inherited, (niceness, short));

@@ -1,12 +1,13 @@
-//! Writing what the page cache holds before it becomes much.
+//! Early write-back of dirty pages.
 
 use std::fs::File;
 use std::io;
 
-/// Has the disk take a range of `file` and waits until it has. **Makes nothing durable**: neither is the length of the file
-/// written, nor the disk's own cache flushed; so it costs no commit of the file system's journal, of which `fdatasync` takes one
-/// whenever a file has grown. What it is for: a sync that comes later finds little left to do. Where the system has no such call
-/// (`sync_file_range(2)` is Linux's), it is a plain `fsync`, which on macOS does not flush the disk's cache either.
+/// Writes back a range of `file` and waits, so that a later sync has little to do. **Makes nothing
+/// durable**: it neither writes the file's length nor flushes the drive's cache. It thus avoids the
+/// journal commit that `fdatasync` needs whenever a file has grown. Systems without Linux's
+/// `sync_file_range(2)` use a plain `fsync`, which on macOS does not flush the drive's cache
+/// either.
 pub(crate) fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
@@ -19,7 +20,7 @@ pub(crate) fn write_back(file: &File, offset: u64, bytes: u64) -> io::Result<()>
             i64::try_from(bytes).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))
         };
         let (offset, bytes) = (length(offset)?, length(bytes)?);
-        // SAFETY: it takes numbers only, and the descriptor is open as long as `file` is borrowed.
+        // SAFETY: the call takes no pointers, and the descriptor is open while `file` is borrowed.
         let outcome = unsafe { libc::sync_file_range(file.as_raw_fd(), offset, bytes, flags) };
         match outcome {
             0 => Ok(()),

@@ -56,7 +56,7 @@ impl Random {
         Random { state }
     }
 
-    /// Any number.
+    /// The next 64 random bits.
     #[allow(
         clippy::should_implement_trait,
         reason = "the usual name; not an iterator"
@@ -71,7 +71,7 @@ impl Random {
     /// If `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         assert!(bound > 0, "no number is below 0");
-        // The bias of the remainder is of no interest here.
+        // Modulo bias is acceptable here.
         self.next() % bound
     }
 
@@ -86,12 +86,12 @@ impl Random {
         min + self.below(u64::from(max - min) + 1) as u32
     }
 
-    /// A number of the range.
+    /// A number in the range.
     pub fn within(&mut self, range: Range<u64>) -> u64 {
         range.start + self.below(range.end - range.start)
     }
 
-    /// An index of a list of this length.
+    /// An index into a list of this length.
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
@@ -101,7 +101,7 @@ impl Random {
         self.below(denominator) < numerator
     }
 
-    /// One of the list; `None` if it is empty.
+    /// A random element; `None` if the list is empty.
     pub fn choose<'a, T>(&mut self, list: &'a [T]) -> Option<&'a T> {
         if list.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! What a certificate says of its owner.
+//! The subject and validity period of a certificate.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::distinguished_name;
 /// Attributes that differ between an organisation's servers and its users (`O`, `OU`, `DC`).
 const GROUPING: [&str; 3] = ["2.5.4.10", "2.5.4.11", "0.9.2342.19200300.100.1.25"];
 
-/// Whose a certificate is.
+/// A certificate's subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     text: String,
@@ -20,7 +20,7 @@ pub struct Subject {
 }
 
 impl Subject {
-    /// Reads it off a certificate.
+    /// Parses the subject of a certificate.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Subject, der::Error> {
         let certificate = Certificate::from_der(certificate)?;
         let name = certificate.tbs_certificate().subject();
@@ -36,7 +36,7 @@ impl Subject {
         })
     }
 
-    /// As RFC 2253 writes it, most specific part first: `CN=ann,OU=people,O=Example`.
+    /// In RFC 2253 form, most specific part first: `CN=ann,OU=people,O=Example`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
@@ -48,21 +48,20 @@ impl Subject {
         [&self.text, &self.legacy_text]
     }
 
-    /// Whether the certificate says of which group its owner is: any of `O`, `OU` and `DC`.
+    /// Whether the subject has any of `O`, `OU` and `DC`.
     #[must_use]
     pub fn names_group(&self) -> bool {
         !self.grouping.is_empty()
     }
 
-    /// Whether `O`, `OU` and `DC` are the same: how members are told from clients whose
-    /// certificates the same authority signed.
+    /// Whether `O`, `OU` and `DC` match, which distinguishes members from clients of the same CA.
     #[must_use]
     pub fn is_of_group(&self, other: &Subject) -> bool {
         self.grouping == other.grouping
     }
 }
 
-/// When the first of these certificates ends, in seconds since 1970.
+/// The earliest expiry of these certificates, in seconds since 1970.
 pub(crate) fn valid_until_s(certificates: &[CertificateDer<'_>]) -> Result<u64, der::Error> {
     let mut first = u64::MAX;
     for certificate in certificates {

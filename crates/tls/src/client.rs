@@ -1,4 +1,4 @@
-//! Whom a client trusts, and what it shows: the `tls…` options of a connection string.
+//! A client's TLS configuration, from the `tls…` options of a connection string.
 
 use std::net::TcpStream;
 use std::path::PathBuf;
@@ -19,16 +19,17 @@ use crate::explain::explain;
 use crate::pem::{self, KeyedChain};
 use crate::session::server_name;
 
-/// What a connection string says of TLS.
+/// The TLS options of a connection string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientOptions {
     /// `tlsCAFile`: the trusted CA certificates; the system trust store if absent.
     pub ca_file: Option<PathBuf>,
     /// `tlsCertificateKeyFile`: the client's own certificate and key.
     pub certificate_key_file: Option<PathBuf>,
-    /// `tlsAllowInvalidCertificates`: take any certificate. For tests: anybody can be the server.
+    /// `tlsAllowInvalidCertificates`: accept any certificate. For tests only, as it allows
+    /// impersonating the server.
     pub allow_invalid_certificates: bool,
-    /// `tlsAllowInvalidHostnames`: take a certificate that is for another host. For tests too.
+    /// `tlsAllowInvalidHostnames`: accept a certificate for another host. For tests only.
     pub allow_invalid_hostnames: bool,
 }
 
@@ -36,7 +37,7 @@ pub struct ClientOptions {
 #[derive(Clone)]
 pub struct ClientTls(Arc<ClientConfig>);
 
-/// An encrypted connection that blocks; reads and writes like the socket below it.
+/// A blocking TLS stream over TCP.
 pub type ClientStream = StreamOwned<ClientConnection, TcpStream>;
 
 impl ClientTls {
@@ -85,15 +86,15 @@ impl ClientTls {
         Ok(ClientTls(Arc::new(config)))
     }
 
-    /// For [`crate::Session::dial`], or a library that takes rustls's own.
+    /// The rustls configuration, for [`crate::Session::dial`] or another library.
     #[must_use]
     pub fn config(&self) -> Arc<ClientConfig> {
         Arc::clone(&self.0)
     }
 
-    /// Encrypts a fresh connection to `host` (a name or an address without a port), within the
-    /// socket's own time limits. A server that refuses the client's certificate says so at the
-    /// first read; see [`explain`].
+    /// Runs the handshake on a new connection to `host` (a name or an address without a port),
+    /// within the socket's timeouts. A rejected client certificate may surface only at the first
+    /// read; see [`explain`].
     pub fn connect(&self, host: &str, mut socket: TcpStream) -> Result<ClientStream, TlsError> {
         let refused = |reason| TlsError::Refused {
             host: host.to_owned(),
@@ -124,7 +125,7 @@ fn system_roots() -> Arc<RootCertStore> {
     Arc::new(roots)
 }
 
-/// Takes certificates that are not right; the server must have their key all the same.
+/// Accepts invalid certificates, but still verifies the handshake signature.
 #[derive(Debug)]
 struct Lenient {
     provider: Arc<CryptoProvider>,
@@ -144,7 +145,7 @@ impl ServerCertVerifier for Lenient {
         let Some(checked) = &self.checked else {
             return Ok(ServerCertVerified::assertion());
         };
-        // The host is what it looks at last.
+        // rustls checks the host name last, so this error means that the rest is valid.
         match checked.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         {
             Err(Error::InvalidCertificate(

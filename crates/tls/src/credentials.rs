@@ -1,4 +1,4 @@
-//! What a server shows to others, and whom it trusts.
+//! A server's certificate and trusted CAs.
 
 use std::fmt;
 use std::path::Path;
@@ -18,30 +18,30 @@ use crate::explain::certificate_fault;
 use crate::pem::{self, KeyedChain};
 use crate::{Tell, TlsError, Watched};
 
-/// A server's certificate, key and authorities, as their files hold them now.
+/// A server's certificate, key and CAs, reloaded when their files change.
 pub struct Credentials(Watched<Loaded>);
 
-/// How whoever listens encrypts connections.
+/// A listener's TLS settings.
 #[derive(Clone, Debug)]
 pub struct Encryption {
-    /// What is shown, and who is trusted.
+    /// The certificate and trusted CAs.
     pub credentials: Arc<Credentials>,
-    /// Whether a connection that is not encrypted is refused.
+    /// Whether plaintext connections are refused.
     pub is_required: bool,
 }
 
-/// What the files held at one moment, ready for use.
+/// The TLS configurations built from one version of the files.
 pub struct Loaded {
-    /// For connections of clients, who are asked for a certificate and may have none.
+    /// For client connections. A client certificate is requested but optional.
     pub clients: Arc<ServerConfig>,
-    /// For connections of members, who must have one. TLS 1.3 only, and nobody is taken for who was
-    /// there before.
+    /// For inbound member connections: a certificate is required, only TLS 1.3 is allowed, and
+    /// sessions are not resumed.
     pub members: Arc<ServerConfig>,
-    /// To dial members with.
+    /// For outbound member connections.
     pub to_members: Arc<ClientConfig>,
-    /// Whose the certificate is.
+    /// The certificate's subject.
     pub subject: Subject,
-    /// When it, or the first of those that signed it and stand in its file, ends: seconds since 1970.
+    /// The earliest expiry in the certificate file's chain, in seconds since 1970.
     pub valid_until_s: u64,
 }
 
@@ -52,8 +52,8 @@ enum Peers {
 }
 
 impl Credentials {
-    /// Reads the files, and checks that they fit together: members refuse each other otherwise.
-    /// `tell` hears what is wrong with them when they change later.
+    /// Loads the files and verifies the certificate against the CA file, as other members will.
+    /// Problems with later reloads are reported to `tell`.
     pub fn load(
         certificate_key_file: &Path,
         ca_file: &Path,
@@ -88,7 +88,7 @@ impl Credentials {
         Watched::load(paths, make, tell).map(Credentials)
     }
 
-    /// For a connection that begins now.
+    /// The configurations for a new connection, reloaded if the files have changed.
     #[must_use]
     pub fn current(&self) -> Arc<Loaded> {
         self.0.current()
@@ -109,7 +109,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The authorities in a file.
+/// Loads the CA certificates of a file.
 pub(crate) fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut store = RootCertStore::empty();
     for certificate in pem::read_certificates(path)? {
@@ -119,7 +119,7 @@ pub(crate) fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(store))
 }
 
-/// Why a certificate, or its key, is not taken by the library.
+/// Converts a rustls error about a certificate or its key.
 pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Error) -> TlsError {
     let path = path.to_owned();
     let subject = match Subject::of(certificate) {
@@ -174,7 +174,7 @@ fn load(
         .with_client_cert_verifier(of_clients)
         .with_single_cert(chain.clone(), key.clone_key())
         .map_err(unusable)?;
-    // The others would say the same, but not in this member's log.
+    // Other members would reject it too, but this reports the error in the local log.
     if peers == Peers::Members {
         of_members
             .verify_client_cert(&own, &chain[1..], UnixTime::now())

@@ -1,10 +1,10 @@
-//! The library's errors in words that say whose certificate is meant and what to look at.
+//! Translates rustls errors into messages that say whose certificate failed and what to check.
 
 use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error};
 
-/// Why a connection was not encrypted after all.
+/// Describes a TLS failure; other I/O errors are printed unchanged.
 #[must_use]
 pub fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
@@ -70,7 +70,7 @@ pub(crate) fn certificate_fault(error: &CertificateError) -> String {
     }
 }
 
-/// The name in `DnsName("localhost")`, which is how the library tells names.
+/// Extracts the name from rustls's form, such as `DnsName("localhost")`.
 fn bare(presented: &str) -> &str {
     let value = presented
         .split_once('(')

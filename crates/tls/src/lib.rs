@@ -1,15 +1,14 @@
-//! Certificates, keys and trust from PEM files, and encrypted connections made with them.
+//! Loads certificates, keys and CAs from PEM files, and provides TLS sessions that use them.
 //!
-//! Promises: files are read again when they change, for connections opened from then on; what is
-//! wrong with them is named, and the last ones that were right stay in use. Whoever is accepted or
-//! dialled has a certificate that an authority in the CA file signed: a member always, a client if
-//! it shows one.
+//! Changed files are reloaded for new connections. Invalid files are reported, and the last valid
+//! ones stay in use. Every member, and every client that presents a certificate, is verified
+//! against the CA file.
 //!
-//! Assumes: a certificate's owner keeps its key to itself; nothing is asked about revocation.
+//! Private keys are assumed to stay secret; revocation is not checked.
 //!
-//! Does not: know sockets or threads ([`Session`] turns bytes into bytes), say what somebody may do.
+//! The crate has no threads, does no authorization, and [`Session`] does no socket I/O.
 //!
-//! Where to begin: [`Credentials`] for whoever listens, [`ClientTls`] for whoever only dials.
+//! Start with [`Credentials`] for servers, and [`ClientTls`] for clients.
 #![forbid(unsafe_code)]
 
 mod certificate;
@@ -37,39 +36,39 @@ pub use watched::{Tell, Watched};
 /// section 5.1). No peer frame or HTTP request begins with it, but a MongoDB message can.
 pub const FIRST_BYTE: u8 = 0x16;
 
-/// Why there is no encrypted connection, or nothing to make one with.
+/// A TLS configuration or handshake error.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The file is not there, or not for this process.
+    /// The file is missing or inaccessible.
     #[error("cannot read {path}: {source}")]
     Unreadable {
-        /// As given.
+        /// The file.
         path: PathBuf,
-        /// From the system.
+        /// The OS error.
         source: std::io::Error,
     },
-    /// Its text is damaged, or another format.
+    /// The file is not valid PEM.
     #[error("{path} is not a PEM file ({reason}); expected blocks that begin with -----BEGIN")]
     NotPem {
-        /// As given.
+        /// The file.
         path: PathBuf,
-        /// What the reader stumbled on.
+        /// The parse error.
         reason: String,
     },
-    /// There is no certificate in it.
+    /// The file contains no certificate.
     #[error(
         "{path} contains no certificate (a block that begins with -----BEGIN CERTIFICATE-----)"
     )]
     NoCertificate {
-        /// As given.
+        /// The file.
         path: PathBuf,
     },
-    /// There is no private key in it.
+    /// The file contains no private key.
     #[error(
         "{path} contains no private key; concatenate the certificate chain and its key into one file"
     )]
     NoKey {
-        /// As given.
+        /// The file.
         path: PathBuf,
     },
     /// The key is protected by a password.
@@ -78,15 +77,15 @@ pub enum TlsError {
          readable only by its owner"
     )]
     EncryptedKey {
-        /// As given.
+        /// The file.
         path: PathBuf,
     },
-    /// The key is of no known kind.
+    /// The key is invalid or of an unsupported type.
     #[error("the private key in {path} cannot be used: {reason}")]
     BadKey {
-        /// As given.
+        /// The file.
         path: PathBuf,
-        /// In the library's words.
+        /// The error from rustls.
         reason: String,
     },
     /// The key belongs to another certificate.
@@ -95,17 +94,17 @@ pub enum TlsError {
          certificate first, then the intermediates"
     )]
     ForeignKey {
-        /// As given.
+        /// The file.
         path: PathBuf,
-        /// Of the first certificate.
+        /// The subject of the first certificate.
         subject: String,
     },
-    /// The certificate cannot be shown to others.
+    /// The certificate is unusable.
     #[error("the certificate {subject} in {path} cannot be used: {reason}")]
     BadCertificate {
-        /// As given.
+        /// The file.
         path: PathBuf,
-        /// Whose it is.
+        /// The certificate's subject.
         subject: String,
         /// What is wrong with it.
         reason: String,
@@ -113,18 +112,18 @@ pub enum TlsError {
     /// No CA file was given, and the system trust store is empty.
     #[error("no CA certificates found in the system trust store; set tlsCAFile")]
     NoAuthority,
-    /// Not a name that a certificate could be for.
+    /// The host is neither a valid DNS name nor an IP address.
     #[error("{host:?} is neither a host name nor an address")]
     BadHost {
-        /// As given.
+        /// The invalid host.
         host: String,
     },
-    /// The other side and this one did not agree.
+    /// The handshake failed.
     #[error("TLS handshake with {host} failed: {reason}")]
     Refused {
-        /// As dialled.
+        /// The remote host.
         host: String,
-        /// Says which side refused, and why.
+        /// Which side refused, and why.
         reason: String,
     },
 }

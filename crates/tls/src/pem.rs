@@ -1,4 +1,4 @@
-//! Certificates and keys as they stand in PEM files (RFC 7468).
+//! Reads certificates and keys from PEM files (RFC 7468).
 
 use std::path::Path;
 
@@ -7,13 +7,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::TlsError;
 
-/// A certificate, those that signed it, and its key.
+/// A certificate chain, leaf first, and the leaf's private key.
 pub struct KeyedChain {
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
 }
 
-/// Reads chain and key from one file, in any order; other blocks are passed over.
+/// Reads a chain and a key from one file, in either order; other blocks are ignored.
 pub fn read_keyed_chain(path: &Path) -> Result<KeyedChain, TlsError> {
     let text = read(path)?;
     let chain = certificates(path, &text)?;

@@ -1,5 +1,4 @@
-//! One side of an encrypted connection, apart from its socket: bytes in, bytes out. Serves blocking
-//! threads and tasks alike.
+//! A sans-I/O TLS session, usable from blocking threads and async tasks.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 
 use crate::{Subject, TlsError};
 
-/// How both ends name what only they know of this connection (RFC 9266).
+/// The exporter label of the `tls-exporter` channel binding (RFC 9266).
 const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 const NEVER_TOO_LONG: &str = "memory takes any number of bytes";
 
@@ -18,7 +17,7 @@ const NEVER_TOO_LONG: &str = "memory takes any number of bytes";
 pub struct Session(Connection);
 
 impl Session {
-    /// The side that was dialled.
+    /// The server side.
     pub fn accept(config: Arc<ServerConfig>) -> Result<Session, TlsError> {
         let connection = ServerConnection::new(config).map_err(|error| TlsError::Refused {
             host: "a client".to_owned(),
@@ -27,8 +26,8 @@ impl Session {
         Ok(Session::of(connection.into()))
     }
 
-    /// The side that dials `host`, a name or an address without a port; the other's certificate must
-    /// be for it.
+    /// The client side. The server's certificate must be valid for `host`, a name or an address
+    /// without a port.
     pub fn dial(config: Arc<ClientConfig>, host: &str) -> Result<Session, TlsError> {
         let connection = ClientConnection::new(config, server_name(host)?).map_err(|error| {
             TlsError::Refused {
@@ -40,21 +39,20 @@ impl Session {
     }
 
     fn of(mut connection: Connection) -> Session {
-        // Whoever writes takes the result away at once.
+        // `seal` drains the buffer at once, so it needs no limit.
         connection.set_buffer_limit(None);
         Session(connection)
     }
 
-    /// Whether the two sides still introduce themselves: nothing can be said yet.
+    /// Whether the handshake is still in progress.
     #[must_use]
     pub fn is_handshaking(&self) -> bool {
         self.0.is_handshaking()
     }
 
-    /// Reads once from `wire` and appends what it meant to `plain`, which may be nothing. Returns
-    /// the bytes read; 0 is the end. Bytes that are no TLS, or from somebody who is refused, are an
-    /// error that [`crate::explain`] puts into words; [`Session::seal`] then has the reason for the
-    /// other side.
+    /// Reads once from `wire` and appends any decrypted data to `plain`. Returns the bytes read, or
+    /// 0 at the end of the stream. Invalid TLS data or a rejected peer is an error, which
+    /// [`crate::explain`] describes; [`Session::seal`] then emits the alert for the peer.
     pub fn receive(&mut self, wire: &mut dyn Read, plain: &mut BytesMut) -> io::Result<usize> {
         let count = self.0.read_tls(wire)?;
         let state = self
@@ -77,8 +75,8 @@ impl Session {
         }
     }
 
-    /// Appends to `wire` what must go over it now: `plain`, encrypted, after whatever the protocol
-    /// itself has to say. What is appended must be sent in the order of the calls.
+    /// Appends any pending handshake or alert records to `wire`, and then `plain`, encrypted. The
+    /// output must be sent in the order of the calls.
     pub fn seal(&mut self, plain: &[u8], wire: &mut Vec<u8>) {
         self.0.writer().write_all(plain).expect(NEVER_TOO_LONG);
         while self.0.wants_write() {
@@ -86,22 +84,20 @@ impl Session {
         }
     }
 
-    /// Appends the word that nothing more will come, so that the other side knows that nobody has cut
-    /// the connection short.
+    /// Appends a `close_notify` alert, by which the peer can rule out truncation.
     pub fn close(&mut self, wire: &mut Vec<u8>) {
         self.0.send_close_notify();
         self.seal(b"", wire);
     }
 
-    /// Whose certificate the other side has shown; `None`: it has none.
+    /// The subject of the peer's certificate, if it presented one.
     #[must_use]
     pub fn peer(&self) -> Option<Subject> {
         let chain = self.0.peer_certificates()?;
         Subject::of(chain.first()?).ok()
     }
 
-    /// A number that both ends of this connection know and nobody else, once they have introduced
-    /// themselves.
+    /// The channel binding: a value known only to both ends, available after the handshake.
     #[must_use]
     pub fn binding(&self) -> Option<[u8; 32]> {
         let exported = self

@@ -1,4 +1,4 @@
-//! Files as operators write them, and connections between the two sides in memory or over loopback.
+//! Tests of loading PEM files, and of connections in memory and over loopback.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -16,7 +16,7 @@ use crate::*;
 
 const HOSTS: &[&str] = &["localhost", "127.0.0.1"];
 
-/// A directory of PEM files, and what was told of them.
+/// A directory of PEM files, and the reload errors reported for them.
 struct Files {
     directory: TempDir,
     told: Arc<Mutex<Vec<String>>>,
@@ -57,10 +57,10 @@ impl Files {
     }
 }
 
-/// Carries what each side has to say to the other until both have introduced themselves.
+/// Exchanges records between two sessions until the handshake completes.
 fn introduce(one: &mut Session, other: &mut Session) -> Result<(), String> {
     let mut plain = BytesMut::new();
-    // The last flight of each side, and what comes of it, too.
+    // Extra rounds deliver each side's last flight and any resulting alert.
     for _ in 0..4 {
         for forward in [true, false] {
             let (from, to) = match forward {
@@ -249,7 +249,7 @@ fn changed_files_count_from_the_next_connection_on_and_bad_ones_never() {
     files.write("own.pem", &first);
     assert_eq!(credentials.current().subject.as_str(), "CN=first,O=members");
 
-    // The connection from before all that goes on.
+    // The connection established before the reloads still works.
     let (mut wire, mut heard) = (Vec::new(), BytesMut::new());
     before.seal(b"still here", &mut wire);
     still.receive(&mut &wire[..], &mut heard).expect("read");
@@ -319,7 +319,7 @@ fn a_subject_is_written_as_mongodb_writes_it() {
     assert!(!subject("CN=a").names_group());
 }
 
-/// Answers one client with what it says, in capitals, and returns whose certificate it showed.
+/// Echoes one client's message in upper case, and returns the subject of its certificate.
 fn echo_once(credentials: &Credentials) -> (u16, thread::JoinHandle<Option<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("bound").port();

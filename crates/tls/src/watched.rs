@@ -1,9 +1,8 @@
-//! Something made of files, made anew when they change.
+//! A value loaded from files, and reloaded when they change.
 //!
-//! Whoever asks for it has the files looked at: no thread, no timer, and no more cost than asking
-//! the system for their dates. Files that cannot be used (half written, say) change nothing but are
-//! told of once. They are tried again even if they stay the same, because a certificate can become
-//! valid and a file readable.
+//! Each access checks the files with `stat`; there is no thread or timer. Unusable files, such as
+//! half-written ones, are reported once and leave the value unchanged. They are retried even if
+//! unchanged, because a certificate can become valid and a file readable.
 
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
@@ -13,15 +12,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-/// Longest time between two dates that a file system can tell apart.
+/// The coarsest assumed granularity of modification times.
 const TICK_MAX: Duration = Duration::from_millis(20);
 /// Keeps unusable files from being parsed for every connection.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Hears what is wrong with files that have changed.
+/// A callback that reports reload errors.
 pub type Tell = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// What the files held when they were last right.
+/// The value from the last valid version of the files.
 pub struct Watched<T> {
     paths: Vec<PathBuf>,
     make: Box<dyn Fn() -> Result<T, String> + Send + Sync>,
@@ -30,16 +29,16 @@ pub struct Watched<T> {
 }
 
 struct Held<T> {
-    /// Of the files when they were last looked into, right or wrong; `None`: they had only just been
-    /// written, and may be written again without another date.
+    /// The files' stamps at the last load attempt. `None` if they were so recent that another write
+    /// could leave them unchanged.
     stamps: Option<Vec<Option<Stamp>>>,
     value: Arc<T>,
-    /// What was told last, until the files are right again.
+    /// The last reported error, until a load succeeds.
     trouble: Option<String>,
     last_attempt: Instant,
 }
 
-/// Differs when a file was written to or replaced, also by a link that points elsewhere.
+/// Changes when a file is modified or replaced, including by retargeting a symlink.
 #[derive(PartialEq, Eq)]
 struct Stamp {
     file: (u64, u64),
@@ -59,13 +58,13 @@ impl Stamp {
 }
 
 impl<T> Watched<T> {
-    /// Makes the first one; its error is the caller's.
+    /// Loads the initial value, or returns the error.
     pub fn load<E: Display>(
         paths: Vec<PathBuf>,
         make: impl Fn() -> Result<T, E> + Send + Sync + 'static,
         tell: Tell,
     ) -> Result<Self, E> {
-        // Before reading: a change in between is one that is still to be seen.
+        // Take the stamps before reading, so that a change in between is detected later.
         let stamps = settled(stamps(&paths));
         let value = Arc::new(make()?);
         Ok(Watched {
@@ -81,12 +80,12 @@ impl<T> Watched<T> {
         })
     }
 
-    /// The files.
+    /// The watched files.
     pub fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
 
-    /// What the files hold now, or what they held when they were last right.
+    /// Reloads the value if the files have changed, and returns the last valid one.
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.paths);
         let mut held = self.held.lock();
@@ -112,7 +111,8 @@ impl<T> Watched<T> {
     }
 }
 
-/// Dates are as coarse as the system's clock tick: younger ones say little.
+/// `None` if a file was modified within the last clock tick, where another write would go
+/// unnoticed.
 fn settled(stamps: Vec<Option<Stamp>>) -> Option<Vec<Option<Stamp>>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let bound = now.unwrap_or_default().saturating_sub(TICK_MAX);

@@ -158,7 +158,7 @@ codes! {
 }
 
 impl Code {
-    /// Whether the command was sent to a member that does not lead, or no longer does.
+    /// Whether the command was sent to a member that is not, or is no longer, the primary.
     pub fn is_not_primary(self) -> bool {
         matches!(
             self,
@@ -184,8 +184,8 @@ impl Code {
         )
     }
 
-    /// Whether a change stream that failed so goes on elsewhere, or in a moment (drivers' change
-    /// streams specification).
+    /// Whether a change stream may be resumed after this error (drivers' change streams
+    /// specification).
     pub fn is_resumable(self) -> bool {
         matches!(
             self.number(),
@@ -209,8 +209,8 @@ impl Code {
         )
     }
 
-    /// Whether a write that failed so may be sent again under its `txnNumber` (drivers'
-    /// retryable-writes specification).
+    /// Whether a write may be retried with the same `txnNumber` after this error (drivers'
+    /// retryable writes specification).
     pub fn is_retryable_write(self) -> bool {
         matches!(
             self.number(),

@@ -1,7 +1,6 @@
-//! The MongoDB wire protocol as both of its ends see it: frames, compression, error codes and
-//! SCRAM.
+//! The MongoDB wire protocol for clients and servers: frames, compression, error codes and SCRAM.
 //!
-//! Knows nothing of what a command means.
+//! Command semantics are out of scope.
 #![forbid(unsafe_code)]
 
 mod code;

@@ -1,4 +1,4 @@
-//! What can be made to go wrong on the simulated disk, and how long its operations take.
+//! Fault injection and operation latencies for the simulated disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::inode::{Inode, SECTOR_BYTES};
 use super::{SimulatedDisk, State};
 
-/// How long operations take, in the time of whoever runs the simulation.
+/// Operation latencies, in simulated time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCosts {
     /// A read.
@@ -18,7 +18,7 @@ pub struct DiskCosts {
     pub sync: Duration,
 }
 
-/// A byte that was changed behind everybody's back.
+/// A byte that was silently corrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FlippedByte {
     /// The file.
@@ -29,15 +29,15 @@ pub struct FlippedByte {
     pub mask: u8,
 }
 
-/// Faults that are armed and have not happened.
+/// Armed faults that have not fired yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Armed {
-    /// Operations of the kind until one fails.
+    /// Successful operations of each kind before one fails.
     pub sync_failure_in: Option<u64>,
     pub write_failure_in: Option<u64>,
     pub write_on_full_disk_in: Option<u64>,
     pub read_failure_in: Option<u64>,
-    /// The next sync of a file is where the power fails.
+    /// The power fails during the next file sync.
     pub crash_in_sync: bool,
     /// The next sync takes this much longer.
     pub stall: Duration,
@@ -54,8 +54,8 @@ impl SimulatedDisk {
         self.state().armed.write_failure_in = Some(successes);
     }
 
-    /// The write after `successes` more finds the disk full, once, with a part of it written: as where writing over what is
-    /// there takes new space.
+    /// The write after `successes` more finds the disk full, once, with a part of it written. This
+    /// models a copy-on-write file system.
     pub fn fill_in_write_after(&self, successes: u64) {
         self.state().armed.write_on_full_disk_in = Some(successes);
     }
@@ -75,24 +75,24 @@ impl SimulatedDisk {
         self.state().armed.stall = longer;
     }
 
-    /// Takes back the faults above, if they have not happened.
+    /// Cancels all armed faults.
     pub fn disarm(&self) {
         self.state().armed = Armed::default();
     }
 
-    /// What operations cost from now on.
+    /// Sets the operation latencies.
     pub fn set_costs(&self, costs: DiskCosts) {
         self.state().costs = costs;
     }
 
-    /// How long the operations since the last call took together. Time does not pass here: the caller
-    /// postpones what comes after them.
+    /// The total latency of the operations since the last call. No time passes here; the caller
+    /// applies the delay.
     pub fn take_delay(&self) -> Duration {
         std::mem::take(&mut self.state().delay)
     }
 
-    /// A disk of this many bytes: a write that needs more puts down what fits and fails with `StorageFull`. `None`
-    /// lifts the limit.
+    /// Limits the capacity: a write that exceeds it stores what fits and fails with `StorageFull`.
+    /// `None` lifts the limit.
     pub fn limit_capacity(&self, bytes: Option<u64>) {
         self.state().capacity_bytes = bytes;
     }
@@ -102,7 +102,7 @@ impl SimulatedDisk {
         self.state().has_space_for(bytes)
     }
 
-    /// From now on nothing can be changed, until that is taken back: as file systems are after an error.
+    /// Makes the disk read-only, like a file system remounted after an error, or writable again.
     pub fn set_read_only(&self, read_only: bool) {
         self.state().read_only = read_only;
     }
@@ -112,7 +112,7 @@ impl SimulatedDisk {
         self.state().used_bytes()
     }
 
-    /// Flips bits of one byte, on the medium and in what reads see.
+    /// Flips bits of one byte, both on the medium and in the cache.
     ///
     /// # Panics
     /// If there is no such file.
@@ -125,9 +125,9 @@ impl SimulatedDisk {
         inode.durable.flip(at, mask);
     }
 
-    /// Flips one bit of one synced byte, drawn from the files under `directory` whose names `accept` takes.
-    /// `spare_last_sync` leaves alone what each file's last sync wrote: damage there looks like a write that never
-    /// ended. `None` if there is nothing to damage.
+    /// Flips one random bit of a synced byte in the files under `directory` that `accept` selects.
+    /// `spare_last_sync` excludes the data of each file's last sync, where corruption looks like a
+    /// torn write. `None` if no byte qualifies.
     pub fn flip_synced_bit(
         &self,
         directory: &Path,
@@ -206,7 +206,7 @@ impl State {
             .filter_map(|(path, inode)| Some((path, self.inodes.get(inode)?)))
     }
 
-    /// How much of a write goes through, by the faults that are armed.
+    /// How many bytes of a write succeed, given the armed faults.
     pub(super) fn part_of_write_that_succeeds(&mut self, len: usize) -> usize {
         match due(&mut self.armed.write_failure_in) {
             true => self.choose(len.max(1)),
@@ -220,7 +220,7 @@ impl State {
             .is_none_or(|limit| self.used_bytes() + bytes <= limit)
     }
 
-    /// How many bytes a write of `len` bytes may put down when the disk is nearly full.
+    /// How many bytes of a write fit on a nearly full disk.
     pub(super) fn part_of_write_that_fits(
         &mut self,
         offset: usize,
@@ -243,7 +243,7 @@ impl State {
     }
 }
 
-/// Counts down; true once, when it is the turn.
+/// Decrements the countdown, and returns true once, when it expires.
 pub(super) fn due(countdown: &mut Option<u64>) -> bool {
     match countdown {
         Some(0) => {

@@ -1,4 +1,4 @@
-//! One file of the simulated disk: what reads see, what is on the medium, and which sectors of it differ.
+//! One file of the simulated disk: its cached and durable contents, and its dirty sectors.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -19,7 +19,7 @@ impl Content {
         self.len
     }
 
-    /// Where the zeros begin that last to the end.
+    /// The length without trailing zeros.
     pub fn used(&self) -> usize {
         let zeros = self.bytes.iter().rev().take_while(|byte| **byte == 0);
         self.bytes.len() - zeros.count()
@@ -63,7 +63,7 @@ impl Content {
         }
     }
 
-    /// Takes over part of another content, as far as both reach.
+    /// Copies a range from `from`, clipped to both lengths.
     fn copy(&mut self, from: &Content, range: Range<usize>) {
         let end = range.end.min(from.len).min(self.len);
         if range.start < end {
@@ -81,7 +81,7 @@ pub(super) struct Inode {
     pub unsynced_sectors: BTreeSet<usize>,
     /// Written since the last sync.
     unsynced: Option<Range<usize>>,
-    /// What the last successful sync that had something to do made durable.
+    /// The range that the last successful, non-empty sync made durable.
     pub last_synced: Range<usize>,
     /// Sectors that cannot be read until they are written again.
     pub unreadable: BTreeSet<usize>,
@@ -109,7 +109,7 @@ impl Inode {
     pub fn set_len(&mut self, len: usize) {
         let cut = self.seen.used().saturating_sub(len);
         self.seen.set_len(len);
-        // Should the file grow again before the next sync, what was cut reads as zeros.
+        // If the file grows again before the next sync, the truncated range reads as zeros.
         self.unsynced_sectors.extend(Self::sectors(len, cut));
     }
 
@@ -134,8 +134,8 @@ impl Inode {
         self.unsynced = None;
     }
 
-    /// The power fails. All, none, some, or the first of the unsynced sectors survive, the last of those in part: each
-    /// happens often enough to be tested.
+    /// Simulates a power failure. With equal probability, the unsynced sectors that survive are
+    /// all, none, a random subset, or a prefix whose last sector is torn.
     pub fn crash(&mut self, random: &mut u64) {
         if splitmix64(random) & 1 == 0 {
             self.durable.set_len(self.seen.len());
@@ -167,7 +167,8 @@ impl Inode {
         self.seen.clone_from(&self.durable);
     }
 
-    /// Synced bytes where damage can be told from an unfinished write: what is used, less the last sync's if asked.
+    /// The synced range to corrupt, optionally without the last sync's data, where corruption looks
+    /// like a torn write.
     pub fn damageable(&self, spare_last_sync: bool) -> Range<usize> {
         let end = self.durable.used().min(self.seen.used());
         match spare_last_sync {

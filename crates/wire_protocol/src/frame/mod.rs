@@ -1,10 +1,9 @@
-//! Frames of the MongoDB wire protocol: OP_MSG, the opening OP_QUERY and its OP_REPLY,
-//! OP_COMPRESSED's shell.
+//! Frames of the MongoDB wire protocol: OP_MSG, the handshake's OP_QUERY and OP_REPLY, and the
+//! OP_COMPRESSED envelope.
 //!
 //! Parsing borrows from the connection's read buffer and copies nothing. It checks lengths, flags,
-//! sections and the checksum; whether the documents inside are sound is the caller's to check.
-//! Every error here means that the two sides no longer agree on where messages begin: close the
-//! connection.
+//! sections and the checksum; the caller validates the BSON. After any error the message boundaries
+//! are unreliable, so close the connection.
 //!
 //! Follows the specification "MongoDB Wire Protocol" and drivers' "OP_MSG" specification.
 
@@ -46,10 +45,10 @@ const REQUIRED_FLAGS: u32 = 0xffff;
 const SECTION_BODY: u8 = 0;
 const SECTION_SEQUENCE: u8 = 1;
 
-/// OP_REPLY's flag that the server knows awaitData; always set.
+/// OP_REPLY's `AwaitCapable` flag; always set.
 const REPLY_AWAIT_CAPABLE: i32 = 8;
 
-/// What is wrong with a frame.
+/// A framing error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The declared length is out of range.
@@ -246,7 +245,7 @@ fn parse_sequence(section: &[u8]) -> Result<(Sequence<'_>, &[u8]), FrameError> {
     Ok((Sequence { name, bytes }, after))
 }
 
-/// The opening handshake in the old form.
+/// A legacy OP_QUERY, as used for the handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Query<'a> {
     /// `database.collection`
@@ -272,7 +271,7 @@ pub fn parse_query(message: &[u8]) -> Result<Query<'_>, FrameError> {
     })
 }
 
-/// What an OP_COMPRESSED wraps; `data` is still compressed.
+/// The fields of an OP_COMPRESSED; `data` is still compressed.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Compressed<'a> {
     /// Opcode of the wrapped message.

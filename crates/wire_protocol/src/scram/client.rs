@@ -1,8 +1,7 @@
-//! SCRAM, the client's side: what RFC 5802 (SHA-1) and RFC 7677 (SHA-256) have client and server
-//! say to each other, without channel binding.
+//! The client side of SCRAM (RFC 5802 for SHA-1, RFC 7677 for SHA-256), without channel binding.
 //!
-//! Promises: the password itself is never sent, and a server that does not know it is found out.
-//! Does not know commands, connections, or where passwords come from.
+//! The password is never sent, and the server is authenticated too. Commands, connections and
+//! obtaining the password are left to the caller.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -10,14 +9,14 @@ use subtle::ConstantTimeEq;
 
 use super::{Keys, Mechanism, xor};
 
-/// Fewer rounds would make a password that somebody overheard easy to guess (RFC 7677, 4).
+/// Fewer iterations would make an offline attack on a captured exchange easy (RFC 7677, section 4).
 const ITERATIONS_MIN: u32 = 4096;
-/// More would only keep this machine busy.
+/// Limits the CPU time that a server can demand.
 const ITERATIONS_MAX: u32 = 10_000_000;
-/// No channel binding, and no other identity to act as.
+/// No channel binding and no authorization identity.
 const GS2_HEADER: &str = "n,,";
 
-/// Why an exchange ends without a login.
+/// A failed SCRAM exchange.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// SASLprep rejects the password.
@@ -46,22 +45,22 @@ pub enum ScramError {
     Impostor,
 }
 
-/// What the password becomes with a server's salt. It takes thousands of rounds to compute, and is
-/// the same for every connection to members of one cluster.
+/// Keys derived from a password and a server's salt. They take thousands of iterations to compute,
+/// and are the same for all members of a cluster.
 pub struct CachedKeys {
     /// Mechanism, salt and iteration count.
     parameters: (Mechanism, Vec<u8>, u32),
     keys: Keys,
 }
 
-/// A login that has said who wants in.
+/// The client-first message, which names the user.
 pub struct FirstMessage {
     mechanism: Mechanism,
     bare: String,
     nonce: String,
 }
 
-/// A login that has proven the password, and waits for the server to do the same.
+/// The client-final message with the proof, and the expected server signature.
 pub struct FinalMessage {
     text: String,
     server_signature: Vec<u8>,
@@ -83,7 +82,7 @@ impl FirstMessage {
         self.mechanism
     }
 
-    /// What is sent first.
+    /// The message to send.
     pub fn text(&self) -> String {
         format!("{GS2_HEADER}{}", self.bare)
     }
@@ -136,12 +135,12 @@ impl FirstMessage {
 }
 
 impl FinalMessage {
-    /// What is sent last.
+    /// The message to send.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// Checks that the server knows the password too.
+    /// Verifies the server signature in the server-final message.
     pub fn check(&self, last: &[u8]) -> Result<(), ScramError> {
         let last = std::str::from_utf8(last).map_err(|_| ScramError::Malformed)?;
         if let Some(reason) = last.strip_prefix("e=") {

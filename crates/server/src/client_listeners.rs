@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
-/// Listening sockets that accept as one.
+/// A set of listening sockets with a single `accept`.
 #[derive(Debug, Default)]
 pub struct ClientListeners {
     sockets: Vec<Socket>,

@@ -1,4 +1,4 @@
-//! A command's entry in the registry: every property that code outside the command decides by.
+//! A command's entry in the registry: every property that code outside the command depends on.
 
 use crate::failure::{Code, Failure};
 use crate::request::{Fields, Request, Type};
@@ -7,7 +7,7 @@ use crate::security::Needs;
 /// Whether a command changes data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Touches no data, or decides for itself.
+    /// Accesses no data, or manages its own access.
     Free,
     /// Reads data: the command asks for a snapshot.
     Read,
@@ -33,7 +33,7 @@ pub(crate) enum Class {
     Other,
 }
 
-/// What a command may be to a transaction.
+/// The role that a command may have in a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InTransaction {
     Never,
@@ -43,7 +43,7 @@ pub(crate) enum InTransaction {
     End,
 }
 
-/// Which of its client's limits on threads a command counts against.
+/// The per-client thread limit that a command counts against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
     /// It only reads, unless [`Entry::writes_if`] says otherwise.
@@ -61,7 +61,7 @@ pub(crate) struct Entry<H: ?Sized = dyn Sync> {
     /// Other spellings.
     pub aliases: &'static [&'static str],
     pub help: &'static str,
-    /// Its own fields, others being rejected; `None` accepts any.
+    /// The command's own fields; others are rejected. `None` accepts any field.
     pub fields: Option<Fields>,
     /// The types of fields that the handler does not check as strictly as MongoDB.
     pub types: &'static [(&'static str, Type)],
@@ -81,11 +81,11 @@ pub(crate) struct Entry<H: ?Sized = dyn Sync> {
     pub wraps_command: bool,
     /// Its value names a collection, although neither its class nor its privileges imply that.
     pub names_collection: bool,
-    /// The profiler leaves it out, although it reads.
+    /// The profiler skips it, although it reads.
     pub is_unprofiled: bool,
     /// It changes users, roles or members, and so is written to the audit log.
     pub is_audited: bool,
-    /// Its arguments hold a password or a proof of one, and are never shown.
+    /// Its arguments contain a password or an authentication proof, and are redacted.
     pub has_secrets: bool,
     pub handler: H,
 }
@@ -131,7 +131,7 @@ impl<H: ?Sized> Entry<H> {
         matches!(self.threads, Threads::Query | Threads::QueryOfCollection) && !self.writes(request)
     }
 
-    /// Whether its value is the name of a collection, and not of a user or a part of the log.
+    /// Whether its value names a collection, rather than a user or a log component.
     pub(crate) fn is_about_collection(&self) -> bool {
         self.names_collection
             || self.class.writes_documents()

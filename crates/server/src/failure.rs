@@ -1,5 +1,5 @@
-//! A command that fails: code, message, labels, and what the failure carries besides; and how the
-//! errors of the layers below become MongoDB's.
+//! Command errors, with their code, message, labels and details, and the mapping from the errors of
+//! lower layers to MongoDB's.
 
 use bson::{RawDocument, RawDocumentBuf};
 use database::{ErrorKind as Kind, Retry};
@@ -18,27 +18,27 @@ pub(crate) const NON_RESUMABLE_CHANGE_STREAM: &str = "NonResumableChangeStreamEr
 pub(crate) const TRANSIENT_TRANSACTION: &str = "TransientTransactionError";
 pub(crate) const RETRYABLE: &str = "RetryableError";
 
-/// Why a command failed.
+/// The error of a failed command.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
     pub code: Code,
     pub message: String,
     /// Nothing of the command took effect, as far as this member knows.
     pub nothing_written: bool,
-    /// Labels beyond those that follow from code and request.
+    /// Error labels in addition to those derived from the code and the request.
     pub labels: Vec<&'static str>,
     /// Set by a fail point: the labels that replace the computed ones, if it names any. Nothing
     /// changed here, so such a failure carries no `topologyVersion`.
     pub injected: Option<Option<Vec<String>>>,
     /// A unique index's key pattern and value.
     pub duplicate: Option<Box<Duplicate>>,
-    /// What a refused document does not satisfy.
+    /// `errInfo`: why a document failed validation.
     pub info: Option<Box<RawDocumentBuf>>,
-    /// Fields of the reply besides: how far the command came.
+    /// Additional reply fields that report the command's progress.
     pub report: Option<Box<RawDocumentBuf>>,
 }
 
-/// What a duplicate-key error tells of the index.
+/// The details of a duplicate key error.
 #[derive(Debug, Clone)]
 pub(crate) struct Duplicate {
     pub key_pattern: RawDocumentBuf,
@@ -76,13 +76,13 @@ impl Failure {
         Kind::TimeLimit.into()
     }
 
-    /// `killOp` named the command.
+    /// The command was killed by `killOp`.
     pub(crate) fn interrupted() -> Self {
         Kind::Interrupted.into()
     }
 
-    /// The same for drivers from before `helloOk`, which know a change of the primary by these
-    /// words alone.
+    /// Uses the legacy "not master" messages, by which drivers older than `helloOk` detect a change
+    /// of primary.
     pub(crate) fn in_old_words(self) -> Self {
         let message = match self.code {
             Code::NotWritablePrimary => "not master".to_owned(),
@@ -93,7 +93,7 @@ impl Failure {
         Failure { message, ..self }
     }
 
-    /// The same when it has ended a transaction: only the whole transaction can be run again.
+    /// Relabels an error that aborted a transaction: only the whole transaction can be retried.
     pub(crate) fn ending_transaction(mut self) -> Self {
         if self.labels.contains(&RETRYABLE) {
             self.labels = vec![TRANSIENT_TRANSACTION];
@@ -101,7 +101,7 @@ impl Failure {
         self
     }
 
-    /// Writes `code`, `codeName`, `errmsg` and details. Labels and `ok` are the dispatcher's.
+    /// Writes `code`, `codeName`, `errmsg` and details. The dispatcher adds the labels and `ok`.
     pub(crate) fn write_to(&self, writer: &mut DocumentWriter) {
         let report = self.report.iter().flat_map(|report| report.iter());
         for (name, value) in report.flatten() {
@@ -111,7 +111,7 @@ impl Failure {
         self.write_code(writer);
     }
 
-    /// The failure that an element of `writeErrors` tells of.
+    /// Parses an element of `writeErrors`.
     pub(crate) fn of_write_error(error: &RawDocument) -> Result<Self, Failure> {
         let mut failure = Failure::new(
             Code::from_number(error.get_i32("code")?),
@@ -133,7 +133,7 @@ impl Failure {
         Ok(failure)
     }
 
-    /// Writes `code` and `codeName` and a duplicate's details.
+    /// Writes `code`, `codeName` and the details.
     fn write_code(&self, writer: &mut DocumentWriter) {
         writer.i32("code", self.code.number());
         writer.string("codeName", &self.code.name());
@@ -150,15 +150,14 @@ impl Failure {
         }
     }
 
-    /// Writes the failure's fields into the row of an operation.
+    /// Writes the failure's fields into the result document of one operation.
     pub(crate) fn write_as_row(&self, writer: &mut DocumentWriter) {
         writer.i32("code", self.code.number());
         writer.string("errmsg", &self.message);
         self.write_details(writer);
     }
 
-    /// Writes the failure as one element of `writeErrors`. Without its text it is as short as can
-    /// be.
+    /// Writes one element of `writeErrors`. Without `with_text`, omits the message and details.
     pub(crate) fn write_as_write_error(
         &self,
         writer: &mut DocumentWriter,
@@ -181,11 +180,11 @@ impl Failure {
 pub(crate) struct WriteConcernError {
     pub code: Code,
     pub message: String,
-    /// `errInfo`: the concern that is not met.
+    /// `errInfo`: the write concern that was not satisfied.
     pub info: Option<RawDocumentBuf>,
     /// From a fail point: the reply's labels in place of the computed ones.
     pub labels: Option<Vec<String>>,
-    /// From a fail point: what to show, as it was given.
+    /// From a fail point: the error document to return verbatim.
     pub injected: Option<RawDocumentBuf>,
 }
 
@@ -200,7 +199,7 @@ impl WriteConcernError {
         }
     }
 
-    /// Appends the field.
+    /// Appends the `writeConcernError` field.
     pub(crate) fn write_to(&self, fields: &mut DocumentWriter) {
         if let Some(injected) = &self.injected {
             fields.document("writeConcernError", injected);
@@ -248,7 +247,7 @@ impl From<CommandError> for Failure {
             CommandError::TransactionTooOld { .. } => Code::TransactionTooOld,
             CommandError::WriteConflict { .. } => Code::WriteConflict,
             CommandError::TransactionLost(_) => Code::NoSuchTransaction,
-            // MongoDB's number for keys that do not fit an index.
+            // MongoDB's code for an index key that is too large.
             CommandError::KeyTooLong { .. } => Code::Location(17280),
             CommandError::DocumentValidation { .. } => Code::DocumentValidationFailure,
             CommandError::NotOnView { .. } => Code::CommandNotSupportedOnView,
@@ -295,7 +294,7 @@ impl From<database::Error> for Failure {
 fn of_kind(kind: Kind) -> Failure {
     let code = match kind {
         Kind::Command(error) => return error.into(),
-        // The node stops by itself, and the client goes elsewhere.
+        // The node shuts down after a storage fault, and the client fails over.
         Kind::Storage(_) => Code::InterruptedAtShutdown,
         Kind::NotLeader => Code::NotWritablePrimary,
         Kind::NotLeaderForRead => Code::NotPrimaryNoSecondaryOk,
@@ -353,7 +352,7 @@ impl From<state_machine::StorageFault> for Failure {
     }
 }
 
-/// Errors in bytes that should have been BSON.
+/// Errors from parsing malformed BSON.
 impl From<bson::error::Error> for Failure {
     fn from(error: bson::error::Error) -> Self {
         DocumentError::new(ErrorKind::InvalidBson, error.to_string()).into()

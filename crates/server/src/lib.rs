@@ -1,8 +1,8 @@
-//! What clients and operators see of a [`node::Node`]: the MongoDB wire protocol, and health and
-//! metrics over HTTP.
+//! The client and operator interfaces of a [`node::Node`]: the MongoDB wire protocol, and health
+//! and metrics over HTTP.
 //!
-//! A program opens the sockets and the node, says in [`Settings`] what clients are to be told, and
-//! lets a [`RunningServer`] work until it stops it:
+//! The caller opens the sockets and the node, provides the [`Settings`], and starts and stops a
+//! [`RunningServer`]:
 //!
 //! ```no_run
 //! # async fn example(
@@ -22,8 +22,8 @@
 //! # }
 //! ```
 //!
-//! Knows of MongoDB's commands, codes and labels. What an operation does is [`database`]'s; Raft's
-//! rules and command lines are not here either.
+//! This crate handles MongoDB's commands, error codes and labels. [`database`] implements the
+//! operations. Raft and command line parsing are also outside this crate.
 //!
 //! Modules depend on each other one way: `request`, `security`, `command_entry`, `diagnostics`,
 //! and above those `mongo_wire` and `admin_http`.

@@ -9,33 +9,31 @@ pub(crate) use wire_protocol::frame::MESSAGE_BYTES_MAX;
 
 /// Statements in one write command.
 pub(crate) const WRITE_BATCH_MAX: usize = 100_000;
-/// Documents in a first batch when the client names no size.
+/// Documents in a first batch if the client specifies no batch size.
 pub(crate) const FIRST_BATCH_DOCUMENTS_DEFAULT: usize = 101;
 /// Bytes of documents in one batch of a cursor.
 pub(crate) const BATCH_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
-/// Minutes a logical session lives unused, as drivers are told.
+/// The idle timeout of a logical session that `hello` reports to drivers.
 pub(crate) const SESSION_TIMEOUT_MINUTES: i32 = 30;
-/// Wire versions claimed: 25 is MongoDB 8.0.
+/// The advertised range of wire versions; 25 is MongoDB 8.0.
 pub(crate) const WIRE_VERSION_MIN: i32 = 0;
 pub(crate) const WIRE_VERSION_MAX: i32 = 25;
-/// The MongoDB version whose behaviour is followed.
+/// The MongoDB version that this server is compatible with.
 pub const MONGODB_VERSION: [i32; 4] = [8, 0, 0, 0];
 
 /// An idle connection keeps at most this much of each buffer.
 pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 16 * 1024;
-/// What a connection reads at least per call.
+/// Minimum buffer space offered to each socket read.
 pub(crate) const READ_BYTES_MIN: usize = 4 * 1024;
 /// Messages and replies up to this size are not counted against the shared budget, so a stalled
 /// connection holds about as much outside the budget as an idle one.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = IDLE_BUFFER_BYTES_MAX;
 /// Batches reserve memory in steps of this size. The first step is always granted.
 pub(crate) const BATCH_STEP_BYTES: usize = 64 * 1024;
-/// A client that stops in the middle of a message, or reads nothing of a reply, is dropped after
-/// this.
+/// A client that stalls this long while sending a message or reading a reply is disconnected.
 pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Longest time for a client and this member to agree on encryption.
 pub(crate) const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Replies gathered before they are written while more requests are already buffered.
+/// Replies to pipelined requests are buffered up to this size before they are written.
 pub(crate) const REPLY_BATCH_BYTES_MAX: usize = UNCOUNTED_BYTES_MAX;
 /// A spool file is charged to its client in whole units, which bounds both files and bytes.
 pub(crate) const SPOOL_UNIT_BYTES: usize = 4 << 20;

@@ -1,5 +1,5 @@
-//! What differs for a server that was started as mongod: the options that only that command line
-//! has, and the log lines that tools wait for, with mongod's ids and texts.
+//! mongod mode: the options that only its command line has, and the log lines that tools wait for,
+//! with mongod's ids and texts.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct MongodSettings {
     pub transaction_lifetime: Option<Duration>,
     /// `--slowOpSampleRate`, from 0 to 1.
     pub slow_sample_rate: f64,
-    /// What is announced once commands succeed.
+    /// The announcement to log once the server accepts commands.
     pub readiness: Readiness,
 }
 
@@ -90,7 +90,7 @@ fn is_ready(status: &NodeStatus) -> bool {
     if !status.membership.members.keys().eq([&status.id]) {
         return true;
     }
-    // The founder's first membership change records its addresses and feature level.
+    // The initial member's first membership change records its addresses and feature level.
     let own = status.member(status.id).unwrap_or_default();
     let is_recorded = status.settled && !own.addresses.client.is_empty();
     // With a full disk, an operator has to connect in order to free space.

@@ -1,8 +1,7 @@
-//! A parsed command: its name, target database, the options every command may carry, and its own
-//! fields.
+//! A parsed command: its name, database, generic arguments and command-specific fields.
 //!
-//! Options that would change what a command means and that are not offered are refused by name;
-//! harmless ones (comments, client metadata) are accepted.
+//! Unsupported options that would change a command's meaning are rejected with an explicit error.
+//! Harmless ones (comments, client metadata) are accepted.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
@@ -20,17 +19,17 @@ mod types;
 pub(crate) use concern::{write_concern, write_tag_counts, write_w};
 pub(crate) use types::Type;
 
-/// The nesting a command may have: a stored document's, and the command around it.
+/// Maximum nesting depth of a command: that of a stored document, plus the command around it.
 pub(crate) const COMMAND_NESTING_MAX: usize = 180;
 
-/// One command as it came.
+/// A command as it was received.
 pub(crate) struct Request<'a> {
     pub name: &'a str,
     /// The command's own value: usually the collection's name.
     pub target: RawBsonRef<'a>,
     pub database: &'a str,
     pub body: &'a RawDocument,
-    /// The fields of the body in their order: a command asks for many that are not there.
+    /// The body's fields in order, parsed once because a command looks up many absent ones.
     fields: Vec<(&'a str, RawBsonRef<'a>)>,
     pub sequences: &'a [Sequence<'a>],
     pub options: Options<'a>,
@@ -38,20 +37,21 @@ pub(crate) struct Request<'a> {
     pub exhaust_allowed: bool,
     /// The client reads no reply (`w: 0`).
     pub is_silent: bool,
-    /// A fail point lets only so many of a write's statements run.
+    /// A fail point's limit on the number of write statements that run.
     pub statements_max: usize,
     /// The member that runs the command; `None` until it is dispatched, and in a dry run.
     pub node: Option<&'a Node>,
 }
 
-/// Fields that most commands have no more of.
+/// Initial capacity of the field list, enough for most commands.
 const FIELDS_USUAL: usize = 12;
-/// No command knows so many; a field takes less in a message than it does here.
+/// No command has this many fields. Bounds the field list, which is larger than the encoded fields.
 const FIELDS_MAX: usize = 1_000;
 /// `bulkWrite` has two.
 const SEQUENCES_MAX: usize = 2;
 
-/// What any command may carry; those that [`Options::read`] does not know change nothing here.
+/// The generic arguments, which any command accepts. Those that [`Options::read`] does not handle
+/// have no effect.
 pub(super) const ANY_COMMANDS: &[&str] = &[
     "lsid",
     "txnNumber",
@@ -77,10 +77,10 @@ pub(super) const ANY_COMMANDS: &[&str] = &[
     "mayBypassWriteBlocking",
 ];
 
-/// Where the write commands have their statements.
+/// The fields that hold the statements of write commands.
 const STATEMENT_FIELDS: &[&str] = &["documents", "updates", "deletes", "ops"];
 
-/// Options that any command may carry.
+/// The generic arguments of a command.
 #[derive(Debug, Default)]
 pub(crate) struct Options<'a> {
     pub lsid: Option<&'a [u8]>,
@@ -89,25 +89,25 @@ pub(crate) struct Options<'a> {
     pub autocommit: Option<bool>,
     pub start_transaction: Option<bool>,
     pub max_time_ms: Option<u64>,
-    /// How long a `getMore` waits for changes: what `maxTimeMS` means there.
+    /// How long a `getMore` on an `awaitData` cursor waits: its `maxTimeMS`.
     pub await_ms: Option<u64>,
     pub read_level: Option<ReadLevel>,
     pub after_cluster_time: Option<Timestamp>,
-    /// The point in time that a snapshot read asks for.
+    /// The cluster time that a snapshot read requests.
     pub at_cluster_time: Option<Timestamp>,
     pub write_concern: WriteConcern,
-    /// The request has a `readConcern`, whatever it says.
+    /// The request has a `readConcern`, even an empty one.
     pub names_read_concern: bool,
-    /// The request has a `writeConcern`, whatever it says.
+    /// The request has a `writeConcern`, even an empty one.
     pub names_write_concern: bool,
-    /// That says something: another than the default counts.
+    /// The `writeConcern` is not empty, so it overrides the cluster-wide default.
     pub has_own_write_concern: bool,
-    /// `$readPreference.mode`, when there is one.
+    /// `$readPreference.mode`, if present.
     pub read_preference: Option<&'a str>,
     pub api_strict: bool,
     /// `apiVersion` was given, and is 1.
     api_version: bool,
-    /// `apiStrict` or `apiDeprecationErrors`, which mean nothing without a version.
+    /// `apiStrict` or `apiDeprecationErrors`, if present; both require `apiVersion`.
     api_option: Option<&'a str>,
 }
 
@@ -219,17 +219,16 @@ pub(crate) fn unknown_field(command: &str, field: &str) -> Failure {
     values::unknown_field(command, field).into()
 }
 
-/// What a command takes, for [`Request::check_fields`].
+/// The fields that a command accepts, for [`Request::check_fields`].
 pub(crate) struct Fields {
-    /// Its own options.
+    /// The supported options.
     pub known: &'static [&'static str],
-    /// Options MongoDB has and this server refuses, unless they say nothing (false, 0, null or
-    /// empty).
+    /// MongoDB options that this server rejects, unless their value is false, 0, null or empty.
     pub refused: &'static [&'static str],
 }
 
 impl<'a> Request<'a> {
-    /// Reads a command whose documents were checked to be well-formed.
+    /// Parses a command whose BSON has already been validated.
     pub(crate) fn parse(
         body: &'a RawDocument,
         sequences: &'a [Sequence<'a>],
@@ -287,8 +286,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Reads the options every command may carry, and refuses fields that are neither those nor in
-    /// `fields`. `None` takes any field.
+    /// Parses the generic arguments, and rejects other fields that are not in `fields`. `None`
+    /// accepts any field.
     pub(crate) fn check_fields(
         &mut self,
         command: &str,
@@ -306,7 +305,7 @@ impl<'a> Request<'a> {
             {
                 return Err(unknown_field(command, name));
             }
-            // Only names that are known come this far, so that these are few.
+            // Only known names get here, which bounds this quadratic search.
             if fields.is_some() && first(&self.fields[..position], name).is_some() {
                 return Err(Failure::new(
                     Code::IDLDuplicateField,
@@ -315,7 +314,8 @@ impl<'a> Request<'a> {
             }
         }
         self.check_types(command, types)?;
-        // In the table's order, where what makes a feature stands before what only describes it.
+        // Checked in table order, which lists the option that enables a feature before its
+        // parameters.
         let refused = fields.map_or(&[][..], |fields| fields.refused);
         for name in refused {
             if first(&self.fields, name).is_some_and(|value| !says_nothing(value)) {
@@ -325,7 +325,7 @@ impl<'a> Request<'a> {
         if let Some(option) = self.options.api_option
             && !self.options.api_version
         {
-            // MongoDB's number for it.
+            // MongoDB's code for this error.
             return Err(Failure::new(
                 Code::Location(4886600),
                 format!("Provided {option} without passing apiVersion"),
@@ -365,13 +365,13 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    /// The value of one of the command's fields. Null and undefined count as missing: drivers and
-    /// mappers send them for options that nobody set.
+    /// The value of a field. Null and undefined count as missing, because drivers and object
+    /// mappers send them for unset options.
     pub(crate) fn field(&self, name: &str) -> Result<Option<RawBsonRef<'a>>, Failure> {
         Ok(first(&self.fields, name).filter(|value| !values::is_absent(*value)))
     }
 
-    /// The names of the command's fields, but for its own and for what any command may carry.
+    /// The names of the command's fields, except the first one and the generic arguments.
     pub(crate) fn own_fields(&self) -> impl Iterator<Item = &'a str> {
         let names = self.fields.iter().skip(1).map(|(name, _)| *name);
         names.filter(|name| !ANY_COMMANDS.contains(name))
@@ -384,7 +384,7 @@ impl<'a> Request<'a> {
             .transpose()?)
     }
 
-    /// A document, copied; empty when missing.
+    /// A copy of a document field; empty if it is missing.
     pub(crate) fn document_or_empty(&self, name: &str) -> Result<RawDocumentBuf, Failure> {
         Ok(self
             .document(name)?
@@ -405,7 +405,7 @@ impl<'a> Request<'a> {
             .transpose()?)
     }
 
-    /// False when missing.
+    /// A boolean field; false if it is missing.
     pub(crate) fn boolean(&self, name: &str) -> Result<bool, Failure> {
         Ok(self
             .field(name)?
@@ -428,7 +428,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// How many statements a write has.
+    /// The number of statements in a write command.
     pub(crate) fn statements(&self) -> Result<usize, Failure> {
         for field in STATEMENT_FIELDS {
             if let Some(documents) = self.documents(field)? {
@@ -452,23 +452,23 @@ impl<'a> Request<'a> {
             .transpose()?)
     }
 
-    /// A list of documents the command cannot do without.
+    /// A required list of documents, truncated to `statements_max`.
     pub(crate) fn required_documents(&self, name: &str) -> Result<Vec<&'a RawDocument>, Failure> {
         let mut documents = self.documents(name)?.ok_or_else(|| self.missing(name))?;
         documents.truncate(self.statements_max);
         Ok(documents)
     }
 
-    /// The error for a field the command cannot do without.
+    /// The error for a missing required field.
     pub(crate) fn missing(&self, field: &str) -> Failure {
         values::missing_field(self.name, field).into()
     }
 
-    /// What a command is about: its collection, or the database's commands.
+    /// Appends the command's namespace: its collection, or the database's `$cmd`.
     pub(crate) fn write_namespace(&self, namespace: &mut String) {
         let collection = match self.name {
             "getMore" => self.string("collection").ok().flatten(),
-            // That of the explained command.
+            // The collection of the explained command.
             "explain" => {
                 let explained = self.target.as_document();
                 let first = explained.and_then(|explained| explained.iter().next()?.ok());
@@ -540,12 +540,12 @@ fn first<'a>(fields: &[(&'a str, RawBsonRef<'a>)], name: &str) -> Option<RawBson
     named.next().map(|(_, value)| *value)
 }
 
-/// Whether an option's value is the same as leaving it out.
+/// Whether an option's value is equivalent to omitting the option.
 pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Boolean(false) => true,
         RawBsonRef::Int32(0) | RawBsonRef::Int64(0) | RawBsonRef::String("") => true,
-        // `{enabled: false}` is how the options of change streams say it.
+        // Change stream options use `{enabled: false}`.
         RawBsonRef::Document(document) => document
             .iter()
             .all(|member| matches!(member, Ok((_, RawBsonRef::Boolean(false))))),
@@ -554,7 +554,7 @@ pub(crate) fn says_nothing(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// The feature that an option belongs to, where the option's own name does not say it.
+/// Feature names for error messages, for options whose own name is not descriptive.
 const FEATURES: &[(&str, &[&str])] = &[
     (
         "change streams",

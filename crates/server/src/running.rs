@@ -1,7 +1,7 @@
-//! A server at work: its tasks from the start to a clean stop.
+//! The lifecycle of a server's tasks, from startup to graceful shutdown.
 //!
-//! On a stop the lead goes to another member first; then clients are told, and the commands under
-//! way end.
+//! Shutdown transfers leadership, announces the change to clients, and then drains running
+//! commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,15 +21,15 @@ use crate::mongod::announce_when_ready;
 use crate::program_log::ProgramLog;
 use crate::settings::Settings;
 
-/// How long a clean stop waits for another member to take over.
+/// How long a graceful shutdown waits for the leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long clients have to learn who leads before their connections are closed.
+/// Time for clients to discover the new leader before their connections are closed.
 const ANNOUNCE_TIME: Duration = Duration::from_millis(100);
-/// How long commands under way have to end.
+/// How long a graceful shutdown waits for running commands.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_PERIOD: Duration = Duration::from_millis(5);
 
-/// A server that answers clients, operators and the other members' questions.
+/// A server that handles requests from clients, operators and other members.
 pub struct RunningServer {
     server: Arc<Server>,
     accepting: JoinHandle<()>,
@@ -39,9 +39,9 @@ pub struct RunningServer {
 }
 
 impl RunningServer {
-    /// Answers MongoDB clients on `clients`, and HTTP requests for health and metrics on `admins`.
-    /// What is to be told of operations, the slow ones among others, goes to `log`. To be called
-    /// within a tokio runtime.
+    /// Serves MongoDB clients on `clients`, and HTTP requests for health and metrics on `admins`.
+    /// Diagnostics, including slow operations, are written to `log`. Must be called within a tokio
+    /// runtime.
     pub fn start(
         node: Node,
         settings: Settings,
@@ -104,8 +104,8 @@ impl RunningServer {
         let _ = self.shutdown.clone().wait_for(|requested| *requested).await;
     }
 
-    /// Hands leadership over, tells clients, and lets the commands under way end. The node goes on:
-    /// it is stopped next.
+    /// Transfers leadership, notifies clients, and drains running commands. The caller stops the
+    /// node afterwards.
     pub async fn stop(self) {
         let server = &self.server;
         server.database.fsync_lock.release();
@@ -114,7 +114,7 @@ impl RunningServer {
         if others && views.borrow_and_update().is_primary() {
             server.node.transfer_leadership();
             let handed_over = views.wait_for(|view| !view.is_primary() && view.primary.is_some());
-            // Nobody could take over in time: the others will elect after this one is gone.
+            // If the transfer times out, the others elect a leader after this member exits.
             let _ = timeout(TRANSFER_TIMEOUT, handed_over).await;
         }
         server.database.topology.announce_stop();

@@ -1,4 +1,4 @@
-//! What a server is told when it starts. Checked by who makes it; the server takes it as it is.
+//! The server's startup settings. The caller validates them; the server does not.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -9,50 +9,48 @@ use node::MemoryBudget;
 
 use crate::program_log::LogFile;
 
-/// What the server tells clients of this member, and how much it may take.
+/// The addresses, limits and security settings of a server.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The node's directory: what sorts and groups spill goes there, and its free disk space is
-    /// shown.
+    /// The node's data directory. Sorts and groups spill there, and its free space is reported.
     pub data_dir: PathBuf,
-    /// The address that clients' connections are accepted on.
+    /// The address that client connections are accepted on.
     pub listen: SocketAddr,
-    /// The client address that drivers are told, `host:port`.
+    /// The client address advertised to drivers, `host:port`.
     pub advertise: String,
     /// Replace `advertise` for the clients in some networks.
     pub horizons: Vec<crate::Horizon>,
-    /// The peer address that operators are shown, `host:port`.
+    /// The advertised peer address, `host:port`.
     pub peer_advertise: String,
-    /// The address of health and metrics that operators are shown, `host:port`.
+    /// The advertised address of the admin port, `host:port`.
     pub admin_advertise: String,
-    /// How clients' connections are encrypted; `None`: none is.
+    /// The TLS configuration for clients; `None` disables TLS.
     pub encryption: Option<tls::Encryption>,
     /// The replica-set name that drivers see.
     pub replica_set: String,
     /// Whether the fail points of drivers' test suites are offered.
     pub enable_test_commands: bool,
-    /// Client connections open at once; further ones are closed.
+    /// Maximum number of client connections; further ones are closed.
     pub connections_max: usize,
-    /// The node's shortest election timeout, as clients are told.
+    /// The node's minimum election timeout, as reported to clients.
     pub election_timeout_ms: u64,
-    /// The node's time between heartbeats, as clients are told.
+    /// The node's heartbeat interval, as reported to clients.
     pub heartbeat_ms: u64,
-    /// The node's memory; messages, queries and cursors have their shares of it.
+    /// The node's memory budget, which includes messages, queries and cursors.
     pub memory: MemoryBudget,
-    /// Whether all transactions are as if they had run one after the other, not only those that ask
-    /// for it.
+    /// Whether all transactions are serializable, not only those that request it.
     pub strict_transactions: bool,
-    /// Whether clients must log in, and may do only what their roles say.
+    /// Whether authentication and authorization are enforced.
     pub auth: bool,
-    /// Where logins, refusals, and changes of users, roles and members are noted, a line of JSON each.
+    /// The audit log of logins, denied commands, and changes of users, roles and members.
     pub audit_log: Option<Arc<LogFile>>,
-    /// What whoever asks the admin port for more than the member's health has to show.
+    /// The bearer token that the admin port requires for metrics and dashboard data.
     pub admin_token: Option<String>,
     /// Whether the admin port serves only the health routes without TLS.
     pub admin_require_tls: bool,
-    /// Milliseconds beyond which an operation is logged as slow; negative: every one.
+    /// The slow operation threshold in milliseconds; if negative, every operation is logged.
     pub slow_ms: i32,
-    /// Time between two looks for documents that expire.
+    /// The interval between passes of the TTL monitor.
     pub ttl_period: Duration,
     /// Present if the process was started as mongod.
     pub mongod: Option<Arc<crate::MongodSettings>>,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use super::{metric, storage_metrics};
 use crate::diagnostics::{Counters, Diagnostics, space_report, transaction_totals};
 
-/// All metrics of this process. Lists its directory: not to be called where nothing may wait.
+/// Renders all metrics of this process. Blocks while it lists the data directory.
 pub(super) fn render(diagnostics: &Diagnostics) -> String {
     let mut text = String::new();
     let counters = &diagnostics.counters;
@@ -146,7 +146,7 @@ pub(super) fn render(diagnostics: &Diagnostics) -> String {
         "counter",
         diagnostics.elections.won(),
     );
-    // Writing to a string does not fail.
+    // Writing to a string cannot fail.
     let _ = write!(
         text,
         "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
@@ -210,7 +210,7 @@ fn write_transactions(text: &mut String, diagnostics: &Diagnostics) {
     }
 }
 
-/// The archive, where one is kept.
+/// Metrics of the WAL archive, if archiving is enabled.
 fn archive(text: &mut String, diagnostics: &Diagnostics, applied: u64) {
     let Some(archive) = diagnostics.node.archive() else {
         return;
@@ -241,7 +241,7 @@ fn archive(text: &mut String, diagnostics: &Diagnostics, applied: u64) {
     }
 }
 
-/// When the certificate ends that this member shows, where it has one.
+/// The expiry time of this member's certificate, if it has one.
 fn certificate(text: &mut String, diagnostics: &Diagnostics) {
     let Some(encryption) = &diagnostics.settings.encryption else {
         return;
@@ -255,7 +255,7 @@ fn certificate(text: &mut String, diagnostics: &Diagnostics) {
     );
 }
 
-/// The other members, as seen from here.
+/// Per-peer metrics, as measured by this member.
 fn peers(text: &mut String, diagnostics: &Diagnostics) {
     let health = diagnostics.node.peer_health();
     let mut family = |name: &str, help: &str, kind: &str, value: &dyn Fn(usize) -> Option<f64>| {

@@ -28,8 +28,8 @@ use crate::diagnostics::Diagnostics;
 pub(crate) use connections::serve;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
-/// What browsers are told with every response: nothing is loaded from elsewhere, no script or style
-/// stands in a page, no other page frames this one, and nothing of it is kept.
+/// Security headers of every response. They forbid cross-origin resources, inline scripts and
+/// styles, framing and caching.
 const SAFETY_HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
      img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
      X-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\nCache-Control: no-store\r\n";
@@ -106,7 +106,7 @@ async fn answer(
         let _permit = permit;
         respond(&diagnostics, &method, &path, may_see_all)
     });
-    // A task that panicked has told so.
+    // The panic has already been logged.
     let Ok(response) = responding.await else {
         return Ok(());
     };
@@ -122,7 +122,6 @@ async fn health(diagnostics: &Diagnostics, method: &str, path: &str) -> Option<R
     }
 }
 
-/// A response: status, type and body.
 struct Response {
     status: u16,
     content_type: &'static str,
@@ -139,7 +138,7 @@ impl Response {
     }
 }
 
-/// Whether a request has the token in its `Authorization: Bearer`, or none is asked for.
+/// Whether the request has the token in `Authorization: Bearer`, or no token is required.
 fn shows_token(request: &[u8], token: Option<&str>) -> bool {
     let Some(token) = token else {
         return true;
@@ -209,7 +208,7 @@ async fn write(
 }
 
 fn metric(text: &mut String, name: &str, help: &str, kind: &str, value: u64) {
-    // Writing to a string does not fail.
+    // Writing to a string cannot fail.
     let _ = write!(
         text,
         "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n"

@@ -1,4 +1,4 @@
-//! Metrics of the log, the engine and the memory budget.
+//! Metrics of the WAL, the storage engine and the memory budget.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use node::{BATCH_ENTRIES_BOUNDS, REPLICATION_MICROS_BOUNDS};
 use super::metric;
 use crate::diagnostics::{Diagnostics, memory_use};
 
-/// Appends them to `text`.
+/// Appends the storage metrics to `text`.
 pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
     let metrics = diagnostics.node.metrics();
     let (log, engine) = (metrics.log, metrics.engine);
@@ -170,7 +170,7 @@ fn transfers(text: &mut String, diagnostics: &Diagnostics) {
     }
 }
 
-/// How many entries each sync took along.
+/// The histogram of entries per WAL sync.
 fn batches(text: &mut String, diagnostics: &Diagnostics) {
     let log = diagnostics.node.metrics().log;
     histogram(
@@ -183,7 +183,7 @@ fn batches(text: &mut String, diagnostics: &Diagnostics) {
     );
 }
 
-/// How long entries took to be committed.
+/// The histogram of commit latency.
 fn replication(text: &mut String, diagnostics: &Diagnostics) {
     let replication = diagnostics.node.metrics().replication;
     histogram(
@@ -196,7 +196,7 @@ fn replication(text: &mut String, diagnostics: &Diagnostics) {
     );
 }
 
-/// Counts in classes with these upper bounds; the last class has none.
+/// Writes a histogram whose buckets have the upper bounds `bounds`; the last bucket is unbounded.
 fn histogram(text: &mut String, name: &str, help: &str, bounds: &[f64], classes: &[u64], sum: f64) {
     let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} histogram\n");
     let mut count = 0;

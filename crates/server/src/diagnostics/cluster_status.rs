@@ -1,5 +1,5 @@
-//! What each member says of itself, gathered over the peer port; a member that does not answer in
-//! time is listed as unreachable.
+//! Collects each member's status over the peer port. A member that does not respond in time is
+//! listed as unreachable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use node::{NodeId, NodeStatus, RoleName, hex};
 use super::member_status::MemberStatus;
 use super::{Diagnostics, memory_use, space_report};
 
-/// The kind of question, for the peer transport's small requests.
+/// The request kind on the peer transport.
 pub(super) const MEMBER_REPORT: u8 = 1;
-/// How long a member has to answer.
+/// Timeout of a request to a peer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// This member. Lists its directory: not to be called where nothing may wait.
+/// This member's status. Blocks while it lists the data directory.
 pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let status = diagnostics.node.status();
     let indices = diagnostics.node.indices();
@@ -29,7 +29,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let peers = diagnostics.node.peer_health();
     let leader = status.leader.and_then(|id| peers.get(&id));
     let round_trip = leader.and_then(|leader| leader.round_trip);
-    // Each field by its name: one that is added is not forgotten here.
+    // No `..default`, so that the compiler rejects a new field that is not set here.
     MemberStatus {
         id: recorded.id,
         role: role_name(status.role).to_owned(),
@@ -86,7 +86,7 @@ fn named_numbers(numbers: Vec<(&'static str, u64)>) -> Document {
         .collect()
 }
 
-/// What the membership says of a member.
+/// The part of a member's status that the membership records.
 fn recorded(status: &NodeStatus, id: NodeId) -> MemberStatus {
     let membership = &status.membership;
     let context = status.member(id).unwrap_or_default();
@@ -130,7 +130,7 @@ pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String
     )
 }
 
-/// What a member of `cluster` answers.
+/// Encodes the status response of a member of `cluster`.
 fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
     let mut answer = bson::doc! { "cluster_id": cluster };
     answer.extend(bson::serialize_to_document(own).map_err(|error| error.to_string())?);
@@ -140,8 +140,8 @@ fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
     answer.to_vec().map_err(|error| error.to_string())
 }
 
-/// What a member of `cluster` has said of itself, besides what is `recorded` of it; or why it
-/// cannot be believed.
+/// Decodes a status response and merges it with the `recorded` status. Fails if the response is
+/// malformed or from another cluster.
 fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
     let malformed = |_| "malformed response".to_owned();
     let answer = Document::from_reader(answer).map_err(malformed)?;
@@ -207,7 +207,7 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
     }
     let mut members = Vec::with_capacity(asked.len());
     for task in asked {
-        // A task that panicked has told so; its member is left out.
+        // A task that panicked has logged the panic; its member is omitted.
         members.extend(task.await.ok());
     }
     note_lag(&mut members);
@@ -281,13 +281,13 @@ mod tests {
         assert_eq!(lags, [Some(0.0), Some(2.5), None, None]);
     }
 
-    /// Fields stand in the order in which programs print them; what the asker adds is not part of
-    /// an answer.
+    /// Fields are in the order in which tools print them. A response omits the fields that the
+    /// requester computes.
     #[test]
     fn an_answer_has_the_fields_that_other_versions_read() {
         let bytes = answer("c", &MemberStatus::default()).expect("written");
         let answer = Document::from_reader(&*bytes).expect("a document");
-        // Others may be among them.
+        // Other fields may appear between these.
         let known = "cluster_id id role voter leaving priority feature_level pid listen peer_listen admin_listen version \
                      uptime_s last_index commit_index applied_index durable_index";
         let known: Vec<&str> = known.split(' ').collect();

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// What `serverStatus` and `/metrics` show.
+/// The counters reported by `serverStatus` and `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub connections: AtomicUsize,
@@ -19,7 +19,7 @@ pub(crate) struct Counters {
     pub deletes: AtomicU64,
     pub get_mores: AtomicU64,
     pub commands: AtomicU64,
-    /// Commands that a fault of the program has ended.
+    /// Commands that failed with a panic.
     pub faults: AtomicU64,
 }
 

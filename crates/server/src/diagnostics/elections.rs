@@ -1,8 +1,8 @@
-//! How long the election that this member won last took: from asking for votes (pre-vote, Raft
-//! thesis §9.6) to the first commit of the new term, with which it takes writes.
+//! Election counters, and the duration of the last election that this member won: from the first
+//! pre-vote (Raft thesis §9.6) to the first commit of the new term, after which it accepts writes.
 //!
-//! Measured on the monotonic clock from the node's changes of status. An attempt that ends with
-//! another leader is forgotten; one that has to be repeated counts from its first question on.
+//! Measured on the monotonic clock from the node's status changes. An attempt that another member
+//! wins is not timed; a repeated attempt is timed from its first vote request.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ElectionTimes {
     pub term: u64,
-    /// When it asked for votes, milliseconds since 1970.
+    /// When it first requested votes, in milliseconds since the Unix epoch.
     pub began_ms: i64,
     /// From then until a majority had voted for it.
     pub elected: Duration,
@@ -22,25 +22,25 @@ pub(crate) struct ElectionTimes {
     pub writable: Duration,
 }
 
-/// Attempts to be elected for one reason, since the start of the process.
+/// Elections called and won for one reason, since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
     pub called: u64,
     pub won: u64,
 }
 
-/// What came of elections since the start of the process.
+/// Election counters since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ElectionCounts {
-    /// No leader was heard of for too long.
+    /// The election timeout expired.
     pub after_timeout: Attempts,
-    /// The leader asked this member to take over, which then asks without a pre-vote.
+    /// The leader transferred leadership to this member, which then skips the pre-vote.
     pub after_hand_over: Attempts,
-    /// This member led until another term began.
+    /// How often this member lost the leadership.
     pub deposed: u64,
 }
 
-/// The member's attempts to be elected.
+/// Tracks this member's elections.
 #[derive(Default)]
 pub(crate) struct Elections {
     state: Mutex<State>,
@@ -58,7 +58,7 @@ struct State {
 }
 
 impl State {
-    /// Those for the reason of the last one.
+    /// The counters for the reason of the latest attempt.
     fn attempts(&mut self) -> &mut Attempts {
         match self.by_hand_over {
             true => &mut self.counts.after_hand_over,
@@ -68,7 +68,7 @@ impl State {
 }
 
 impl Elections {
-    /// Takes in the node's status.
+    /// Handles a change of the node's status.
     pub(crate) fn update(&self, status: &NodeStatus) {
         self.update_at(status, Instant::now());
     }
@@ -79,7 +79,7 @@ impl Elections {
         state.counts.deposed += u64::from(state.leads && !leads);
         state.leads = leads;
         if state.began.is_none() && !matches!(status.role, RoleName::Follower | RoleName::Learner) {
-            // Nor does the only voter need a pre-vote.
+            // A sole voter also skips the pre-vote.
             let others = status.membership.voters.len() > 1;
             state.by_hand_over = others && status.role == RoleName::Candidate;
             state.attempts().called += 1;
@@ -90,7 +90,7 @@ impl Elections {
                 state.elected = None;
             }
             RoleName::Leader => {
-                // The only voter asks nobody, and may be seen as a leader at once.
+                // A sole voter requests no votes, so its first status may already be leader.
                 let (began, began_ms) = *state.began.get_or_insert_with(|| (now, wall_ms()));
                 let elapsed = now.saturating_duration_since(began);
                 let elected = *state.elected.get_or_insert(elapsed);
@@ -113,12 +113,11 @@ impl Elections {
         }
     }
 
-    /// The last one that was won.
+    /// The last election that this member won.
     pub(crate) fn last(&self) -> Option<ElectionTimes> {
         self.state.lock().last
     }
 
-    /// What came of all since the start of the process.
     pub(crate) fn counts(&self) -> ElectionCounts {
         self.state.lock().counts
     }
@@ -146,7 +145,7 @@ mod tests {
         elections.update_at(&status(RoleName::Leader, 5, false), after(8));
         assert_eq!(elections.last(), None);
         elections.update_at(&status(RoleName::Leader, 5, true), after(13));
-        // A leader that hands over, fails to, and goes on was not elected again.
+        // A leader that resumes after a failed leadership transfer has not won another election.
         elections.update_at(&status(RoleName::Leader, 5, false), after(500));
         elections.update_at(&status(RoleName::Leader, 5, true), after(900));
         let won = elections.last().expect("it was won");

@@ -1,5 +1,5 @@
-//! A command that has ended, for those who tell of it: the log of slow operations and the profiler.
-//! What both tell is worked out here, once somebody wants it.
+//! A finished command, as the slow operation log and the profiler report it. The fields that they
+//! share are computed here, on demand.
 
 use std::time::Duration;
 
@@ -23,19 +23,19 @@ pub(crate) struct EndedCommand<'a> {
     pub transaction: Option<&'a SessionTransaction>,
     pub elapsed: Duration,
     pub failure: Option<&'a Failure>,
-    /// The document that the client is given.
+    /// The reply document.
     pub reply: &'a [u8],
 }
 
 impl EndedCommand<'_> {
-    /// Whether it is about the data of its database.
+    /// Whether the command accesses its database's data and can be profiled.
     pub(crate) fn is_about_data(&self) -> bool {
         let command = self.command;
         command.class == Class::GetMore
             || (command.access != Access::Free && !command.is_unprofiled)
     }
 
-    /// The collection that it is about, or the database's commands.
+    /// The namespace of the command's collection, or the database's command namespace.
     pub(crate) fn namespace(&self) -> String {
         let mut namespace = String::new();
         match self.first_namespace() {
@@ -45,13 +45,13 @@ impl EndedCommand<'_> {
         namespace
     }
 
-    /// The database of that.
+    /// The database part of the namespace.
     pub(crate) fn database(&self) -> &str {
         let of_bulk = self.first_namespace().map(|first| first.split('.').next());
         of_bulk.flatten().unwrap_or(self.request.database)
     }
 
-    /// `bulkWrite` names its collections itself.
+    /// The first namespace in the `nsInfo` of a `bulkWrite`.
     fn first_namespace(&self) -> Option<&str> {
         if self.command.class != Class::BulkWrite {
             return None;
@@ -60,15 +60,15 @@ impl EndedCommand<'_> {
         named.first()?.get_str("ns").ok().map(bounded_name)
     }
 
-    /// The beginning of the command.
+    /// A truncated copy of the command.
     pub(crate) fn excerpt(&self) -> Document {
         let mut excerpt = Excerpt::default();
         excerpt.take(self.request, self.command.has_secrets);
         excerpt.document()
     }
 
-    /// The command as the profiler shows it: an update or a deletion of one statement is that
-    /// statement, and inserted documents that came apart from their command are left out.
+    /// The command as the profiler shows it. A single-statement update or delete is reduced to its
+    /// statement, and inserted documents in a document sequence are omitted.
     pub(crate) fn profiled_command(&self) -> Document {
         let request = self.request;
         let (field, defaults) = match self.command.class {
@@ -102,13 +102,13 @@ impl EndedCommand<'_> {
         RawDocument::from_bytes(self.reply).ok()
     }
 
-    /// The cursor that is open after it.
+    /// The cursor id in the reply.
     pub(crate) fn cursor(&self) -> Option<i64> {
         let cursor = self.reply()?.get_document("cursor").ok()?;
         cursor.get_i64("id").ok()
     }
 
-    /// Adds what is known of its plan, what was looked at, written and returned.
+    /// Adds the plan summary and the counts of examined, written and returned documents, if known.
     pub(crate) fn add_counts(&self, about: &mut Document) {
         let control = self.operation.control();
         if let Some(control) = &control
@@ -139,7 +139,7 @@ impl EndedCommand<'_> {
         }
     }
 
-    /// Adds the number of its error, if it failed.
+    /// Adds the error code, if the command failed.
     pub(crate) fn add_error(&self, about: &mut Document) {
         if let Some(failure) = self.failure {
             about.insert("errCode", failure.code.number());
@@ -147,7 +147,7 @@ impl EndedCommand<'_> {
     }
 }
 
-/// What a write did, by MongoDB's names.
+/// Adds the write counts under MongoDB's field names.
 fn add_written(command: &str, reply: &RawDocument, about: &mut Document) {
     let of = |document: &RawDocument, name: &str| match document.get(name) {
         Ok(Some(RawBsonRef::Int32(number))) => u64::try_from(number).unwrap_or(0),
@@ -191,13 +191,13 @@ fn add_written(command: &str, reply: &RawDocument, about: &mut Document) {
     }
 }
 
-/// How long the message is that a reply goes out in, uncompressed.
+/// The uncompressed size of the message that carries `reply`.
 pub(crate) fn message_bytes(reply: &[u8]) -> u64 {
-    // Flags, and the kind of the section.
+    // The flags and the section kind.
     (HEADER_BYTES + 4 + 1 + reply.len()) as u64
 }
 
-/// An int where it fits, as MongoDB does.
+/// An int32 if the count fits, else an int64, as in MongoDB.
 pub(crate) fn number(count: u64) -> Bson {
     match i32::try_from(count) {
         Ok(count) => Bson::Int32(count),

@@ -1,5 +1,5 @@
-//! The beginning of a command, for those who ask what is running or what was slow: its first KiB,
-//! and what of it can be read.
+//! Truncated commands for `currentOp`, the slow operation log and the profiler: the first KiB of a
+//! command, decoded as far as possible.
 
 use bson::Document;
 use bson::raw::RawDocument;
@@ -7,30 +7,30 @@ use document::raw::DocumentWriter;
 
 use crate::request::{Request, bounded_name};
 
-/// What is kept of a command.
+/// Bytes retained of a command.
 pub(crate) const EXCERPT_BYTES_MAX: usize = 1024;
 
-/// The longest command that [`whole_or_excerpt`] gives whole.
+/// The largest command that [`whole_or_excerpt`] returns untruncated.
 pub(crate) const WHOLE_BYTES_MAX: usize = 50_000;
 
-/// Documents and texts begin with their lengths.
+/// Size of the length prefix of BSON documents and strings.
 const LENGTH_BYTES: usize = 4;
 
-/// The beginning of a command: its body, then the documents of its first sequence. Can be used
-/// again and again without allocating.
+/// A prefix of a command: its body, then the documents of its first sequence. Reusable without
+/// allocating.
 #[derive(Debug, Default)]
 pub(crate) struct Excerpt {
     bytes: Vec<u8>,
-    /// How much of that is the body.
+    /// The length of the body within `bytes`.
     body_bytes: usize,
-    /// The name of the sequence, where the rest comes from.
+    /// The name of the sequence that the remaining bytes belong to.
     sequence: String,
     is_whole: bool,
 }
 
 impl Excerpt {
-    /// Takes the beginning of this command in place of what was there.
-    /// Of one that `has_secrets`, only the name is kept.
+    /// Replaces the contents with a prefix of `request`. If it `has_secrets`, only its first field
+    /// is kept.
     pub(crate) fn take(&mut self, request: &Request<'_>, has_secrets: bool) {
         let named;
         let body = match has_secrets {
@@ -58,7 +58,7 @@ impl Excerpt {
         }
     }
 
-    /// Whether all of it fitted in.
+    /// Returns whether all of `bytes` fit.
     fn append(&mut self, bytes: &[u8]) -> bool {
         let left = EXCERPT_BYTES_MAX - self.bytes.len();
         let taken = &bytes[..bytes.len().min(left)];
@@ -67,7 +67,7 @@ impl Excerpt {
         taken.len() == bytes.len()
     }
 
-    /// The command as far as it was taken; `$truncated: true` ends one that went on.
+    /// Decodes the prefix. An incomplete command ends with `$truncated: true`.
     pub(crate) fn document(&self) -> Document {
         let (body, sequence) = self.bytes.split_at(self.body_bytes);
         let mut document = readable(body).0;
@@ -88,8 +88,8 @@ impl Excerpt {
     }
 }
 
-/// A command that is not very long as it came, the statements that came apart from it included, but
-/// not inserted documents; the beginning of any other.
+/// The whole command with its document sequences, except inserted documents. Returns an excerpt if
+/// the command is too large or has secrets.
 pub(crate) fn whole_or_excerpt(request: &Request<'_>, has_secrets: bool) -> Document {
     let whole = match has_secrets {
         true => None,
@@ -123,7 +123,8 @@ fn whole(request: &Request<'_>) -> Option<Document> {
     Some(command)
 }
 
-/// The document at the start of `bytes` as far as it can be read, and how long the whole of it is.
+/// Decodes as much as possible of the document at the start of `bytes`, and returns its full
+/// length.
 fn readable(bytes: &[u8]) -> (Document, usize) {
     let mut mended = Vec::with_capacity(bytes.len() + 64);
     mend(bytes, &mut mended);
@@ -134,8 +135,7 @@ fn readable(bytes: &[u8]) -> (Document, usize) {
     (document.unwrap_or_default(), length.max(1))
 }
 
-/// Copies the document at the start of `input`, which may end anywhere, into `output` as far as it
-/// goes.
+/// Copies the possibly truncated document at the start of `input` to `output`, as valid BSON.
 fn mend(input: &[u8], output: &mut Vec<u8>) {
     let begin = output.len();
     output.extend_from_slice(&[0; LENGTH_BYTES]);
@@ -162,8 +162,8 @@ fn mend(input: &[u8], output: &mut Vec<u8>) {
     output[begin..begin + LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
 }
 
-/// An element whose value is cut: documents, arrays and texts have beginnings; the others are left
-/// out.
+/// Copies an element with a truncated value. Documents, arrays and strings are shortened; other
+/// types are omitted.
 fn mend_value(kind: u8, head: &[u8], value: &[u8], output: &mut Vec<u8>) {
     let Some(beginning) = value.get(LENGTH_BYTES..) else {
         return;
@@ -188,8 +188,7 @@ fn mend_value(kind: u8, head: &[u8], value: &[u8], output: &mut Vec<u8>) {
     }
 }
 
-/// How long a value of this type is, as the bytes at its start say; `None` if they do not reach
-/// that far.
+/// The encoded length of a value of type `kind`; `None` if `value` is too short to determine it.
 fn value_bytes(kind: u8, value: &[u8]) -> Option<usize> {
     let text = || Some(LENGTH_BYTES + number(value)?);
     match kind {

@@ -1,8 +1,9 @@
-//! How long commands took, by collection: what `$collStats` shows as `latencyStats`, `serverStatus`
-//! as `opLatencies`, and `top` by what the commands did.
+//! Command latencies per collection, reported by `$collStats` (`latencyStats`), `serverStatus`
+//! (`opLatencies`) and `top`.
 //!
-//! Every member counts for itself, in memory, since its start; a collection that is dropped through
-//! it begins anew. Costs a command two look-ups and a few additions.
+//! The counts are local to the member, held in memory and start at zero with the process. Dropping
+//! a collection through this member resets its counts. Costs two lookups and a few additions per
+//! command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,15 +17,15 @@ use parking_lot::RwLock;
 use crate::command_entry::{Access, Class, Entry};
 use crate::request::{Request, bounded_name};
 
-/// Collections that are counted one by one: their histograms take 5 MB at most. More than that
-/// share no histogram; they are in the sum only.
+/// Maximum number of collections with their own histograms, which take at most 5 MB. Further
+/// collections count only towards the total.
 const COLLECTIONS_MAX: usize = 4_096;
 
-/// One class a power of two; from 2^11 to 2^21 µs, where most of what matters lies, two.
+/// One bucket per power of two, and two in the most relevant range, 2^11 to 2^21 µs.
 const CLASSES: usize = 51;
 const SPLIT: std::ops::Range<u32> = 11..21;
 
-/// What a command did, as MongoDB sorts them.
+/// MongoDB's latency category of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
@@ -32,8 +33,8 @@ pub(crate) enum Kind {
     Command,
 }
 
-/// What `top` tells apart. Reads and writes are those that would lock a collection of MongoDB's to
-/// read or to write.
+/// The categories of `top`. A command is a read or a write according to the collection lock that
+/// MongoDB would take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Usage {
     Query,
@@ -63,7 +64,7 @@ impl Usage {
     }
 }
 
-/// The fields of a collection in the reply of `top`, and what is added up in each.
+/// The per-collection fields of the `top` reply, and the categories that each one sums.
 const TOP_FIELDS: [(&str, &[Usage]); 9] = {
     use Usage::{GetMore, Insert, OtherCommand, Query, ReadCommand, Remove, Update, WriteCommand};
     [
@@ -91,21 +92,21 @@ const TOP_FIELDS: [(&str, &[Usage]); 9] = {
     ]
 };
 
-/// How many commands there were, and how long they took together.
+/// A command count and the total duration.
 #[derive(Debug, Default)]
 struct Total {
     count: AtomicU64,
     micros: AtomicU64,
 }
 
-/// Times of one kind.
+/// The latency histogram of one kind of operation.
 #[derive(Debug)]
 struct Histogram {
     classes: [AtomicU64; CLASSES],
     micros: AtomicU64,
 }
 
-/// Times of all kinds.
+/// The latency histograms of all kinds.
 #[derive(Debug, Default)]
 pub(crate) struct Histograms {
     reads: Histogram,
@@ -116,7 +117,7 @@ pub(crate) struct Histograms {
     usage: [Total; USAGES],
 }
 
-/// Reads and writes, and the time that they took.
+/// Read and write counts, and their total durations.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub reads: u64,
@@ -127,7 +128,7 @@ pub(crate) struct Totals {
 
 type Collections = BTreeMap<String, BTreeMap<String, Arc<Histograms>>>;
 
-/// The times of this process.
+/// The latency statistics of this process.
 #[derive(Debug, Default)]
 pub(crate) struct Latencies {
     all: Histograms,
@@ -135,7 +136,7 @@ pub(crate) struct Latencies {
 }
 
 impl Latencies {
-    /// Counts a command that has ended; returns what it was counted as.
+    /// Counts a finished command and returns its category.
     pub(crate) fn note(&self, command: &Entry, request: &Request<'_>, elapsed: Duration) -> Kind {
         let kind = match command.class {
             class if class == Class::GetMore || class.reads_documents() => Kind::Read,
@@ -152,7 +153,7 @@ impl Latencies {
             },
         };
         match named.map(bounded_name) {
-            // What comes after these is another collection.
+            // Later commands on this name refer to a new collection.
             Some(collection) if command.name == "drop" => self.forget(request.database, collection),
             Some(collection) => {
                 if let Some(histograms) = self.of_or_new(request.database, collection) {
@@ -167,23 +168,23 @@ impl Latencies {
         kind
     }
 
-    /// Counts a transaction that has ended after so long.
+    /// Counts a finished transaction.
     pub(crate) fn note_transaction(&self, elapsed: Duration) {
         self.all.transactions.add(micros(elapsed));
     }
 
-    /// All commands together.
+    /// The histograms over all commands.
     pub(crate) fn all(&self) -> &Histograms {
         &self.all
     }
 
-    /// Those on one collection.
+    /// The histograms of one collection.
     pub(crate) fn of(&self, database: &str, collection: &str) -> Option<Arc<Histograms>> {
         let collections = self.collections.read();
         collections.get(database)?.get(collection).cloned()
     }
 
-    /// What each collection has had so far.
+    /// The cumulative totals of each collection.
     pub(crate) fn by_collection(&self) -> BTreeMap<String, Totals> {
         let collections = self.collections.read();
         let all = collections.iter().flat_map(|(database, of_database)| {
@@ -193,7 +194,7 @@ impl Latencies {
         all.collect()
     }
 
-    /// Writes what `top` tells of every collection that was used.
+    /// Writes the `top` entry of every collection that was used.
     pub(crate) fn write_top(&self, fields: &mut DocumentWriter) {
         let collections = self.collections.read().clone();
         for (database, of_database) in &collections {
@@ -329,7 +330,7 @@ fn class_of(micros: u64) -> usize {
     (class as usize).min(CLASSES - 1)
 }
 
-/// The shortest time of a class, in microseconds.
+/// The lower bound of a bucket, in microseconds.
 fn least_of(class: usize) -> u64 {
     let (start, end) = (SPLIT.start as usize, SPLIT.end as usize);
     match class {

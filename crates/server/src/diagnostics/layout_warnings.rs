@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use node::{MemberContext, NodeId, NodeStatus, Tags, VOTERS_MAX};
 
-/// The tag whose values are taken to fail together.
+/// The tag that identifies a failure domain.
 const REGION: &str = "region";
 
 /// One sentence for each weakness of the layout.

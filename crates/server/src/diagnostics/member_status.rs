@@ -1,31 +1,30 @@
-//! One member as `cstoreStatus` shows it: written and read as this type, so that a number which is
-//! added stands here once.
+//! One member's status in `cstoreStatus`. The same type is serialized and deserialized, so a new
+//! field is declared only once.
 //!
-//! Members of other versions read what they know. Fields are added, never given another meaning.
+//! Other versions ignore unknown fields, so fields may be added but must never change their
+//! meaning.
 
 use std::collections::BTreeMap;
 
 use bson::{Document, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What a member says of itself, what the membership says of it, and whether it answers.
+/// A member's own report, its membership record, and whether it is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct MemberStatus {
     /// Its id in the membership.
     pub id: u64,
-    /// `leader`, `follower`, `candidate`, `learner`, or `unknown` where it does not answer.
+    /// `leader`, `follower`, `candidate`, `learner`, or `unknown` if it is unreachable.
     pub role: String,
-    /// Whether its vote counts from now on.
+    /// Whether it is a voter in the newest configuration.
     pub voter: bool,
-    /// It votes until the change of the members that is under way is finished, and is no member
-    /// afterwards.
+    /// It votes only until the current membership change completes.
     pub leaving: bool,
     /// It is a permanent non-voting member, as opposed to a learner that waits for promotion.
     pub non_voting: bool,
     /// It is not listed to drivers.
     pub hidden: bool,
-    /// Its tags.
     pub tags: BTreeMap<String, String>,
     /// It has not caught up since it started, and serves no local reads.
     pub recovering: bool,
@@ -34,20 +33,19 @@ pub(crate) struct MemberStatus {
     pub round_trip_ms: Option<f64>,
     /// Its election priority.
     pub priority: u32,
-    /// The newest formats it reads.
+    /// The newest feature level that it supports.
     pub feature_level: u32,
     /// Its `--hold-feature-level`, if its program supports a higher level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_feature_level: Option<u32>,
-    /// Its process.
     pub pid: u32,
     /// The client address it advertises.
     pub listen: String,
     /// The address that other members dial.
     pub peer_listen: String,
-    /// The address of health and metrics.
+    /// The address of its admin port.
     pub admin_listen: String,
-    /// The version of its program.
+    /// The server version.
     pub version: String,
     /// Seconds since its process started.
     pub uptime_s: u64,
@@ -62,11 +60,11 @@ pub(crate) struct MemberStatus {
     pub applied_time: Option<(u32, u32)>,
     /// The last entry that it has on disk.
     pub durable_index: u64,
-    /// When the last write was planned that it has applied, milliseconds since 1970; absent where it
-    /// does not know.
+    /// The planning time of its last applied write, in milliseconds since the Unix epoch; absent if
+    /// unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_ms: Option<i64>,
-    /// Bytes of a snapshot that have come, while one is on its way to it.
+    /// Bytes received so far of an incoming snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,
     /// The snapshots that it is sending or receiving.
@@ -75,28 +73,28 @@ pub(crate) struct MemberStatus {
     /// Bytes by part of the memory budget, with `budget` and `resident`.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub memory: Document,
-    /// Up to where it has archived the log, if it does.
+    /// The last archived log index, if archiving is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archived_index: Option<u64>,
-    /// Why its archive falls behind, or what that lacks.
+    /// Why archiving fails, or which entries the archive lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_error: Option<String>,
-    /// What found no free space, while its disk is full.
+    /// The component that ran out of space, while its disk is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_full: Option<String>,
     /// The members whose checksum of the applied writes differs from its own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checksum_mismatches: Vec<u64>,
-    /// Where its bytes are, as named numbers.
+    /// Its disk usage, as named numbers.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub space: Document,
-    /// Whether it has answered. If not, all that only it could tell is empty or zero.
+    /// Whether it responded. If not, all self-reported fields are empty or zero.
     pub reachable: bool,
-    /// Entries between the newest that any member has and what it has applied.
+    /// The highest last index of any member, minus its applied index.
     pub lag_entries: Option<u64>,
     /// How much older its last applied write is than the newest that any member has applied.
     pub lag_seconds: Option<f64>,
-    /// Why it has not answered.
+    /// Why the status request failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -133,6 +131,6 @@ impl MemberStatus {
         }
     }
 
-    /// The fields that a member cannot say of itself: who asks adds them.
+    /// The fields that the requesting member fills in; a response omits them.
     pub(crate) const OF_THE_ASKER: [&str; 4] = ["reachable", "lag_entries", "lag_seconds", "error"];
 }

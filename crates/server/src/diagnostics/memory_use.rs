@@ -1,11 +1,11 @@
-//! What each part of the memory budget holds at the moment.
+//! Current memory use by component of the memory budget.
 
 use node::MemoryBudget;
 
 use super::Diagnostics;
 
-/// Bytes by part, under the names of [`MemoryBudget::parts`]. What is under way to other members is
-/// not counted.
+/// Bytes by component, named as in [`MemoryBudget::parts`]. Excludes data in flight to other
+/// members.
 pub(crate) fn by_part(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     let metrics = diagnostics.node.metrics();
     let (engine, queues) = (metrics.engine, metrics.queues);
@@ -26,7 +26,7 @@ pub(crate) fn by_part(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     ]
 }
 
-/// The budget, what the process takes of the machine's memory, and what each part holds.
+/// The budget, the resident set size, and the use by component.
 pub(crate) fn report(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     let whole = [
         ("budget", diagnostics.settings.memory.bytes()),
@@ -35,7 +35,7 @@ pub(crate) fn report(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     whole.into_iter().chain(by_part(diagnostics)).collect()
 }
 
-/// What the process takes of the machine's memory; 0 where the system does not say.
+/// The resident set size of the process; 0 if the system does not report it.
 pub(crate) fn resident_bytes() -> u64 {
     platform::process_memory().map_or(0, |memory| memory.resident_bytes)
 }

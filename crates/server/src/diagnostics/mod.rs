@@ -38,7 +38,7 @@ pub(crate) struct Diagnostics {
     pub settings: Settings,
     /// The server log.
     pub log: Arc<ProgramLog>,
-    /// The way into it.
+    /// The handle for writing to the server log.
     pub notices: Notices,
     pub counters: Counters,
     pub operations: operation::Operations,
@@ -48,7 +48,7 @@ pub(crate) struct Diagnostics {
     pub activity: activity::Activity,
     pub elections: elections::Elections,
     pub started: Instant,
-    /// The memory that messages hold.
+    /// Returns the bytes held by wire protocol messages.
     message_bytes: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
@@ -111,7 +111,7 @@ impl Diagnostics {
         }
     }
 
-    /// Counts a command that has ended, and logs or profiles it if it qualifies.
+    /// Counts a finished command, and logs or profiles it if it qualifies.
     pub(crate) fn note(&self, ended: &ended_command::EndedCommand<'_>) {
         let (operation, elapsed) = (ended.operation, ended.elapsed);
         if let Some(transaction) = ended.transaction {
@@ -133,22 +133,20 @@ impl Diagnostics {
         self.activity.note(kind, elapsed);
     }
 
-    /// Connections that are open.
     pub(crate) fn connections_open(&self) -> usize {
         self.counters.connections.load(Ordering::Relaxed)
     }
 }
 
-/// The transactions of this member, in numbers.
+/// This member's transaction counts.
 pub(crate) struct TransactionTotals {
-    /// Begun and not ended.
     pub open: u64,
-    /// Of these, those whose statement or end is under way; the others wait for their clients.
+    /// Open transactions that are running a command; the others wait for their clients.
     pub active: u64,
-    /// The rest counts from the start of the process.
+    /// This and the following fields count from process start.
     pub started: u64,
     pub committed: u64,
-    /// All that were not committed, or not for all that this member knows.
+    /// Transactions that aborted, or whose outcome is unknown to this member.
     pub aborted: u64,
 }
 

@@ -1,6 +1,6 @@
-//! The commands that connections run, as others may see and stop them. A connection runs one at a
-//! time, so each has one place, which is used again: a command costs a lock that is hardly ever
-//! waited for, and a copy of its first KiB.
+//! The registry of running commands, for `currentOp` and `killOp`. A connection runs one command at
+//! a time, so it has one reusable slot. A command costs a rarely contended lock and a copy of its
+//! first KiB.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ use crate::command_entry::{Access, Class, Entry};
 use crate::request::Request;
 use crate::security::{Identity, Login};
 
-/// The place of one connection.
+/// One connection's slot in the registry.
 #[derive(Debug)]
 pub(crate) struct Operation {
     pub connection: i64,
@@ -28,13 +28,13 @@ pub(crate) struct Operation {
     /// `client.application.name` of the handshake.
     pub app_name: Mutex<Option<String>>,
     state: Mutex<State>,
-    /// Serves the commands that open no cursor.
+    /// The control for commands that open no cursor.
     own: Arc<Control>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// `None` between two commands; what else is in here is then that of the last one.
+    /// `None` between commands, when the other fields describe the previous command.
     id: Option<i32>,
     name: &'static str,
     class: Class,
@@ -43,31 +43,31 @@ struct State {
     namespace: String,
     /// Its session; empty if it has none.
     session: Vec<u8>,
-    /// The number of the transaction that it is a part of, or ends.
+    /// The number of the transaction that it belongs to or ends.
     transaction: Option<i64>,
     excerpt: Excerpt,
-    /// What the command heeds; `None` if it has not come to anything that could be stopped.
+    /// The control that interrupts the command; `None` until it starts interruptible work.
     control: Option<Arc<Control>>,
     killed: bool,
     /// The reply is the command's only effect.
     is_read: bool,
     deadline: Option<Instant>,
-    /// Some of its work was told to end before it was done.
+    /// Some of its work was interrupted before completion.
     cut_short: bool,
     progress: Option<Progress>,
 }
 
-/// How far a command has come that knows how much it has to do.
+/// The progress of a command whose total work is known.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Progress {
     pub done: u64,
     pub total: u64,
-    /// The time and `done` of the first report. A command can join work that is under way.
+    /// The time and `done` of the first report, since a command can join work in progress.
     first: (Instant, u64),
 }
 
 impl Progress {
-    /// At the rate since the first report.
+    /// Extrapolated from the rate since the first report.
     pub fn seconds_remaining(&self) -> Option<u128> {
         let (since, before) = self.first;
         let left = u128::from(self.total.saturating_sub(self.done));
@@ -111,7 +111,7 @@ impl Caller for Operation {
 
     fn set_progress(&self, done: u64, total: u64) {
         let progress = &mut self.state.lock().progress;
-        // A count that falls belongs to the next index.
+        // A lower count means that the next index has started.
         let continued = progress.filter(|it| it.done <= done);
         let first = continued.map_or_else(|| (Instant::now(), done), |it| it.first);
         *progress = Some(Progress { done, total, first });
@@ -122,7 +122,7 @@ impl Caller for Operation {
     }
 }
 
-/// A command under way; it has ended when this is dropped.
+/// Marks a command as running until it is dropped.
 pub(crate) struct OperationGuard<'a>(&'a Operation);
 
 impl Drop for OperationGuard<'_> {
@@ -133,16 +133,16 @@ impl Drop for OperationGuard<'_> {
     }
 }
 
-/// What is told of a connection.
+/// The reported state of a connection.
 pub(crate) struct Report {
     pub connection: i64,
     pub peer: SocketAddr,
     pub owner: Option<Arc<Login>>,
-    /// `None`: it waits for its client.
+    /// `None` if the connection is idle.
     pub command: Option<CommandReport>,
 }
 
-/// What is told of a command.
+/// The reported state of a running command.
 pub(crate) struct CommandReport {
     pub id: i32,
     pub name: &'static str,
@@ -157,7 +157,7 @@ pub(crate) struct CommandReport {
     pub plan: Option<PlanSummary>,
     pub progress: Option<Progress>,
     pub killed: bool,
-    /// It waits for others to change something.
+    /// It is waiting for new data, as a tailable cursor does.
     pub waits: bool,
 }
 
@@ -188,7 +188,7 @@ impl Operation {
         }
     }
 
-    /// A command begins.
+    /// Registers the start of a command.
     pub(crate) fn begin(
         &self,
         id: i32,
@@ -217,7 +217,7 @@ impl Operation {
         OperationGuard(self)
     }
 
-    /// The command works under this control from here on.
+    /// Attaches `control` to the running command, and passes on an earlier kill.
     pub(crate) fn runs_under(&self, control: &Arc<Control>) {
         let mut state = self.state.lock();
         if state.killed {
@@ -226,12 +226,12 @@ impl Operation {
         state.control = Some(control.clone());
     }
 
-    /// The control that the command works under, if it has come to one.
+    /// The command's control, if one is attached.
     pub(crate) fn control(&self) -> Option<Arc<Control>> {
         self.state.lock().control.clone()
     }
 
-    /// How long the command has waited for others to change something, as a tail does.
+    /// How long the command has waited for new data, as a tailable cursor does.
     pub(crate) fn waited(&self) -> Duration {
         let state = self.state.lock();
         state
@@ -241,7 +241,8 @@ impl Operation {
             .unwrap_or_default()
     }
 
-    /// The same, or one that ends with the command, within what is left of the command's time.
+    /// The command's control. If it has none, attaches the connection's own, limited to
+    /// `time_left`.
     pub(crate) fn control_within(&self, time_left: Option<Duration>) -> Arc<Control> {
         let mut state = self.state.lock();
         if let Some(control) = &state.control {
@@ -283,7 +284,7 @@ impl Operation {
         }
     }
 
-    /// The transaction whose command is under way, and for how long.
+    /// The transaction of the running command, and the command's elapsed time.
     fn transaction_under_way(&self) -> Option<(TransactionName, Duration)> {
         let state = self.state.lock();
         state.id?;
@@ -291,7 +292,7 @@ impl Operation {
         Some((name, state.began.elapsed()))
     }
 
-    /// Stops the command if it has this number. Returns its transaction, if it is a part of one.
+    /// Interrupts the command if it has this id. Returns its transaction, if it has one.
     fn kill(&self, id: i32) -> Option<TransactionName> {
         let mut state = self.state.lock();
         if state.id != Some(id) {
@@ -308,7 +309,7 @@ impl Operation {
 /// Session and number of a transaction.
 pub(crate) type TransactionName = (Vec<u8>, i64);
 
-/// How many commands are under way, by what they do with data.
+/// Counts of running commands, by type of data access.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ActiveCommands {
     pub readers: usize,
@@ -316,7 +317,7 @@ pub(crate) struct ActiveCommands {
     pub others: usize,
 }
 
-/// All connections' places.
+/// The slots of all connections.
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     places: Mutex<BTreeMap<i64, Arc<Operation>>>,
@@ -324,7 +325,7 @@ pub(crate) struct Operations {
 }
 
 impl Operations {
-    /// A place for a new connection.
+    /// Registers a new connection.
     pub(crate) fn open(
         &self,
         connection: i64,
@@ -336,23 +337,23 @@ impl Operations {
         operation
     }
 
-    /// The connection has ended.
+    /// Unregisters a closed connection.
     pub(crate) fn close(&self, connection: i64) {
         self.places.lock().remove(&connection);
     }
 
-    /// The number of the next command: from 1 on, and from there again after the largest int.
+    /// The next operation id. Starts at 1, and wraps to 1 after `i32::MAX`.
     pub(crate) fn next_id(&self) -> i32 {
         const IDS: u64 = i32::MAX as u64;
         (self.issued.fetch_add(1, Ordering::Relaxed) % IDS) as i32 + 1
     }
 
-    /// What every connection does, in the order in which they came.
+    /// The state of every connection, oldest first.
     pub(crate) fn reports(&self) -> Vec<Report> {
         self.all().iter().map(|place| place.report()).collect()
     }
 
-    /// Commands under way, without those that wait for rows of a change stream.
+    /// Counts the running commands, except those that wait for change stream events.
     pub(crate) fn active(&self) -> ActiveCommands {
         let mut active = ActiveCommands::default();
         for place in self.all() {
@@ -370,7 +371,7 @@ impl Operations {
         active
     }
 
-    /// Whose command has this number; `None` if it is not under way.
+    /// The user who runs the command with this id; `None` if no such command is running.
     pub(crate) fn owner_of(&self, id: i32) -> Option<Option<Arc<Login>>> {
         let places = self.all();
         let place = places
@@ -379,8 +380,8 @@ impl Operations {
         place.map(|place| place.identity.login())
     }
 
-    /// Stops the command of this number, if it is still under way, as soon as it asks. Returns the
-    /// transaction that it is a part of.
+    /// Interrupts the command with this id at its next check, if it is still running. Returns its
+    /// transaction.
     pub(crate) fn kill(&self, id: i32) -> Option<TransactionName> {
         self.all().iter().find_map(|place| place.kill(id))
     }
@@ -400,7 +401,7 @@ impl Operations {
         }
     }
 
-    /// The transactions with a command under way, and for how long that is.
+    /// The transactions that are running a command, with that command's elapsed time.
     pub(crate) fn transactions_under_way(&self) -> HashMap<TransactionName, Duration> {
         let places = self.all();
         let under_way = places.iter().filter_map(|it| it.transaction_under_way());

@@ -1,8 +1,8 @@
-//! The profiler: what the operations of a database did, kept on the member that ran them, in memory
-//! and in a bounded number of bytes, the oldest going first. Clients read it as the database's
-//! collection `system.profile`.
+//! The profiler. Records each database's operations in memory on the member that ran them, up to a
+//! size limit at which the oldest are evicted. Clients read them from the database's
+//! `system.profile` collection.
 //!
-//! While no database is profiled, a command costs a look at one flag.
+//! While no database is profiled, a command costs one atomic load.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,23 +18,23 @@ use super::slow_log::SlowLog;
 use crate::command_entry::Class;
 use crate::failure::{Code, Failure};
 
-/// Bytes of a database's profile, unless it is created with another size; MongoDB's own.
+/// Default size of a database's profile, as in MongoDB.
 const PROFILE_BYTES_USUAL: u64 = 1 << 20;
-/// What the profiles of all databases may take together.
+/// Limit on the total size of all profiles.
 const ALL_PROFILES_BYTES_MAX: u64 = 64 << 20;
 
-/// Which operations of a database are kept.
+/// The profiling level: which operations of a database are recorded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Level {
     #[default]
     Off,
-    /// Slow ones, or those that the filter lets through.
+    /// Slow operations, or those that match the filter.
     Slow,
     All,
 }
 
 impl Level {
-    /// 0, 1 and 2; `None`: not to be changed.
+    /// Converts 0, 1 or 2; `None` for other numbers, which leave the level unchanged.
     pub(crate) fn of(number: i64) -> Option<Level> {
         match number {
             0 => Some(Level::Off),
@@ -53,22 +53,22 @@ impl Level {
     }
 }
 
-/// A filter over what the profile says of an operation. Where there is one it decides, in place of
-/// the time, what counts as slow: for the profile and for the log.
+/// A filter on an operation's profile entry. If set, it replaces the slow operation threshold, for
+/// both the profile and the log.
 #[derive(Debug)]
 pub(crate) struct OperationFilter {
     pub given: RawDocumentBuf,
     pub parsed: Filter,
 }
 
-/// What holds for the operations of a database.
+/// The profiler settings of a database.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rules {
     pub level: Level,
     pub filter: Option<Arc<OperationFilter>>,
 }
 
-/// What is kept of a database.
+/// The recorded operations of a database.
 #[derive(Debug)]
 struct Profile {
     operations: VecDeque<RawDocumentBuf>,
@@ -96,7 +96,7 @@ impl Profile {
     }
 }
 
-/// How much a profile holds.
+/// The size and capacity of a profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ProfileSize {
     pub operations: u64,
@@ -113,13 +113,13 @@ struct Database {
 /// The profiles of this member.
 #[derive(Debug, Default)]
 pub(crate) struct Profiler {
-    /// Some database has rules.
+    /// Whether any database has a profiling level or a filter.
     has_rules: AtomicBool,
     databases: Mutex<BTreeMap<String, Database>>,
 }
 
 impl Profiler {
-    /// The rules of a command's database; `None` where nobody has made any.
+    /// The settings of the command's database; `None` if it has the defaults.
     pub(crate) fn rules_of(&self, ended: &EndedCommand<'_>) -> Option<Rules> {
         if !self.has_rules.load(Ordering::Relaxed) {
             return None;
@@ -134,7 +134,7 @@ impl Profiler {
         known.map(|known| known.rules.clone()).unwrap_or_default()
     }
 
-    /// Sets the rules of a database. It has a profile from the moment on at which it is profiled.
+    /// Changes the settings of a database. Enabling profiling creates its profile.
     pub(crate) fn set_rules(&self, database: &str, rules: Rules) -> Result<(), Failure> {
         let mut databases = self.databases.lock();
         let has_profile = databases
@@ -150,7 +150,7 @@ impl Profiler {
         Ok(())
     }
 
-    /// Makes the profile of a database, which has none, with a size of its own.
+    /// Creates a database's profile, optionally with a custom size. Fails if it already exists.
     pub(crate) fn create(&self, database: &str, bytes_max: Option<u64>) -> Result<(), Failure> {
         let mut databases = self.databases.lock();
         let known = databases.get(database);
@@ -166,7 +166,7 @@ impl Profiler {
         make_profile(&mut databases, database, bytes_max)
     }
 
-    /// Drops the profile of a database; whether there was one.
+    /// Drops the profile of a database, and returns whether it existed.
     pub(crate) fn drop_profile(&self, database: &str) -> Result<bool, Failure> {
         let mut databases = self.databases.lock();
         let Some(known) = databases.get_mut(database) else {
@@ -181,7 +181,7 @@ impl Profiler {
         Ok(known.profile.take().is_some())
     }
 
-    /// The database was dropped: what was kept of it goes, its rules stay.
+    /// Discards the recorded operations of a dropped database, but keeps its settings.
     pub(crate) fn empty_profile(&self, database: &str) {
         if let Some(known) = self.databases.lock().get_mut(database) {
             let profile = known.profile.take();
@@ -201,7 +201,7 @@ impl Profiler {
         })
     }
 
-    /// What is kept of a database, the oldest first.
+    /// The recorded operations of a database, oldest first.
     pub(crate) fn operations(&self, database: &str) -> Vec<RawDocumentBuf> {
         let databases = self.databases.lock();
         let profile = databases
@@ -212,7 +212,7 @@ impl Profiler {
         })
     }
 
-    /// Keeps a command, and writes a line to the log, as the rules of its database say.
+    /// Profiles and logs a command according to its database's settings.
     pub(crate) fn note(&self, ended: &EndedCommand<'_>, rules: &Rules, log: &SlowLog) {
         let mut described = None;
         let is_chosen = match &rules.filter {
@@ -235,7 +235,7 @@ impl Profiler {
         if !is_wanted || !ended.is_about_data() {
             return;
         }
-        // What has no raw form has come from no client.
+        // Encoding cannot fail for data that a client sent as BSON.
         let Ok(operation) = described.unwrap_or_else(|| describe(ended)) else {
             return;
         };
@@ -280,7 +280,7 @@ fn make_profile(
     Ok(())
 }
 
-/// The document of an operation.
+/// Builds the profile entry of an operation.
 fn describe(ended: &EndedCommand<'_>) -> Result<RawDocumentBuf, bson::error::Error> {
     let operation = ended.operation;
     let op = match ended.command.class {
@@ -318,7 +318,7 @@ fn describe(ended: &EndedCommand<'_>) -> Result<RawDocumentBuf, bson::error::Err
     RawDocumentBuf::try_from(&about)
 }
 
-/// Adds the cursor, and to its later batches the command that opened it.
+/// Adds the cursor fields and, for a `getMore`, the originating command.
 fn add_cursor(ended: &EndedCommand<'_>, command: Document, about: &mut Document) {
     let is_later = ended.command.class == Class::GetMore;
     let opened = ended.cursor();

@@ -1,9 +1,9 @@
-//! The log of slow operations: one line of JSON for each command that took longer than the
-//! threshold, in the shape of MongoDB's "Slow query" lines; and one for each transaction that was
-//! open for longer, however short its commands were, in the shape of its "transaction" lines.
+//! The slow operation log. Writes one JSON line for each command that exceeds the threshold, in the
+//! format of MongoDB's "Slow query" lines, and one for each transaction that stays open longer than
+//! the threshold, in the format of its "transaction" lines.
 //!
-//! Costs a command that is not slow two readings of the clock. What a line tells of plan and counts
-//! was left in the command's [`database::cursors::Control`]; what is not known is left out.
+//! A fast command costs two clock reads. The plan and the counts come from the command's
+//! [`database::cursors::Control`]; unknown fields are omitted.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -21,20 +21,20 @@ use super::ended_command::{EndedCommand, message_bytes, number};
 use super::operation::Operations;
 use crate::program_log::ProgramLog;
 
-/// Lines a second at most: when everything is slow, writing about it must not make it slower.
+/// Rate limit, so that logging does not add load when every operation is slow.
 const LINES_PER_SECOND_MAX: u32 = 100;
 
-/// Which operations are told of, and where to.
+/// The threshold, sample rate and destination of the slow operation log.
 pub(crate) struct SlowLog {
     slow_ms: AtomicI32,
-    /// The bits of a number from 0 to 1: the share of slow operations that is told of.
+    /// The bits of an `f64` from 0 to 1: the fraction of slow operations that is logged.
     sample_rate: AtomicU64,
     log: Arc<ProgramLog>,
     pub latest: LatestSlow,
     written: Mutex<LineLimit>,
 }
 
-/// What was written in the current second, and left out since the last line.
+/// Counts the lines written in the current second, and those suppressed since the last line.
 #[derive(Default)]
 struct LineLimit {
     second: i64,
@@ -43,7 +43,7 @@ struct LineLimit {
 }
 
 impl LineLimit {
-    /// Whether a line may be written now; if so, how many were left out before it.
+    /// Returns the number of suppressed lines if a line may be written now, else `None`.
     fn admit(&mut self, now_ms: i64) -> Option<i64> {
         let second = now_ms / 1_000;
         if second != self.second {
@@ -74,7 +74,7 @@ impl SlowLog {
         self.slow_ms.load(Ordering::Relaxed)
     }
 
-    /// A negative threshold tells of everything.
+    /// A negative threshold logs every operation.
     pub(crate) fn set_slow_ms(&self, slow_ms: i32) {
         self.slow_ms.store(slow_ms, Ordering::Relaxed);
     }
@@ -87,9 +87,9 @@ impl SlowLog {
         self.sample_rate.store(rate.to_bits(), Ordering::Relaxed);
     }
 
-    /// Whether an operation that took so long is slow, and drawn among those.
+    /// Whether an operation of this duration is slow and is selected by sampling.
     pub(crate) fn is_chosen(&self, elapsed: Duration) -> bool {
-        // Compared as they are measured: 100.2 ms are longer than 100 ms.
+        // Not rounded: 100.2 ms exceeds a threshold of 100 ms.
         let slow = match u64::try_from(self.slow_ms()) {
             Ok(slow_ms) => elapsed > Duration::from_millis(slow_ms),
             Err(_) => true,
@@ -110,14 +110,14 @@ impl SlowLog {
         rate >= 1.0 || drawn() < rate
     }
 
-    /// Writes a line of a command if it is chosen, or the log tells of all.
+    /// Logs a command if it is selected, or if the log level is debug.
     pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
         if self.tells_of(Part::Command, is_chosen) {
             self.write(|| line(ended));
         }
     }
 
-    /// Writes a line if the transaction, which has ended, was open for long.
+    /// Logs a finished transaction if it was open longer than the threshold.
     pub(crate) fn note_transaction(
         &self,
         transaction: &SessionTransaction,
@@ -181,7 +181,7 @@ fn transaction_line(
         Outcome::Unknown => "unknown",
     };
     let progress = &transaction.progress;
-    // The command that ends it is still under way.
+    // The command that ends the transaction is still running.
     let under_way = operations.transactions_under_way();
     let last = under_way.get(&transaction.name()).copied();
     let times = progress.times(open, last.unwrap_or_default());

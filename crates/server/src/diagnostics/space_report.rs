@@ -1,28 +1,28 @@
-//! Where a member's bytes are, as named numbers: what travels between members, and what
-//! `cstoreStatus` and `/metrics` show.
+//! A member's disk usage as named numbers, exchanged between members and reported by `cstoreStatus`
+//! and `/metrics`.
 //!
-//! Names are added, never given another meaning: members of other versions read what they know.
+//! Other versions ignore unknown names, so names may be added but must never change their meaning.
 
 use node::Space;
 
 use super::Diagnostics;
 
-/// A number with what it means.
+/// A named value with its help text.
 pub(crate) struct Gauge {
     pub name: &'static str,
     pub help: &'static str,
     pub value: u64,
 }
 
-/// All of this member's. Lists its directory: not to be called where nothing may wait.
+/// All numbers of this member. Blocks while it lists the data directory.
 pub(crate) fn of_member(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     let files = files(diagnostics).into_iter();
     let files = files.map(|number| (number.name, number.value));
     files.chain(running(diagnostics)).collect()
 }
 
-/// Of log and engine, with what was written since the process started; `/metrics` has more of it
-/// under names of its own.
+/// WAL and engine statistics, including the bytes written since process start. `/metrics` has more
+/// of these, under its own names.
 fn running(diagnostics: &Diagnostics) -> [(&'static str, u64); 7] {
     let metrics = diagnostics.node.metrics();
     let (log, engine) = (metrics.log, metrics.engine);
@@ -40,8 +40,7 @@ fn running(diagnostics: &Diagnostics) -> [(&'static str, u64); 7] {
     ]
 }
 
-/// This member's files, the free disk space, and what is kept for readers. Lists the directory: not
-/// to be called where nothing may wait.
+/// File sizes, free disk space and pinned snapshots. Blocks while it lists the data directory.
 pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
     let space = diagnostics.node.space();
     let mut numbers = of_space(&space);
@@ -50,7 +49,7 @@ pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
         "Size of the spill files of sorts and groups.",
         diagnostics.database.spill.used_bytes(),
     ));
-    // The log may be a link to another disk.
+    // The WAL directory may be a symlink to another disk.
     let log = diagnostics.settings.data_dir.join("wal");
     if let Ok(file_system) = platform::file_system_space(&log) {
         numbers.push(gauge(
@@ -59,7 +58,7 @@ pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
             file_system.available_bytes,
         ));
     }
-    // A file system that does not say is not shown as having nothing.
+    // If the file system reports no size, omit the gauges rather than report zero.
     if let Ok(file_system) = platform::file_system_space(&diagnostics.settings.data_dir) {
         numbers.push(gauge(
             "disk_bytes",

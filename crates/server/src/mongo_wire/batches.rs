@@ -16,28 +16,28 @@ use crate::limits::FIRST_BATCH_DOCUMENTS_DEFAULT;
 use crate::request::{Request, unknown_field};
 use crate::security::Ownership;
 
-/// Room for a small document and what stands around it.
+/// Initial buffer capacity: enough for a small document and the rest of the reply.
 const FIRST_BATCH_BYTES_USUAL: usize = 1_024;
 /// Parsing and planning have no checkpoints, and take time in proportion to the command.
 const QUICKLY_PARSED_BYTES_MAX: usize = 4 << 10;
 
-/// How a read wants its rows.
+/// The cursor options of a read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Shape {
     /// Rows in the first batch; 0 opens the cursor without reading.
     pub batch_size: Option<u64>,
-    /// Rows in all.
+    /// Total number of rows.
     pub limit: Option<u64>,
     /// Close the cursor after the first batch.
     pub single_batch: bool,
     pub no_timeout: bool,
-    /// Whether other tasks should be moved off this thread meanwhile.
+    /// Whether the read may block its thread long enough that other tasks should be moved off it.
     pub may_be_long: bool,
-    /// The time a snapshot read shows.
+    /// The cluster time of a snapshot read.
     pub at_cluster_time: Option<Timestamp>,
 }
 
-/// Runs a read and answers with its first batch.
+/// Runs a read and replies with its first batch.
 pub(crate) fn first(
     invocation: &Invocation<'_>,
     shape: Shape,
@@ -49,7 +49,7 @@ pub(crate) fn first(
     })
 }
 
-/// Answers with the changes that are there already; the others come with later batches.
+/// Replies with the change events that are already available; later ones arrive with `getMore`.
 pub(crate) fn first_changes(
     invocation: &Invocation<'_>,
     stream: ChangeStream,
@@ -112,7 +112,7 @@ pub(crate) fn first_of(
         }
         let id = if more && !shape.single_batch {
             cursor.control.limit(None);
-            // Of one that waits for rows, each batch has its own time.
+            // A tailable cursor has a separate time limit for each batch.
             cursor.time_left = match cursor.is_tail() {
                 true => None,
                 false => invocation.context.remaining(),
@@ -162,10 +162,10 @@ fn cursor_limit(is_retryable: bool) -> Failure {
     }
 }
 
-/// How long a cursor that waits for rows does so when the client does not say it.
+/// How long an `awaitData` cursor waits for rows if `getMore` has no `maxTimeMS`.
 const AWAIT_DEFAULT: Duration = Duration::from_secs(1);
 
-/// The next batch of a cursor. One of changes waits until there are some.
+/// Returns the next batch of a cursor. An `awaitData` cursor first waits for rows.
 pub(crate) async fn next(
     invocation: &Invocation<'_>,
     id: i64,
@@ -270,10 +270,10 @@ pub(crate) async fn next(
     })
 }
 
-/// `maxTimeMS` of a `getMore` that waits says how long.
+/// The wait time of a `getMore` on an `awaitData` cursor, from its `maxTimeMS`.
 fn await_time(invocation: &Invocation<'_>) -> Duration {
     let request = &invocation.request;
-    // Zero means no limit for other commands, so it is not among the options.
+    // The parsed options omit zero, which means no limit for other commands.
     let zero = request.body.get("maxTimeMS").ok().flatten();
     let zero = zero.filter(|it| !values::is_absent(*it)).map(|_| 0);
     let given = request.options.await_ms.or(zero);
@@ -281,7 +281,7 @@ fn await_time(invocation: &Invocation<'_>) -> Duration {
     invocation.session.await_time(requested)
 }
 
-/// Answers with documents that are at hand, in batches as the command's `cursor.batchSize` asks.
+/// Opens a cursor over in-memory documents, with the command's `cursor.batchSize`.
 pub(crate) fn of_documents(
     invocation: &Invocation<'_>,
     collection: &str,
@@ -295,7 +295,7 @@ pub(crate) fn of_documents(
     )
 }
 
-/// The same in batches of a size.
+/// Opens a cursor over in-memory documents, with an explicit batch size.
 pub(crate) fn of_documents_by(
     invocation: &Invocation<'_>,
     collection: &str,
@@ -316,7 +316,7 @@ pub(crate) fn of_documents_by(
     })
 }
 
-/// `cursor: {batchSize: n}`, when the command has one.
+/// The command's `cursor.batchSize`, if present.
 pub(crate) fn batch_size(request: &Request<'_>) -> Result<Option<u64>, Failure> {
     let Some(cursor) = request.document("cursor")? else {
         return Ok(None);
@@ -332,7 +332,7 @@ pub(crate) fn batch_size(request: &Request<'_>) -> Result<Option<u64>, Failure> 
     Ok(size)
 }
 
-/// Runs a query here; other tasks of this thread move elsewhere once it turns out to be long.
+/// Runs a query on this thread, and moves the thread's other tasks away if it takes long.
 pub(crate) fn query<T>(invocation: &Invocation<'_>, work: impl FnOnce() -> T) -> T {
     if invocation.request.body.as_bytes().len() > QUICKLY_PARSED_BYTES_MAX {
         return long(true, work);
@@ -340,7 +340,7 @@ pub(crate) fn query<T>(invocation: &Invocation<'_>, work: impl FnOnce() -> T) ->
     invocation.server.database.runtime.query(work)
 }
 
-/// Runs work here; when it may be long, other tasks of this thread move elsewhere first.
+/// Runs `work` on this thread. If it `may_be_long`, first moves the thread's other tasks away.
 pub(crate) fn long<T>(may_be_long: bool, work: impl FnOnce() -> T) -> T {
     if may_be_long {
         tokio::task::block_in_place(work)

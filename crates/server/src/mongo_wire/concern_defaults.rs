@@ -1,8 +1,8 @@
-//! The read concern and the write concern of commands that name none, for the whole cluster: one
-//! document of `config.settings`, where MongoDB has it, too.
+//! The cluster-wide default read and write concerns. As in MongoDB, they are stored in one document
+//! of `config.settings`.
 //!
-//! Each member keeps what it has read there, and reads it again once that collection has changed. A
-//! command costs a comparison of two numbers.
+//! Each member caches the document, and reloads it when that collection changes. A command costs
+//! one integer comparison.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,7 +22,7 @@ use crate::request::{Request, write_concern, write_w};
 /// The `_id` of the document.
 pub(crate) const ID: &str = "ReadWriteConcernDefaults";
 
-/// What was set.
+/// The configured defaults.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Concerns {
     pub read: Option<ReadLevel>,
@@ -30,14 +30,14 @@ pub(crate) struct Concerns {
     pub updated: Option<(Timestamp, bson::DateTime)>,
 }
 
-/// A write concern, and how it was given.
+/// A default write concern, with its `j` option as given.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct DefaultWriteConcern {
     pub meant: WriteConcern,
     pub journaled: Option<bool>,
 }
 
-/// The words of read levels that can be defaults.
+/// The name of a read concern level.
 pub(crate) fn level_name(level: ReadLevel) -> &'static str {
     match level {
         ReadLevel::Available => "available",
@@ -49,8 +49,7 @@ pub(crate) fn level_name(level: ReadLevel) -> &'static str {
 }
 
 impl Concerns {
-    /// What stands in a state. What somebody has written there that makes no sense counts for
-    /// nothing.
+    /// Reads the defaults from `snapshot`. Invalid fields in the document are ignored.
     fn read(snapshot: &Snapshot) -> Result<Concerns, Failure> {
         let Some(collection) = snapshot.collection(&Namespace::settings()) else {
             return Ok(Concerns::default());
@@ -88,7 +87,7 @@ impl Concerns {
         }
     }
 
-    /// The document that holds them.
+    /// Encodes the defaults as the `config.settings` document.
     pub(crate) fn to_document(&self) -> Result<RawDocumentBuf, Failure> {
         let mut fields = DocumentWriter::new();
         fields.string("_id", ID);
@@ -102,7 +101,7 @@ impl Concerns {
         Ok(fields.finish())
     }
 
-    /// When they were set.
+    /// Writes the time of the last update, if there was one.
     pub(crate) fn write_update(&self, fields: &mut DocumentWriter) {
         if let Some((time, date)) = self.updated {
             fields.timestamp("updateOpTime", time);
@@ -132,14 +131,14 @@ impl DefaultWriteConcern {
     }
 }
 
-/// What this member has read of them.
+/// This member's cache of the defaults.
 #[derive(Debug)]
 pub(crate) struct ConcernDefaults {
-    /// The log index of the last change that was read.
+    /// The log index of the last change to `config.settings` that the cache reflects.
     read_since: AtomicU64,
-    /// Anything is set.
+    /// Whether any default is set.
     is_set: AtomicBool,
-    /// With the time at which it was read.
+    /// The defaults, and the wall time at which they were loaded.
     known: Mutex<(Arc<Concerns>, i64)>,
 }
 
@@ -152,7 +151,7 @@ impl ConcernDefaults {
         }
     }
 
-    /// What is set, and since when this member knows it.
+    /// The current defaults, and the wall time at which this member loaded them.
     pub(crate) fn current(&self, node: &Node) -> Result<(Arc<Concerns>, i64), Failure> {
         self.refresh(node)?;
         Ok(self.known.lock().clone())
@@ -175,8 +174,8 @@ impl ConcernDefaults {
         Ok(())
     }
 
-    /// Gives a command what it does not name itself. Parts of transactions have what their
-    /// transaction has, and watching changes has a level of its own.
+    /// Applies the defaults to a command that specifies no concern. Statements of a transaction use
+    /// the transaction's concerns, and change streams have their own read level.
     pub(crate) fn apply(
         &self,
         node: &Node,
@@ -184,7 +183,7 @@ impl ConcernDefaults {
         reads_changes: bool,
         request: &mut Request<'_>,
     ) -> Result<(), Failure> {
-        // Other commands know no read concern, or read what is not up to the client.
+        // Other commands have no read concern, or one that the client cannot choose.
         let reads = command.class.reads_documents();
         // A pipeline may write.
         let writes = command.access == Access::Write || command.writes_if.is_some();

@@ -32,7 +32,7 @@ pub(super) async fn run(
     command.start(invocation).await
 }
 
-/// Closes a cursor whose id the client does not get, also when the time limit ends the wait.
+/// Closes a cursor whose id is never sent to the client, including on a timeout during the wait.
 struct UnsentCursor<'a> {
     database: &'a Database,
     id: Option<i64>,

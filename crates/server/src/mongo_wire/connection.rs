@@ -1,9 +1,8 @@
-//! One client connection: reads messages, runs their commands one after the other, writes the
-//! replies.
+//! One client connection: reads messages, runs their commands sequentially, and writes the replies.
 //!
-//! Promises: replies come in request order; replies to requests that were read together go out in
-//! one write; a malformed frame closes the connection and affects no other. A client that does not
-//! read is not read from. [`super::message_io`] bounds the buffers.
+//! Replies are sent in request order, and replies to requests that were read together share one
+//! write. A malformed frame closes only this connection. The server stops reading from a client
+//! that does not read its replies. [`super::message_io`] bounds the buffers.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -30,7 +29,7 @@ use crate::diagnostics::Counters;
 use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
 
-/// For whoever looks into connections; costs a look at the level where nobody does.
+/// Logs a connection event at debug level. Builds the message only if that level is enabled.
 fn tell(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
     let levels = server.diagnostics.log.levels();
     if levels.lets_through(Part::Network, Severity::Debug) {
@@ -43,10 +42,9 @@ fn tell(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
     }
 }
 
-/// Serves one client until either side ends it.
+/// Serves one client until either side closes the connection.
 pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: SocketAddr, id: i64) {
-    // Without it a reply would wait for the client's acknowledgement; a socket that refuses is just
-    // slower.
+    // Nagle's algorithm would delay replies. Failing to disable it only costs latency.
     let _ = stream.set_nodelay(true);
     let keep_alive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(120));
     let _ = socket2::SockRef::from(stream).set_tcp_keepalive(&keep_alive);
@@ -116,7 +114,8 @@ struct Connection<'s> {
     io: MessageIo<'s>,
     session: Session,
     next_request_id: i32,
-    /// The reply that the next one follows on, in place of the request.
+    /// The `responseTo` of the next exhaust reply: the previous reply's id instead of the
+    /// request's.
     answered: Option<i32>,
 }
 
@@ -221,8 +220,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Writes the batch at hand and runs its `getMore` for the next one, which answers that batch.
-    /// A client that has had enough closes the connection; nobody could ask for this cursor then.
+    /// Sends the pending batch of an exhaust cursor, and reruns its `getMore`. A client cancels by
+    /// closing the connection, so the cursor is closed if the send fails.
     async fn repeat(&mut self, message: &Incoming, cursor: i64) -> Result<NextStep, Ending> {
         if let Err(ending) = self.io.flush().await {
             self.server.database.cursors.close(cursor);
@@ -262,7 +261,7 @@ impl Connection<'_> {
     }
 
     /// Streams `hello` replies, one per topology change and at least one per interval, until the
-    /// client sends something or leaves.
+    /// client sends data or disconnects.
     async fn stream_hello(&mut self, mut watch: Watch) -> Result<(), Ending> {
         // The reply that opened the stream is the last one queued.
         let mut response_to = self.next_request_id - 1;

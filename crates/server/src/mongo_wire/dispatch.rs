@@ -1,5 +1,5 @@
-//! From a parsed message to a finished reply: checks, lookup, the command itself, and what every
-//! reply carries (`ok`, labels, `topologyVersion`, cluster time).
+//! Command dispatch: validates a parsed message, looks up and runs its command, and adds the common
+//! reply fields (`ok`, labels, `topologyVersion`, cluster time).
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -39,9 +39,9 @@ pub(crate) enum NextStep {
     Continue,
     /// Close without a reply.
     Close,
-    /// Go on sending replies to this `hello`.
+    /// Keep streaming replies to this `hello`.
     Stream(Watch),
-    /// Run the same `getMore` again: the client asked for all batches of this cursor at once.
+    /// Run the same `getMore` again, for an exhaust cursor.
     Repeat(i64),
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Reply {
     pub body: Vec<u8>,
     pub then: NextStep,
     pub may_compress: bool,
-    /// Room taken for a large body.
+    /// The memory reserved for a large body.
     pub reservation: Option<Reservation>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) async fn message(
     contained(server, message.body, running).await
 }
 
-/// The reply, also where the work for it panics.
+/// Awaits the reply, and converts a panic into an error reply.
 pub(super) async fn contained(
     server: &Server,
     body: &[u8],
@@ -94,8 +94,8 @@ async fn checked_message(server: &Arc<Server>, session: &Session, message: &Mess
     }
 }
 
-/// Runs the opening handshake, and the question for the version that old drivers follow it with;
-/// anything else that comes this way is refused.
+/// Runs an OP_QUERY command. Only the handshake and `buildInfo`, which old drivers send after it,
+/// are accepted.
 pub(crate) async fn opening_query(
     server: &Arc<Server>,
     session: &Session,
@@ -145,7 +145,7 @@ fn check_documents(message: &Message<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the reply's envelope depends on.
+/// The properties of a request that determine the common reply fields.
 #[derive(Default)]
 struct Context {
     /// A write under a `txnNumber`.
@@ -161,7 +161,7 @@ struct Context {
     written: Option<u64>,
 }
 
-/// What a command is to a transaction.
+/// A command's role in a transaction.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 enum Part {
     #[default]
@@ -194,7 +194,7 @@ impl Context {
 
 async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> Reply {
     let began = Instant::now();
-    // What the client calls his session may be another's as well.
+    // Different users may send the same session id, so it is scoped to the user below.
     let own_session;
     let mut request = request;
     let command = match commands::named(request.name) {
@@ -288,7 +288,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         }
     };
     let outcome = match outcome {
-        // A filter that could not go on says no.
+        // An interrupted filter evaluates to false, so the result may be incomplete.
         Ok(answer) if command.access != Access::Write && !answer.wrote => {
             match session.operation.is_cut_short() {
                 true => Err(Failure::interrupted()),
@@ -324,12 +324,12 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     if let Err(failure) = &outcome
         && failure.code.is_not_primary()
     {
-        // Who looks for the successor at once had better find one.
+        // Delay the error until a leader is known, because the driver looks for one immediately.
         server.database.topology.await_leader().await;
     }
     let concern = match &outcome {
         _ if cut.close => None,
-        // Nothing of it lasts before the end.
+        // A statement is not durable before the commit, so it has no write concern to wait for.
         _ if part == Part::Statement => injected.write_concern_error,
         Ok(answer) if command.access == Access::Write || answer.wrote => {
             match injected.write_concern_error {
@@ -338,7 +338,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
             }
         }
         Ok(_) => injected.write_concern_error,
-        // Refused by what is stored: that has to be as widely known as a success would.
+        // The error depends on replicated state, so it must satisfy the write concern too.
         Err(failure)
             if invocation.context.write.has_proposed() && !failure.code.is_state_change() =>
         {
@@ -379,7 +379,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     }
 }
 
-/// The transaction that a statement is a part of, begun within the statement's time.
+/// Starts or joins the statement's transaction, within the statement's time limit.
 async fn enter_transaction(
     invocation: &Invocation<'_>,
 ) -> Result<Arc<SessionTransaction>, Failure> {
@@ -392,7 +392,7 @@ async fn enter_transaction(
     }
 }
 
-/// What a fail point answers in place of the command.
+/// The reply that a fail point substitutes for the command, if any.
 fn injected_reply(server: &Server, injected: &FailPointEffect, context: &Context) -> Option<Reply> {
     if injected.close {
         return Some(closing(server, context));
@@ -401,7 +401,7 @@ fn injected_reply(server: &Server, injected: &FailPointEffect, context: &Context
     Some(failed(server, failure, context))
 }
 
-/// No reply: the connection is closed.
+/// Closes the connection without a reply.
 fn closing(server: &Server, context: &Context) -> Reply {
     Reply {
         then: NextStep::Close,
@@ -431,8 +431,8 @@ async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Resul
     }
 }
 
-/// The same work, which learns of a kill and of the end of its time also in the middle of one
-/// evaluation.
+/// Polls a command under its memory account and interruption scope, so that a kill or a timeout
+/// takes effect even in the middle of an evaluation.
 async fn for_client(
     operation: &Arc<Operation>,
     mut memory: OperationMemory,
@@ -484,14 +484,14 @@ fn count(server: &Server, command: &Command) {
     let counter = match command.class {
         Class::Query => &counters.queries,
         Class::GetMore => &counters.get_mores,
-        // They count their statements themselves.
+        // Write commands count their own statements.
         class if class.writes_documents() => return,
         _ => &counters.commands,
     };
     Counters::add(counter, 1);
 }
 
-/// The write stands, but not as widely as was asked for.
+/// Adds the `writeConcernError` and its labels. The write itself has been applied.
 fn write_concern_error(fields: &mut DocumentWriter, error: &WriteConcernError, context: &Context) {
     error.write_to(fields);
     match &error.labels {
@@ -544,7 +544,7 @@ fn failed_with(
         server.write_topology_version(&mut fields, &view);
     }
     let reply = finish(server, fields, context);
-    // Who waits for no reply learns in no other way that this member does not take writes.
+    // An unacknowledged write has no reply, so only a disconnect can signal the state change.
     match context.is_silent && failure.code.is_state_change() {
         true => Reply {
             then: NextStep::Close,
@@ -558,10 +558,10 @@ fn computed_labels(failure: &Failure, context: &Context) -> Vec<&'static str> {
     let mut labels = failure.labels.clone();
     if context.part != Part::None && transactions::is_transient(failure, context.part == Part::End)
     {
-        // The whole transaction is what can be run again.
+        // Only the whole transaction can be retried.
         return vec![TRANSIENT_TRANSACTION];
     }
-    // `failCommand` leaves this label to those who set it.
+    // With `failCommand`, the test must specify this label itself.
     if context.reads_changes && failure.code.is_resumable() && failure.injected.is_none() {
         labels.push(RESUMABLE_CHANGE_STREAM);
     }
@@ -580,7 +580,7 @@ fn computed_labels(failure: &Failure, context: &Context) -> Vec<&'static str> {
     labels
 }
 
-/// A later reply of a streaming `hello`, or what a fail point answers in its place.
+/// The next reply of a streaming `hello`, or a fail point's substitute for it.
 pub(crate) async fn next_handshake(
     server: &Arc<Server>,
     session: &Session,
@@ -630,7 +630,7 @@ fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Rep
     }
 }
 
-/// The name of the command in a message's body and what it is about.
+/// The command name and target in a message body, for the log.
 pub(super) fn name_of(body: &[u8]) -> String {
     let command = RawDocument::from_bytes(body).ok().and_then(|body| {
         let (name, target) = body.into_iter().next()?.ok()?;
@@ -650,7 +650,7 @@ pub(super) fn name_of(body: &[u8]) -> String {
     command.unwrap_or_else(|| "a message without a command".to_owned())
 }
 
-/// Whether an `aggregate` opens a stream.
+/// Whether an `aggregate` opens a change stream.
 fn is_change_stream(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
     let first = stages.and_then(|stages| stages.first()?.iter().next());

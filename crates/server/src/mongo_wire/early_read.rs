@@ -12,7 +12,7 @@ pub(crate) struct EarlyRead(Mutex<State>);
 
 #[derive(Default)]
 enum State {
-    /// Nothing would wait for the confirmation.
+    /// No caller would wait for the confirmation.
     #[default]
     Forbidden,
     Allowed,
@@ -25,7 +25,7 @@ impl EarlyRead {
         *self.0.lock() = State::Allowed;
     }
 
-    /// A snapshot that is confirmed afterwards. The command must be free to run twice.
+    /// Takes a snapshot that is confirmed afterwards. The command must be safe to run twice.
     pub(super) fn snapshot(&self, context: &OperationContext<'_>) -> Option<Snapshot> {
         let mut state = self.0.lock();
         if !matches!(*state, State::Allowed) {

@@ -1,4 +1,4 @@
-//! Encrypted client connections: who gets one, and what then stands between socket and messages.
+//! TLS for client connections: negotiation, and encryption between the socket and the messages.
 //!
 //! The first bytes distinguish TLS from plaintext. A rejected TLS client gets an alert, and the
 //! reason is logged.
@@ -17,29 +17,29 @@ use wire_protocol::frame::{HEADER_BYTES, Header};
 
 use crate::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 
-/// Refusals are told this often at most: anybody can cause them.
+/// Rate limit on logging rejected connections, because any client can cause them.
 const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
 
-/// What encryption says of a client.
+/// A client's TLS identity.
 #[derive(Debug)]
 pub(crate) struct TlsClient {
-    /// Whose certificate it has shown, as RFC 2253 writes it; the CA file vouches for it. `None`: it
-    /// showed none.
+    /// The RFC 2253 subject of its certificate, verified against the CA file. `None` if it
+    /// presented no certificate.
     pub certificate_subject: Option<tls::Subject>,
 }
 
-/// What client and member have agreed on.
+/// The result of a TLS handshake.
 pub(crate) struct Agreed {
     pub encrypted: Encrypted,
     pub client: TlsClient,
 }
 
-/// Turns what is on the wire into what is said, and back.
+/// Encrypts and decrypts the bytes of one connection.
 pub(crate) struct Encrypted(Mutex<Coder>);
 
 struct Coder {
     session: Session,
-    /// Changes places with what it encrypts.
+    /// A reusable buffer that is swapped with the plaintext on each `seal`.
     spare: Vec<u8>,
 }
 
@@ -132,7 +132,7 @@ async fn introduce(
     let mut wire = Vec::new();
     let mut heard = Ok(1);
     loop {
-        // Also after an error: it is the client's reason.
+        // Also after an error, so that the client receives the alert.
         session.seal(b"", &mut wire);
         let mut rest = &wire[..];
         while !rest.is_empty() {
@@ -161,12 +161,12 @@ async fn introduce(
 }
 
 impl Encrypted {
-    /// Like the stream's own, with what the bytes mean.
+    /// Like `TcpStream::try_read`, but appends decrypted bytes to `input`.
     pub(crate) fn try_read(&self, stream: &TcpStream, input: &mut BytesMut) -> io::Result<usize> {
         let mut coder = self.0.lock();
         let before = input.len();
         loop {
-            // Whole records only mean something: a read may bring nothing yet.
+            // Only complete records can be decrypted, so a read may yield no plaintext.
             let read = coder.session.receive(&mut Socket(stream), input)?;
             let said = input.len() - before;
             if said > 0 || read == 0 {
@@ -175,7 +175,7 @@ impl Encrypted {
         }
     }
 
-    /// Replaces what is to be said by what goes over the wire.
+    /// Replaces the plaintext in `output` with its TLS records.
     pub(crate) fn seal(&self, output: &mut Vec<u8>) {
         let coder = &mut *self.0.lock();
         let mut wire = std::mem::take(&mut coder.spare);
@@ -185,7 +185,7 @@ impl Encrypted {
         coder.spare.shrink_to(IDLE_BUFFER_BYTES_MAX);
     }
 
-    /// Tells the client that nothing more comes, if that can be said without waiting.
+    /// Sends `close_notify`, if that is possible without blocking.
     pub(crate) fn close(&self, stream: &TcpStream) {
         let mut wire = Vec::new();
         self.0.lock().session.close(&mut wire);
@@ -193,7 +193,7 @@ impl Encrypted {
     }
 }
 
-/// The socket as the library wants it: what would have to wait is an error.
+/// Non-blocking `Read` and `Write` for the TLS session; they fail with `WouldBlock`.
 struct Socket<'s>(&'s TcpStream);
 
 impl Read for Socket<'_> {
@@ -212,7 +212,7 @@ impl Write for Socket<'_> {
     }
 }
 
-/// Tells the log of refused clients, however many there are.
+/// Rate-limited logging of rejected connections.
 #[derive(Default)]
 pub(crate) struct Refusals(Mutex<Told>);
 

@@ -1,4 +1,4 @@
-//! What a command receives, and what it returns.
+//! The input and output of a command handler.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ impl<'a> Invocation<'a> {
             deadline,
             read_concern: ReadConcern {
                 level: options.read_level,
-                // What is in `local` is each member's own.
+                // The `local` database is not replicated, so any member serves it.
                 allows_follower: request.database == "local"
                     || options
                         .read_preference
@@ -72,16 +72,16 @@ impl<'a> Invocation<'a> {
     }
 }
 
-/// What a command gives back: its fields; the dispatcher adds the rest.
+/// A command's reply fields. The dispatcher adds the common ones.
 pub(crate) struct Answer {
     pub fields: DocumentWriter,
     pub reservation: Option<Reservation>,
     pub stream: Option<Watch>,
-    /// The cursor whose next batch follows by itself.
+    /// The exhaust cursor whose next batch is sent without a request.
     pub repeat: Option<i64>,
     /// The cursor that this command has left open.
     pub opened_cursor: Option<i64>,
-    /// A command that usually reads has written: its write concern counts.
+    /// A command that usually reads has written, so its write concern applies.
     pub wrote: bool,
     /// The connection is closed instead of replying.
     pub closes: bool,
@@ -101,7 +101,7 @@ impl From<DocumentWriter> for Answer {
     }
 }
 
-/// A `hello` that goes on answering.
+/// The state of a streaming `hello`.
 #[derive(Clone, Copy)]
 pub(crate) struct Watch {
     pub legacy: bool,

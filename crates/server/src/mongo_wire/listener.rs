@@ -46,7 +46,7 @@ async fn accept_connections(server: &Arc<Server>, mut listener: ClientListeners)
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => admit(server.clone(), stream, peer),
-            // Out of descriptors or memory: let connections end before asking again.
+            // Out of file descriptors or memory: let connections close before retrying.
             Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
         }
     }

@@ -1,6 +1,6 @@
-//! Collections that every member has for itself: the profile of each database, `system.profile`,
-//! `local.system.replset` and `admin.system.version`. They are generated when they are read, and
-//! support every query and pipeline. [`super::oplog`] reads `local.oplog.rs`.
+//! Virtual collections that each member generates on read: every database's `system.profile`,
+//! `local.system.replset` and `admin.system.version`. They support every query and pipeline.
+//! [`super::oplog`] implements `local.oplog.rs`.
 
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
@@ -17,13 +17,13 @@ use crate::security::{CONFIGURATION, PROFILE};
 const LOCAL: &str = "local";
 pub(crate) const OPLOG: &str = "oplog.rs";
 
-/// How much one of them holds.
+/// The size of a virtual collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct MemberCollectionSize {
-    /// `None`: nobody has counted them.
+    /// `None` if the count is unknown.
     pub documents: Option<u64>,
     pub bytes: u64,
-    /// The oldest documents go when there are more.
+    /// The cap, above which the oldest documents are evicted.
     pub bytes_max: Option<u64>,
 }
 
@@ -45,7 +45,7 @@ fn configuration(server: &Server) -> Option<RawDocumentBuf> {
     exists.then(|| config::document(server))
 }
 
-/// What one of them holds; `None` for all other collections, and for a profile that is not there.
+/// The size of a virtual collection; `None` for other collections and for a missing profile.
 pub(crate) fn size(
     server: &Server,
     database: &str,
@@ -86,7 +86,7 @@ pub(crate) fn size(
     None
 }
 
-/// The state that a read of one of them sees: `below`, and that collection.
+/// `below` extended with the named virtual collection; `None` for other collections.
 pub(crate) fn extend(
     server: &Server,
     database: &str,
@@ -103,7 +103,7 @@ pub(crate) fn extend(
     Ok(Some(below.clone().with_collection(namespace, documents)))
 }
 
-/// The state that a command sees which reads one of them.
+/// `below` extended with the virtual collection that `request` targets, if it targets one.
 pub(crate) fn extend_for(
     server: &Server,
     request: &Request<'_>,
@@ -115,7 +115,7 @@ pub(crate) fn extend_for(
     }
 }
 
-/// Those of a database that are there, as `listCollections` shows them.
+/// The `listCollections` entries of a database's virtual collections.
 pub(crate) fn rows(
     server: &Server,
     database: &str,
@@ -143,8 +143,8 @@ pub(crate) fn rows(
     Ok(rows)
 }
 
-/// Refuses a command that would change one of them, or that reads one in a transaction. A profile can
-/// be dropped, and created with another size.
+/// Rejects a command that would modify a virtual collection, or that reads one in a transaction. A
+/// profile may be dropped, and recreated with another size.
 pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failure> {
     let Some(collection) = request.target.as_str() else {
         return Ok(());

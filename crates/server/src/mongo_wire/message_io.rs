@@ -28,7 +28,7 @@ const GROWTH_FACTOR: usize = 4;
 /// 2 KB of zstd could occupy 48 MB of the transfer pool.
 const UNAUTHENTICATED_EXPANSION_MAX: usize = Compressor::Snappy.expansion_max();
 
-/// Why a connection ends.
+/// The reason for closing a connection.
 pub(super) enum Ending {
     /// Closed by the client or by a command.
     Closed,

@@ -1,7 +1,7 @@
 //! The MongoDB wire protocol: connections, commands and replies.
 //!
 //! `listener` → `connection` → `dispatch` → one file per command in `commands` → [`database`].
-//! Follows the facts about drivers collected from their specifications.
+//! Follows the MongoDB driver specifications.
 
 mod batches;
 mod budget;

@@ -14,7 +14,7 @@ use super::system_version;
 use crate::failure::Failure;
 use crate::request::Request;
 
-/// What the expressions of a command may know: the time, random numbers, and its `let`.
+/// The evaluation context of a command: the time, a random seed, its collation and its `let`.
 pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
     let mut context = database::query_context(wall_ms(), ObjectId::new());
     if let Some(collation) = collation(request)? {
@@ -26,8 +26,8 @@ pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
     }
 }
 
-/// Lends memory to what sorts and groups, and disk space for what does not fit there, unless the
-/// client says `allowDiskUse: false`. Also sets `$$CLUSTER_TIME`.
+/// Provides memory for sorts and groups, and spill space unless `allowDiskUse` is false. Also sets
+/// `$$CLUSTER_TIME`.
 pub(crate) fn spilling(
     server: &Server,
     request: &Request<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn spilling(
     Ok(server.database.with_resources(context, !refused))
 }
 
-/// `hint` of any command that reads.
+/// The `hint` of a read command.
 pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
     let Some(value) = request.field("hint")? else {
         return Ok(None);
@@ -52,7 +52,7 @@ pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
     Ok(Hint::parse(value)?.filter(|_| !is_generated))
 }
 
-/// The request's `collation`: outer `None` if it names none, inner if that is the simple one.
+/// The request's `collation`: `None` if it has none, `Some(None)` for the simple collation.
 pub(crate) fn collation(request: &Request<'_>) -> Result<Option<Option<Collation>>, Failure> {
     match request.document("collation")? {
         Some(collation) if !collation.is_empty() => {

@@ -1,5 +1,5 @@
-//! The state that a command reads: [`database::read_point`], with MongoDB's rule for snapshot
-//! reads and the collections that each member has for itself.
+//! The snapshot that a command reads: [`database::read_point`], plus MongoDB's rule for snapshot
+//! reads and the member's virtual collections.
 
 use database::ReadLevel;
 use database::read_point::{self, ReadView};
@@ -11,7 +11,7 @@ use crate::failure::{Code, Failure};
 
 pub(crate) use read_point::{await_live_leader, confirm, leader_snapshot, wait_applied};
 
-/// What a read sees that may be a part of a transaction.
+/// The view for a read, inside or outside a transaction.
 pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
     if invocation.context.transaction.is_some() {
         return Ok(read_point::view(&invocation.context).await?);
@@ -39,7 +39,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     if invocation.request.database == "local" && replica_set::is_uninitiated(invocation.server) {
         return Ok(invocation.server.node.reader().snapshot());
     }
-    // A client at the wrong member learns that first.
+    // The not-primary error takes precedence over this one.
     if concern.level == Some(ReadLevel::Snapshot)
         && !invocation.command.reads_snapshots
         && (concern.allows_follower || invocation.server.database.topology.view().is_primary())
@@ -55,7 +55,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     Ok(read_point::snapshot(&invocation.context).await?)
 }
 
-/// The time that the reply to a snapshot read names.
+/// The `atClusterTime` of the reply to a snapshot read.
 pub(crate) fn at_cluster_time(
     invocation: &Invocation<'_>,
     view: &ReadView,

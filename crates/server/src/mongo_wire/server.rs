@@ -1,4 +1,4 @@
-//! What all connections share.
+//! The state that all connections share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
@@ -24,7 +24,7 @@ use crate::program_log::ProgramLog;
 use crate::security::Security;
 use crate::settings::Settings;
 
-/// One server process's client side.
+/// The wire protocol server of one process.
 pub(crate) struct Server {
     pub database: Arc<Database>,
     pub node: Node,
@@ -37,14 +37,14 @@ pub(crate) struct Server {
     pub(super) budget: Arc<Budget>,
     /// Present with `--enable-test-commands`.
     pub(super) fail_points: Option<FailPoints>,
-    /// What holds for commands that name no read concern or write concern.
+    /// The defaults for commands that specify no read concern or write concern.
     pub(super) concern_defaults: ConcernDefaults,
-    /// Clients that were refused for want of encryption.
+    /// Logs rejected connections.
     pub(super) refusals: Refusals,
     pub(super) connections: Mutex<BTreeMap<i64, Weak<TcpStream>>>,
     pub(super) connection_limit: Mutex<ConnectionLimit>,
     pub(super) next_connection: AtomicI64,
-    /// Tells drivers which process a topology counter belongs to.
+    /// Identifies the process that a topology counter belongs to.
     pub(super) process_id: ObjectId,
     /// Held while the replica set configuration is checked and changed.
     pub(super) reconfiguring: tokio::sync::Mutex<()>,
@@ -53,7 +53,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// To be called within a multi-threaded tokio runtime.
+    /// Must be called within a multi-threaded tokio runtime.
     pub(crate) fn new(node: Node, settings: Settings, log: Arc<ProgramLog>) -> Arc<Self> {
         let notices = log.notices();
         log.started();
@@ -92,7 +92,7 @@ impl Server {
         writer.close();
     }
 
-    /// Lets every connection end after the command it is running.
+    /// Makes every connection close after its current command.
     pub(crate) fn close_connections(&self) {
         let open: Vec<Arc<TcpStream>> = self
             .connections
@@ -101,7 +101,7 @@ impl Server {
             .filter_map(Weak::upgrade)
             .collect();
         for stream in open {
-            // Already closed by the client: nothing left to do.
+            // Fails only if the client has already closed the socket.
             let _ = socket2::SockRef::from(&*stream).shutdown(std::net::Shutdown::Read);
         }
     }

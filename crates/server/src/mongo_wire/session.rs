@@ -1,4 +1,4 @@
-//! What a command may know of the connection it came on.
+//! The per-connection state that commands can access.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,14 +17,13 @@ use crate::security::Login;
 pub(crate) struct Session {
     pub id: i64,
     pub peer: SocketAddr,
-    /// The client said `helloOk: true`: it knows a change of the primary by other words than "not
-    /// master".
+    /// The client sent `helloOk: true`, so it does not depend on "not master" in error messages.
     pub hello_ok: AtomicBool,
-    /// The client gives up when its first look at the members finds no primary.
+    /// The client gives up if its first topology scan finds no primary.
     pub looks_once: AtomicBool,
     /// The current message is counted against the shared budget.
     pub has_large_message: AtomicBool,
-    /// What it is doing, and for whom.
+    /// The connection's running command and identity.
     pub operation: Arc<Operation>,
     /// Present on an encrypted connection.
     pub tls: Option<TlsClient>,

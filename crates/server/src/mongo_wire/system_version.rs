@@ -25,7 +25,7 @@ pub(crate) enum CompatibilityVersion {
 }
 
 impl CompatibilityVersion {
-    /// The version in a state; the latest unless another was set.
+    /// The version stored in `snapshot`; the latest unless another was set.
     pub(crate) fn of(snapshot: &Snapshot) -> Result<Self, Failure> {
         let Some(settings) = snapshot.collection(&Namespace::settings()) else {
             return Ok(Self::Latest);
@@ -50,7 +50,7 @@ impl CompatibilityVersion {
     }
 }
 
-/// Whether these names are the collection's.
+/// Whether the namespace is `admin.system.version`.
 pub(crate) fn is_meant(database: &str, collection: &str) -> bool {
     database == DATABASE && collection == NAME
 }
@@ -66,7 +66,7 @@ pub(crate) fn documents(snapshot: &Snapshot) -> Result<Vec<RawDocumentBuf>, Fail
     Ok(documents)
 }
 
-/// Its row among the collections of `admin`.
+/// Its `listCollections` entry.
 pub(crate) fn row(name_only: bool) -> RawDocumentBuf {
     match name_only {
         true => rawdoc! { "name": NAME, "type": "collection" },
@@ -76,7 +76,7 @@ pub(crate) fn row(name_only: bool) -> RawDocumentBuf {
     }
 }
 
-/// What every collection has.
+/// The specification of the default `_id` index.
 pub(crate) fn id_index() -> RawDocumentBuf {
     rawdoc! { "v": 2, "key": { "_id": 1 }, "name": "_id_" }
 }

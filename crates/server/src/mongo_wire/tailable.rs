@@ -30,7 +30,7 @@ pub(crate) fn is_requested(request: &Request<'_>) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// Opens the cursor on `state` and answers with its first batch.
+/// Opens the cursor on `state` and replies with its first batch.
 pub(crate) fn find(
     invocation: &Invocation<'_>,
     state: &dyn ReadableState,

@@ -10,7 +10,8 @@ use crate::command_entry::{Entry, InTransaction};
 use crate::failure::{Code, Failure, TRANSIENT_TRANSACTION};
 use crate::request::Request;
 
-/// Refuses what cannot be part of a transaction, and options that only its ends may have.
+/// Rejects commands that a transaction may not contain, and options that only its first or last
+/// command may have.
 pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failure> {
     let options = &request.options;
     let invalid = |text: &str| Err(Failure::new(Code::InvalidOptions, text));
@@ -82,13 +83,13 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
     Ok(())
 }
 
-/// The session and number by which a request names its transaction.
+/// The session id and transaction number of a request.
 pub(crate) fn name<'a>(request: &Request<'a>) -> Result<(&'a [u8], i64), Failure> {
     let name = request.options.lsid.zip(request.options.txn_number);
     Ok(name.ok_or(ErrorKind::NoSuchTransaction(0))?)
 }
 
-/// The transaction that a statement belongs to; begun, if the statement says so.
+/// The statement's transaction; starts it if `startTransaction` is set.
 pub(crate) async fn enter(invocation: &Invocation<'_>) -> Result<Arc<SessionTransaction>, Failure> {
     let (session, number) = name(&invocation.request)?;
     Ok(
@@ -101,7 +102,7 @@ pub(crate) async fn enter(invocation: &Invocation<'_>) -> Result<Arc<SessionTran
     )
 }
 
-/// A retryable write under a higher number says that the client has given up its transaction.
+/// Aborts the session's transaction, which a retryable write with a higher number supersedes.
 pub(crate) fn supersede(invocation: &Invocation<'_>) {
     let options = &invocation.request.options;
     if let Some((session, number)) = options.lsid.zip(options.txn_number) {
@@ -109,14 +110,14 @@ pub(crate) fn supersede(invocation: &Invocation<'_>) {
     }
 }
 
-/// Whether a driver may run the whole transaction again after this failure.
+/// Whether a driver may retry the whole transaction after this failure.
 pub(crate) fn is_transient(failure: &Failure, is_end: bool) -> bool {
     match failure.code {
         Code::WriteConflict
         | Code::LockTimeout
         | Code::SnapshotUnavailable
         | Code::SnapshotTooOld
-        // Only a fail point says so.
+        // Only a fail point returns this code.
         | Code::PreparedTransactionInProgress
         | Code::NoSuchTransaction => true,
         _ if failure.labels.contains(&TRANSIENT_TRANSACTION) => true,

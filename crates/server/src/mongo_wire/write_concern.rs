@@ -1,4 +1,5 @@
-//! Write concerns beyond what every acknowledged write has: on disk on a majority and applied here.
+//! Write concerns beyond the guarantee of every acknowledged write, which is durable on a majority
+//! and applied on this member.
 //!
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
 //! write, so that reads there see it. A concern that no membership can meet, or an unknown mode, is
@@ -27,11 +28,11 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
 
 /// Which members must have applied a write.
 pub(crate) enum Requirement {
-    /// Any so many.
+    /// At least this many members.
     Members(usize),
     /// Every voter.
     Voters,
-    /// Members with so many distinct values of each tag.
+    /// Members that have this many distinct values of each tag.
     Tags(TagCounts),
 }
 
@@ -96,8 +97,8 @@ impl Requirement {
         }
     }
 
-    /// Waits until the required members have applied what is applied here. Having it on disk would
-    /// not do: the client may read from any of them next.
+    /// Waits until the required members reach this member's applied index. Durability is not
+    /// enough, because the client may read from any of them next.
     pub(crate) async fn wait(
         &self,
         invocation: &Invocation<'_>,
@@ -142,7 +143,7 @@ impl Requirement {
     }
 }
 
-/// What the client asked for, as MongoDB repeats it.
+/// The `errInfo` of a write concern error, which echoes the write concern as in MongoDB.
 fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
     let mut info = DocumentWriter::new();
     if code == Code::WriteConcernTimeout {
@@ -156,7 +157,7 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
     Some(info.finish())
 }
 
-/// Waits until the request's write concern is met; the error if it cannot be or its time is up.
+/// Waits for the request's write concern. Returns the error if it is unsatisfiable or times out.
 pub(crate) async fn unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
     let error = wait(invocation).await.err()?;
     let concern = &invocation.request.options.write_concern;

@@ -1,13 +1,13 @@
-//! How much is written of each part of the program, by MongoDB's names and numbers: 0 is what an
-//! operator wants to know, 1 to 5 are more and more for whoever looks for a fault. Below 0 is less:
-//! warnings and errors, or errors alone, which MongoDB does not have.
+//! Log levels per component, with MongoDB's names and numbers: 0 is informational, and 1 to 5 are
+//! increasingly verbose debug levels. The negative levels, warning and error, have no MongoDB
+//! equivalent.
 
 use std::str::FromStr;
 use std::sync::atomic::{AtomicI8, Ordering};
 
 use node::{Part, Severity};
 
-/// All parts: by how lines name them, by how `logComponentVerbosity` does, and by flag.
+/// Every component, with its name in log lines, in `logComponentVerbosity` and in flags.
 const PARTS: [(Part, &str, &str, &str); 8] = [
     (Part::Control, "CONTROL", "control", "control"),
     (Part::Election, "ELECTION", "election", "election"),
@@ -18,17 +18,17 @@ const PARTS: [(Part, &str, &str, &str); 8] = [
     (Part::Command, "COMMAND", "command", "command"),
     (Part::Transaction, "TXN", "transaction", "transaction"),
 ];
-/// What a part has that follows the whole program's level.
+/// Marks a component that inherits the global level.
 const INHERITED: i8 = i8::MIN;
 
-/// How much is written.
+/// A log level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Level(i8);
 
 impl Level {
     const ERROR: Level = Level(-2);
     const WARNING: Level = Level(-1);
-    /// What holds where nothing is said.
+    /// The default level.
     pub const INFO: Level = Level(0);
     const DEBUG: Level = Level(1);
     const MOST: i8 = 5;
@@ -41,7 +41,7 @@ impl Level {
             .then_some(Level(verbosity))
     }
 
-    /// The same back; what writes less than MongoDB can be told to is 0.
+    /// The level as MongoDB's verbosity; levels below `INFO` map to 0.
     pub(crate) fn verbosity(self) -> i32 {
         i32::from(self.0.max(0))
     }
@@ -65,14 +65,14 @@ impl FromStr for Level {
     }
 }
 
-/// One level as an option says it: `debug`, or `network=debug` for a part.
+/// One log level option: `debug`, or `network=debug` for a single component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelOption {
     part: Option<Part>,
     level: Level,
 }
 
-/// Why a text is none.
+/// A log level option that cannot be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadLevel {
     /// The level is unknown.
@@ -80,7 +80,7 @@ pub enum BadLevel {
         "unknown log level {0:?}; expected error, warning, info, debug, or a verbosity from 0 to 5"
     )]
     Level(String),
-    /// The part is.
+    /// The component is unknown.
     #[error(
         "unknown log component {0:?}; expected control, election, replication, storage, network, \
          access, command or transaction"
@@ -107,7 +107,7 @@ impl FromStr for LevelOption {
     }
 }
 
-/// The levels in force. Reading one costs a load or two.
+/// The current log levels. Reading one costs a few atomic loads.
 #[derive(Debug)]
 pub struct Levels {
     all: AtomicI8,
@@ -123,7 +123,7 @@ impl Default for Levels {
 }
 
 impl Levels {
-    /// What options say; the later ones win.
+    /// Applies `options` in order, so later ones take precedence.
     pub fn of(options: &[LevelOption]) -> Self {
         let levels = Levels {
             all: AtomicI8::new(Level::INFO.0),
@@ -138,7 +138,7 @@ impl Levels {
         levels
     }
 
-    /// The level of what has none of its own.
+    /// The global level, for components without their own.
     pub(crate) fn all(&self) -> Level {
         Level(self.all.load(Ordering::Relaxed))
     }
@@ -147,7 +147,7 @@ impl Levels {
         self.all.store(level.0, Ordering::Relaxed);
     }
 
-    /// A part's own level, if it has one.
+    /// A component's own level, if it has one.
     pub(crate) fn part(&self, part: Part) -> Option<Level> {
         let level = self.parts[position(part)].load(Ordering::Relaxed);
         (level != INHERITED).then_some(Level(level))
@@ -158,7 +158,7 @@ impl Levels {
         self.parts[position(part)].store(level, Ordering::Relaxed);
     }
 
-    /// Whether something of this severity is written.
+    /// Whether a message of this component and severity is logged.
     pub(crate) fn lets_through(&self, part: Part, severity: Severity) -> bool {
         let least = match severity {
             Severity::Error => Level::ERROR,
@@ -167,7 +167,7 @@ impl Levels {
             Severity::Debug => Level::DEBUG,
         };
         let own = self.part(part);
-        // With MongoDB, elections are a part of replication.
+        // In MongoDB, election is a subcomponent of replication.
         let inherited = match part {
             Part::Election => self.part(Part::Replication),
             _ => None,
@@ -181,18 +181,18 @@ fn position(part: Part) -> usize {
     found.expect("every part is listed")
 }
 
-/// How lines name a part.
+/// A component's name in log lines.
 pub(super) fn name(part: Part) -> &'static str {
     PARTS[position(part)].1
 }
 
-/// The part that `logComponentVerbosity` names so.
+/// The component with this `logComponentVerbosity` name.
 pub(crate) fn part_of_component(component: &str) -> Option<Part> {
     let named = PARTS.iter().find(|(_, _, name, _)| *name == component);
     named.map(|(part, ..)| *part)
 }
 
-/// All parts with those names.
+/// All components, with their `logComponentVerbosity` names.
 pub(crate) fn components() -> impl Iterator<Item = (Part, &'static str)> {
     PARTS.iter().map(|(part, _, name, _)| (*part, *name))
 }

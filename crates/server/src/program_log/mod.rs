@@ -1,8 +1,7 @@
-//! The program's log: one line for each thing that is told of, as text for people or as JSON for
-//! programs, in the shape of MongoDB's own lines.
+//! The server log: one line per event, as text or as JSON in MongoDB's log format.
 //!
-//! Writes what its levels let through, and keeps the latest lines in memory, for `getLog`, and what
-//! became of the cluster a good deal longer, for the dashboard.
+//! Filters by log level. Keeps the latest lines in memory for `getLog`, and a longer history of
+//! cluster events for the dashboard.
 
 mod file;
 mod levels;
@@ -19,34 +18,35 @@ pub use file::{LogFile, Rotation};
 pub use levels::{BadLevel, Level, LevelOption, Levels};
 pub(crate) use levels::{components, part_of_component};
 
-/// Lines that `getLog` shows, as many as MongoDB's.
+/// Lines retained for `getLog`, as in MongoDB.
 const LINES_MAX: usize = 1_024;
-/// Bytes of a line that are kept there.
+/// Retained lines are truncated to this length.
 const LINE_BYTES_MAX: usize = 4 << 10;
-/// Warnings of the start, and happenings in the cluster, that are kept.
+/// Maximum number of retained startup warnings, and of cluster events.
 const HAPPENINGS_MAX: usize = 256;
 
-/// How lines are written.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Time, severity, part and sentence. Slow operations are JSON all the same: tools read them.
+    /// Time, severity, component and message. Slow operations are still JSON, because tools parse
+    /// them.
     Text,
-    /// A line of JSON for everything.
+    /// One JSON object per line.
     Json,
 }
 
-/// Something that became of this member or its cluster: an election, a lost member, a repair.
+/// A cluster event, such as an election, an unreachable member or a repair.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Happening {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub at_ms: i64,
     pub notice: Notice,
 }
 
-/// Takes a line and how severe it is.
+/// Receives each line with its severity.
 type WriteLine = Box<dyn Fn(Severity, &str) + Send + Sync>;
 
-/// Where everything goes that the program says while it runs.
+/// The server log.
 pub struct ProgramLog {
     format: LogFormat,
     levels: Levels,
@@ -77,7 +77,7 @@ struct Kept {
 }
 
 impl ProgramLog {
-    /// Hands each line, without its end, to `write`, and how severe it is.
+    /// Passes each line, without its line feed, to `write` together with its severity.
     pub fn new(
         format: LogFormat,
         levels: Levels,
@@ -140,23 +140,23 @@ impl ProgramLog {
         }
     }
 
-    /// What parts of the program tell it through.
+    /// A handle through which other components write to this log.
     pub fn notices(self: &Arc<Self>) -> Notices {
         let log = Arc::clone(self);
         Notices::new(move |notice| log.note(notice))
     }
 
-    /// How it writes.
+    /// The output format.
     pub fn format(&self) -> LogFormat {
         self.format
     }
 
-    /// How much it writes; can be changed at any time.
+    /// The log levels, which can be changed at any time.
     pub(crate) fn levels(&self) -> &Levels {
         &self.levels
     }
 
-    /// Writes a notice, if its part's level lets it through.
+    /// Writes a notice, if its component's level allows.
     fn note(&self, notice: &Notice) {
         if self.levels.lets_through(notice.part, notice.severity) {
             self.write_notice(None, notice);
@@ -191,30 +191,30 @@ impl ProgramLog {
         kept.line(json);
     }
 
-    /// Writes a line that is JSON in every format, such as the one of a slow operation.
+    /// Writes a line that is JSON in every format, such as a slow operation.
     pub(crate) fn write_document(&self, line: &Document) {
         let line = json(line);
         self.write(Severity::Info, &line);
         self.kept.lock().line(line);
     }
 
-    /// From now on warnings are none of the start any more.
+    /// Ends the startup phase: later warnings are not startup warnings.
     pub(crate) fn started(&self) {
         self.kept.lock().is_started = true;
     }
 
-    /// The latest lines as JSON, the oldest first, and how many were written in all.
+    /// The latest lines as JSON, oldest first, and the total number written.
     pub(crate) fn latest(&self) -> (Vec<String>, i64) {
         let kept = self.kept.lock();
         (kept.lines.iter().cloned().collect(), kept.lines_total)
     }
 
-    /// What was warned of at the start, as JSON lines.
+    /// The startup warnings, as JSON lines.
     pub(crate) fn start_warnings(&self) -> Vec<String> {
         self.kept.lock().warnings.iter().cloned().collect()
     }
 
-    /// What became of this member and its cluster, the oldest first.
+    /// The retained cluster events, oldest first.
     pub(crate) fn happenings(&self) -> Vec<Happening> {
         self.kept.lock().happenings.iter().cloned().collect()
     }
@@ -290,9 +290,9 @@ fn document_of(id: Option<i32>, notice: &Notice, at_ms: i64) -> Document {
     line
 }
 
-/// One line, whatever the sentence holds.
+/// Formats a notice as a single line of text.
 fn text(notice: &Notice, at_ms: i64) -> String {
-    // To the second, for the library leaves out zeros at the end of a fraction.
+    // Format whole seconds, because the library drops trailing zeros from a fraction.
     let (second, milliseconds) = (at_ms.div_euclid(1_000) * 1_000, at_ms.rem_euclid(1_000));
     let time = DateTime::from_millis(second);
     let time = time.try_to_rfc3339_string().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What is written, in both formats, and what is kept.
+//! The server log's formats, levels and retained lines.
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn levels_are_those_of_the_part_or_of_all() {
     assert_eq!(written(&["debug"]), 9);
     assert_eq!(written(&["error"]), 0);
     assert_eq!(written(&["warning", "network=1"]), 5);
-    // What holds for replication holds for elections too, unless they have a level of their own.
+    // Election inherits the level of replication, unless it has its own.
     assert_eq!(written(&["replication=debug"]), 8);
     assert_eq!(written(&["replication=debug", "election=error"]), 5);
 }

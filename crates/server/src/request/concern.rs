@@ -20,7 +20,7 @@ pub(crate) fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failu
         match name {
             "w" => concern.w = acknowledgement(value)?,
             "wtimeout" | "wtimeoutMS" => concern.timeout_ms = timeout_ms(value)?,
-            // Every acknowledged write is on disk on a majority: both are always so.
+            // Both always hold, because every acknowledged write is durable on a majority.
             "j" | "fsync" => {
                 values::boolean(name, value)?;
             }

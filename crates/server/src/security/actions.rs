@@ -1,9 +1,9 @@
-//! What can be done, by MongoDB's names, and sets of it.
+//! Privilege actions, with MongoDB's names, and sets of them.
 
 use crate::failure::{Code, Failure};
 
-/// Every action that a role can grant. Some are about what is not there; they can be granted as well,
-/// so that roles of other clusters can be made here.
+/// Every action that a role can grant. Includes actions for unsupported features, so that roles can
+/// be imported from other clusters.
 const NAMES: &[&str] = &[
     "addShard",
     "analyze",
@@ -167,7 +167,8 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
 }
 
 impl Actions {
-    /// These; for tables: a name that is none does not compile.
+    /// The set of the named actions. Panics on an unknown name, which fails to compile in a
+    /// `const`.
     pub(crate) const fn of(names: &[&str]) -> Actions {
         let mut words = [0; WORDS];
         let mut at = 0;
@@ -181,10 +182,10 @@ impl Actions {
         Actions(words)
     }
 
-    /// All there are.
+    /// Every action.
     pub(crate) const ALL: Actions = Actions::of(NAMES);
 
-    /// Those that a client names.
+    /// Parses the action names of a client's request.
     pub(crate) fn parse<'n>(names: impl Iterator<Item = &'n str>) -> Result<Actions, Failure> {
         let mut actions = Actions::default();
         for name in names {
@@ -241,7 +242,7 @@ impl Actions {
         self.0.iter().zip(all.0).all(|(own, all)| own & all == all)
     }
 
-    /// What is left of these.
+    /// The set difference.
     pub(crate) fn without(self, others: Actions) -> Actions {
         let mut words = self.0;
         words

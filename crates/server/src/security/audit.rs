@@ -1,5 +1,5 @@
-//! The audit log: one line of JSON for each login, refusal, and change of users, roles and members.
-//! Names, addresses and outcomes; never a password, nor what was asked for in full.
+//! The audit log: one JSON line for each login, authorization failure, and change of users, roles
+//! or members. Records names, addresses and outcomes, but never a password or a full command.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use node::{Notice, Notices, Part, Severity};
 use super::identity::Identity;
 use crate::program_log::LogFile;
 
-/// Where lines go.
+/// The destinations of audit events.
 pub(crate) struct AuditLog {
     file: Option<Arc<LogFile>>,
     notices: Notices,
 }
 
-/// What is worth a line.
+/// An audited event.
 pub(crate) struct Event {
     kind: &'static str,
     about: Document,
@@ -32,7 +32,7 @@ impl Event {
         }
     }
 
-    /// A command was refused for want of rights.
+    /// A command was denied for lack of privileges.
     pub(crate) fn refusal(command: &str, namespace: &str) -> Event {
         Event {
             kind: "refusal",
@@ -41,7 +41,7 @@ impl Event {
         }
     }
 
-    /// Users, roles or members were changed, or somebody has tried.
+    /// A successful or failed change of users, roles or members.
     pub(crate) fn change(command: &str, what: &str, failure: Option<String>) -> Event {
         Event {
             kind: "change",
@@ -52,12 +52,13 @@ impl Event {
 }
 
 impl AuditLog {
-    /// `None` keeps no log.
+    /// Without a `file`, events only reach the server log.
     pub(crate) fn new(file: Option<Arc<LogFile>>, notices: Notices) -> AuditLog {
         AuditLog { file, notices }
     }
 
-    /// Writes a line; the member's log has it too while its level for access is `debug`.
+    /// Records an event. It also appears in the server log if the access component's level is
+    /// `debug`.
     pub(crate) fn note(&self, identity: &Identity, event: &Event) {
         let outcome = event.failure.as_deref().unwrap_or("done");
         let sentence = format!("{} by {}: {outcome}", event.kind, identity.peer);

@@ -149,19 +149,19 @@ impl Subject<'_> {
             && !users::ever_existed(&self.security.database.node.reader().snapshot())
     }
 
-    /// Whether this client may do something, for commands that show what one may see.
+    /// Whether the client has `actions` on `target`, for commands that filter their output.
     pub(crate) fn may(self, target: Target, actions: Actions) -> Result<bool, Failure> {
         let need = Need::Holds(target, actions);
         Ok(!self.security.is_enforced || self.grants()?.is_some_and(|grants| grants.allow(&need)))
     }
 
-    /// Whether what belongs to `owner` belongs to this client.
+    /// Whether this client is `owner`. Always true without `--auth`.
     pub(crate) fn is_owner(self, owner: Option<&Login>) -> bool {
         !self.security.is_enforced || self.identity.login().as_deref() == owner
     }
 
-    /// The internal id of a session: users share none, whatever ids they choose. It is the same on
-    /// every member, so that a write can be retried on another.
+    /// The internal id of a session, which is distinct per user even if they choose the same id. It
+    /// is the same on every member, so that a write can be retried on another.
     pub(crate) fn own_session(self, given: &[u8]) -> Option<[u8; 16]> {
         session_of(&*self.identity.login()?, given)
     }
@@ -248,9 +248,9 @@ impl Ownership {
     }
 }
 
-/// What a client may see of the catalog.
+/// The databases and collections that a client may list.
 pub(crate) struct Visible {
-    /// `None`: everybody may do everything.
+    /// `None` without `--auth`.
     grants: Option<Arc<Grants>>,
 }
 
@@ -276,7 +276,7 @@ impl Visible {
     }
 }
 
-/// Code 13, in MongoDB's words.
+/// Code 13, with MongoDB's message.
 pub(crate) fn unauthorized(command: &str, request: &Request<'_>) -> Failure {
     Failure::new(
         Code::Unauthorized,
@@ -291,7 +291,7 @@ pub(crate) fn unauthorized(command: &str, request: &Request<'_>) -> Failure {
     )
 }
 
-/// The internal id of the session that this user calls `given`.
+/// The internal id of this user's session `given`.
 pub(crate) fn session_of(login: &Login, given: &[u8]) -> Option<[u8; 16]> {
     let digest = Sha256::new()
         .chain_update(given)

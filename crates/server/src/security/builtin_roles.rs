@@ -1,4 +1,4 @@
-//! The built-in roles. `tests/authorization` compares what they allow with MongoDB 8.0.
+//! The built-in roles. `tests/authorization` compares their privileges with MongoDB 8.0.
 
 use super::actions;
 use super::actions::Actions;
@@ -182,9 +182,9 @@ const RESTORE: Actions = Actions::of(&[
     "useUUID",
 ]);
 
-/// Roles of every database.
+/// Roles that exist in every database.
 pub(super) const OF_DATABASES: [&str; 5] = ["dbAdmin", "dbOwner", "read", "readWrite", "userAdmin"];
-/// Roles of `admin` besides.
+/// Roles that exist only in `admin`.
 pub(super) const OF_ADMIN: [&str; 12] = [
     "__system",
     "backup",
@@ -200,7 +200,7 @@ pub(super) const OF_ADMIN: [&str; 12] = [
     "userAdminAnyDatabase",
 ];
 
-/// What a built-in role grants; `None` if there is none of this name in this database.
+/// The privileges of a built-in role; `None` if `database` has no such role.
 pub(super) fn grants(role: &str, database: &str) -> Option<Grants> {
     let mut privileges = of_database(role, database);
     if privileges.is_none() && database == "admin" {

@@ -1,4 +1,4 @@
-//! Who the client of one connection is, and how far its authentication has come.
+//! The identity and authentication state of one connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,15 +23,15 @@ pub(crate) struct Identity {
     pub(super) grants: Mutex<Option<(u64, Arc<Grants>)>>,
 }
 
-/// Who has logged in on a connection.
+/// The authenticated user of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Login {
     pub name: UserName,
-    /// Of the user as he was then: another of his name has to log in himself.
+    /// The user's id at login, so that a recreated user of the same name must authenticate again.
     pub id: [u8; 16],
 }
 
-/// How far a connection is with it.
+/// The state of a connection's SASL conversation.
 #[derive(Debug, Default)]
 pub(super) struct LoginState {
     pub(super) exchange: Option<PendingExchange>,
@@ -43,15 +43,15 @@ pub(super) struct PendingExchange {
     pub stage: Stage,
     pub database: String,
     pub conversation: i32,
-    /// The client needs no empty message at the end.
+    /// `skipEmptyExchange`: the conversation ends without a final empty message.
     pub skips_empty: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// The client's proof is to come.
+    /// Waiting for the client's proof.
     Challenged(Exchange),
-    /// All is proved; an empty message is to come.
+    /// The proof was verified; waiting for the final empty message.
     Proved(Arc<Login>),
 }
 

@@ -1,4 +1,4 @@
-//! Logging in on a connection.
+//! Authentication with SCRAM and X.509, and the limits on unauthenticated clients.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -18,37 +18,37 @@ use super::users::{EXTERNAL, User, UserName};
 use crate::failure::{Code, Failure};
 use crate::request::check_database;
 
-/// Wrong passwords from one address that cost nothing.
+/// Failed logins from one address before delays begin.
 const FAILURES_FREE: u32 = 3;
-/// What the next one costs in time; each doubles it.
+/// The delay of the next failure; it doubles with each further one.
 const PENALTY: Duration = Duration::from_millis(100);
 const PENALTY_MAX: Duration = Duration::from_secs(5);
-/// After so long without one, an address is forgotten.
+/// An address's failure count is reset after this long without a failure.
 const FORGIVEN_AFTER: Duration = Duration::from_secs(300);
-/// Addresses remembered at once.
+/// The number of tracked addresses at which expired ones are purged.
 const ADDRESSES_MAX: usize = 10_000;
 
-/// One in so many of the connections that may be open is for those of one address that have not logged in, and
-/// half of all for all who have not: so that nobody who knows no password can shut others out. Drivers
-/// watch each member with two that never log in.
+/// Unauthenticated connections from one address may use this fraction of the connection limit, and
+/// those from all addresses half of it, so that clients without credentials cannot lock others out.
+/// Drivers monitor each member with two connections that never authenticate.
 const OF_ONE_STRANGER: usize = 10;
 const STRANGERS_MIN: usize = 64;
 
-/// What a step is answered.
+/// The reply to one step of a SASL conversation.
 pub(crate) struct Step {
     pub conversation: i32,
     pub payload: Vec<u8>,
     pub done: bool,
 }
 
-/// What this member keeps for logins.
+/// The authentication state that all connections share.
 pub(crate) struct Logins {
-    /// Makes up salts for users that do not exist.
+    /// Derives mock salts for unknown users.
     secret: [u8; 32],
-    /// Who holds it changes users and roles.
+    /// Serializes changes of users and roles.
     pub changing: tokio::sync::Mutex<()>,
     failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
-    /// Connections that have not logged in.
+    /// Unauthenticated connections per address.
     strangers: Mutex<HashMap<IpAddr, usize>>,
 }
 
@@ -64,7 +64,8 @@ impl Logins {
         }
     }
 
-    /// Whether a new connection from there is served; if so, it counts until [`Logins::release`].
+    /// Whether a new connection from `address` is admitted. If so, it is counted as unauthenticated
+    /// until [`Logins::release`].
     pub(crate) fn admit(&self, address: IpAddr, connections_max: usize) -> bool {
         let mut strangers = self.strangers.lock();
         let all: usize = strangers.values().sum();
@@ -79,7 +80,7 @@ impl Logins {
         is_admitted
     }
 
-    /// One that was admitted has logged in, or is closed.
+    /// Stops counting an admitted connection, which has authenticated or closed.
     pub(crate) fn release(&self, address: IpAddr) {
         let mut strangers = self.strangers.lock();
         if let Some(own) = strangers.get_mut(&address) {
@@ -90,7 +91,7 @@ impl Logins {
         }
     }
 
-    /// How long the answer to another wrong password from there waits.
+    /// Counts a failed login from `address`, and returns the delay before its reply.
     fn penalty(&self, address: IpAddr) -> Duration {
         let now = Instant::now();
         let mut failures = self.failures.lock();
@@ -114,15 +115,15 @@ impl Logins {
     }
 }
 
-/// How long a login waits for the latest users: drivers give a connection 10 s, and a long log may
-/// have to be applied.
+/// How long a login waits for this member to catch up. A long log may have to be applied, but
+/// drivers allow a connection only 10 s.
 const LATEST_USERS_PATIENCE: Duration = Duration::from_secs(8);
-/// The same while nobody leads.
+/// The shorter timeout while no leader is known.
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Before a login: returns once this member knows the users that the leader knows. It may have just
-/// started, or just have been elected, and refuse somebody whom all others let in; and a password that
-/// was changed counts everywhere at once. Waits for everybody alike, so that it tells nothing of anybody.
+/// Waits until this member's users are as current as the leader's. Otherwise a member that has just
+/// started or been elected could reject a valid user, and a password change would not take effect
+/// everywhere at once. The wait does not depend on the user, so it reveals nothing about one.
 pub(crate) async fn know_latest_users(database: &Database) {
     let patience = match database.topology.view().primary {
         Some(_) => LATEST_USERS_PATIENCE,
@@ -130,17 +131,18 @@ pub(crate) async fn know_latest_users(database: &Database) {
     };
     let give_up = tokio::time::Instant::now() + patience;
     let confirmed = read_point::confirm(database, true, Some(give_up.into()));
-    // Without a leader those count who are known here: somebody has to be able to look what is wrong.
+    // On timeout, use the local users: an operator must be able to diagnose a leaderless cluster.
     let _ = tokio::time::timeout_at(give_up, confirmed).await;
 }
 
-/// Code 18, with the same words whatever was wrong.
+/// Code 18, with the same message for every cause.
 fn refused() -> Failure {
     Failure::new(Code::AuthenticationFailed, "Authentication failed.")
 }
 
-/// Whether the user that a first message names is there, but has no credentials for this mechanism. A
-/// handshake tells him of others, and must not begin this one: drivers would go on with it.
+/// Whether the user in a client-first message exists but has no credentials for `mechanism`. The
+/// handshake then lists the user's mechanisms and must not start this one speculatively, because
+/// drivers would continue it.
 pub(crate) fn needs_another_mechanism(
     subject: Subject<'_>,
     database: &str,
@@ -166,8 +168,8 @@ pub(crate) fn not_enabled(mechanism: &str) -> Failure {
     )
 }
 
-/// Whoever has shown a certificate that the CA file vouches for is the user of `$external` by its
-/// subject's name. Returns that name; `claimed` is what the client thinks it is.
+/// X.509 authentication: logs in the `$external` user named by the verified certificate's subject,
+/// and returns that name. `claimed` is the user name that the client sent, if any.
 pub(crate) async fn by_certificate(
     subject: Subject<'_>,
     certificate: Option<&tls::Subject>,
@@ -204,7 +206,7 @@ pub(crate) async fn by_certificate(
     Err(refused())
 }
 
-/// `saslStart`.
+/// Runs `saslStart`.
 pub(crate) fn start(
     subject: Subject<'_>,
     database: &str,
@@ -250,7 +252,7 @@ pub(crate) fn start(
     })
 }
 
-/// `saslContinue`.
+/// Runs `saslContinue`.
 pub(crate) async fn go_on(
     subject: Subject<'_>,
     conversation: i32,
@@ -275,7 +277,7 @@ pub(crate) async fn go_on(
         }
     };
     let name = UserName::new(&exchange.user, &pending.database);
-    // Again, for he may be gone since.
+    // Look the user up again: it may have been dropped since `saslStart`.
     let user = name.find(&subject.security.database.node.reader().snapshot())?;
     let (answer, user) = match (exchange.finish(payload), user) {
         (Ok(answer), Some(user)) => (answer, user),
@@ -313,14 +315,14 @@ pub(crate) async fn go_on(
     })
 }
 
-/// The connection is no stranger's any more, or closed.
+/// Stops counting the connection as unauthenticated, after a login or when it closes.
 pub(crate) fn release(subject: Subject<'_>) {
     if subject.identity.is_stranger.swap(false, Ordering::Relaxed) {
         subject.security.logins.release(subject.identity.peer.ip());
     }
 }
 
-/// Somebody has proved who he is.
+/// Completes a successful authentication.
 pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
     subject.security.logins.forgive(subject.identity.peer.ip());
     let name = login.name.to_string();
@@ -332,7 +334,7 @@ pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
         .note(subject.identity, &Event::login(&name, None));
 }
 
-/// Somebody has not; the next try from there waits.
+/// Audits a failed authentication, and waits out the address's penalty.
 pub(crate) async fn fail(subject: Subject<'_>, name: &UserName, why: &str) {
     subject.security.audit.note(
         subject.identity,

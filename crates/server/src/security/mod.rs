@@ -71,7 +71,7 @@ pub(crate) struct Subject<'a> {
     identity: &'a Identity,
 }
 
-/// Where users and roles stand.
+/// The location of users and roles.
 pub(crate) const DATABASE: &str = "admin";
 pub(crate) const USERS: &str = "system.users";
 pub(crate) const ROLES: &str = "system.roles";

@@ -1,4 +1,4 @@
-//! The privileges that a command declares in its registry entry. An entry cannot be built without.
+//! The privileges that a command must declare in its registry entry.
 
 use state_machine::Namespace;
 

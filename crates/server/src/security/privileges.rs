@@ -10,21 +10,21 @@ use super::actions::Actions;
 use crate::failure::{Code, Failure};
 use crate::request::unknown_field;
 
-/// What a privilege is about.
+/// The resource that a privilege applies to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Resource {
-    /// Everything there is.
+    /// `anyResource`.
     Any,
     Cluster,
-    /// Collections, by database and name. An empty one stands for any, but for collections whose name
-    /// begins with `system.`: those have to be named.
+    /// Collections, by database and name. An empty string is a wildcard, but does not match
+    /// `system.` collections, which must be named.
     Collections {
         database: String,
         collection: String,
     },
 }
 
-/// What a command is about.
+/// The resource that a command accesses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Target {
     Cluster,
@@ -38,7 +38,7 @@ pub(crate) enum Target {
     },
 }
 
-/// Actions that are granted.
+/// Actions granted on a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Privilege {
     pub resource: Resource,
@@ -113,8 +113,8 @@ impl Target {
     }
 }
 
-/// An empty name stands for every database, but for those of the server's own; for those one has to be
-/// asked by name.
+/// Whether the pattern `database` matches `asked`. An empty pattern matches every database except
+/// `local` and `config`.
 fn is_in(database: &str, asked: &str) -> bool {
     database == asked || (database.is_empty() && !matches!(asked, "local" | "config"))
 }
@@ -250,7 +250,7 @@ impl Privilege {
         Ok(Privilege { resource, actions })
     }
 
-    /// Those of a list.
+    /// Parses an array of privileges.
     pub(crate) fn parse_all(value: RawBsonRef<'_>) -> Result<Vec<Privilege>, Failure> {
         let listed = values::documents("privileges", value)?;
         listed.into_iter().map(Privilege::parse).collect()
@@ -269,7 +269,7 @@ impl Privilege {
     }
 }
 
-/// All that somebody may do.
+/// The effective privileges of a user or role.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Grants(pub Vec<Privilege>);
 
@@ -294,7 +294,7 @@ impl Grants {
         granted.hold(actions)
     }
 
-    /// Whether anything may be done with collections of a database.
+    /// Whether any privilege applies to `database` or one of its collections.
     pub(crate) fn touch(&self, database: &str) -> bool {
         self.0.iter().any(|privilege| match &privilege.resource {
             Resource::Any => true,
@@ -303,7 +303,7 @@ impl Grants {
         })
     }
 
-    /// Whether anything may be done with a collection.
+    /// Whether any privilege applies to the collection.
     pub(crate) fn touch_collection(&self, namespace: &Namespace) -> bool {
         let target = Target::collection(&namespace.database, &namespace.collection);
         self.0
@@ -311,7 +311,7 @@ impl Grants {
             .any(|privilege| privilege.resource.covers(&target))
     }
 
-    /// Adds a privilege, to that on the same resource if there is one.
+    /// Adds a privilege, merging it with an existing one on the same resource.
     pub(crate) fn add(&mut self, privilege: Privilege) {
         let same = self
             .0

@@ -1,4 +1,4 @@
-//! Roles: the built-in ones, and those that stand in `admin.system.roles`.
+//! Built-in roles, and the user-defined roles in `admin.system.roles`.
 
 use std::collections::VecDeque;
 
@@ -13,14 +13,14 @@ use super::privileges::{Grants, Privilege};
 use super::{DATABASE, ROLES};
 use crate::failure::{Code, Failure};
 
-/// A role by its name.
+/// A role's name and database.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RoleName {
     pub role: String,
     pub database: String,
 }
 
-/// A role that somebody has made.
+/// A user-defined role.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RoleRecord {
     pub privileges: Vec<Privilege>,
@@ -46,7 +46,7 @@ impl RoleName {
         format!("{}.{}", self.database, self.role)
     }
 
-    /// A name in the database at hand, or `{role, db}`.
+    /// Parses a role name in `database`, or `{role, db}`.
     pub(crate) fn parse(value: RawBsonRef<'_>, database: &str) -> Result<RoleName, Failure> {
         if let RawBsonRef::String(role) = value {
             return Ok(RoleName::new(role, database));
@@ -83,7 +83,7 @@ impl RoleName {
         builtin_roles::grants(&self.role, &self.database).is_some()
     }
 
-    /// Whether there is such a role.
+    /// Fails if the role does not exist.
     pub(crate) fn check(&self, snapshot: &Snapshot) -> Result<(), Failure> {
         // An empty database name is a wildcard, which would turn `read` into `readAnyDatabase`.
         if self.database.is_empty() {
@@ -110,7 +110,7 @@ pub(crate) fn write_names(fields: &mut DocumentWriter, name: &str, roles: &[Role
     fields.close();
 }
 
-/// The document with this `_id` in one of the collections of users and roles.
+/// The document with this `_id` in the users or roles collection.
 pub(super) fn stored(
     snapshot: &Snapshot,
     collection: &str,
@@ -125,7 +125,7 @@ pub(super) fn stored(
     Ok(document.transpose()?)
 }
 
-/// All documents of one of these collections.
+/// All documents of the users or roles collection.
 pub(crate) fn all_stored(
     snapshot: &Snapshot,
     collection: &str,
@@ -141,7 +141,7 @@ pub(crate) fn all_stored(
     Ok(all)
 }
 
-/// A role that somebody has made.
+/// Looks up a user-defined role.
 pub(crate) fn record(snapshot: &Snapshot, name: &RoleName) -> Result<Option<RoleRecord>, Failure> {
     stored(snapshot, ROLES, &name.id())?
         .map(|document| RoleRecord::parse(&document, &name.database))
@@ -161,7 +161,7 @@ impl RoleRecord {
     }
 }
 
-/// The roles that somebody has made in a database, or in all.
+/// The user-defined roles of one database, or of all.
 pub(crate) fn made_in(
     snapshot: &Snapshot,
     database: Option<&str>,
@@ -183,7 +183,7 @@ pub(crate) fn built_in(database: &str) -> Vec<RoleName> {
     names.map(|role| RoleName::new(role, database)).collect()
 }
 
-/// What roles grant, with all that they inherit; and those that they inherit from, each once.
+/// The privileges of `roles`, including inherited ones, and the transitive closure of the roles.
 pub(crate) fn resolve(
     snapshot: &Snapshot,
     roles: &[RoleName],

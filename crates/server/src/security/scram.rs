@@ -1,8 +1,8 @@
-//! SCRAM (RFC 5802, RFC 7677) from the server's side, as MongoDB's drivers speak it. The passwords
-//! themselves are nowhere: what is kept cannot be used to log in.
+//! Server-side SCRAM (RFC 5802, RFC 7677), as MongoDB's drivers use it. Passwords are not stored,
+//! and the stored keys are not sufficient to log in.
 //!
-//! Whoever asks for a user that does not exist gets the same first answer as for one that does, from a
-//! salt that is always the same for that name.
+//! To prevent user enumeration, an unknown user gets an ordinary server-first message, with a mock
+//! salt that is stable for that name.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -13,16 +13,16 @@ const NONCE_BYTES: usize = 24;
 /// memory budget. A user name has at most 2 KiB.
 const FIRST_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
-/// Why an exchange ends.
+/// A failed SCRAM exchange.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ScramError {
-    /// What came is none of its messages.
+    /// The message is not valid SCRAM.
     Malformed,
-    /// The proof is wrong, or there is nobody to prove anything.
+    /// The proof is wrong, or the user does not exist.
     Refused,
 }
 
-/// What is kept of a password.
+/// The stored SCRAM credentials for one mechanism.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Credentials {
     pub mechanism: Mechanism,
@@ -41,8 +41,8 @@ fn defaults(mechanism: Mechanism) -> (usize, u32) {
 }
 
 impl Credentials {
-    /// Of a new password; `None` if it has characters that no password may have. Takes some
-    /// milliseconds on purpose.
+    /// Derives credentials from a password; `None` if SASLprep rejects it. Deliberately takes
+    /// several milliseconds.
     pub(crate) fn of_password(
         mechanism: Mechanism,
         user: &str,
@@ -62,7 +62,7 @@ impl Credentials {
         })
     }
 
-    /// What is shown for a user that does not exist, always the same for one name.
+    /// Mock credentials for an unknown user; deterministic for a given name.
     fn of_nobody(mechanism: Mechanism, user: &str, secret: &[u8]) -> Credentials {
         let (salt_bytes, iterations) = defaults(mechanism);
         let mut salt = Mechanism::Sha256.hmac(secret, user.as_bytes());
@@ -83,11 +83,11 @@ pub(super) struct Exchange {
     pub user: String,
     credentials: Credentials,
     nonce: String,
-    /// The client's first message without its head, and the answer.
+    /// The start of the `AuthMessage`: client-first-message-bare and server-first-message.
     so_far: String,
 }
 
-/// The user that a first message names, so that his credentials can be looked up.
+/// The user name in a client-first message.
 pub(super) fn user_of(first: &[u8]) -> Result<String, ScramError> {
     if first.len() > FIRST_MESSAGE_BYTES_MAX {
         return Err(ScramError::Malformed);
@@ -98,7 +98,7 @@ pub(super) fn user_of(first: &[u8]) -> Result<String, ScramError> {
     Ok(user.replace("=2C", ",").replace("=3D", "="))
 }
 
-/// Channel binding is not offered, and nobody may ask in another's name.
+/// Strips the GS2 header. Channel binding and authorization identities are not supported.
 fn without_head(text: &str) -> Result<&str, ScramError> {
     let rest = text.strip_prefix("n,").or_else(|| text.strip_prefix("y,"));
     let rest = rest.ok_or(ScramError::Malformed)?;
@@ -111,7 +111,8 @@ fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
 }
 
 impl Exchange {
-    /// Answers the first message. `credentials` are the user's, if there is one who can log in so.
+    /// Replies to the client-first message. `credentials` is `None` if the user does not exist or
+    /// has none for `mechanism`.
     pub fn begin(
         mechanism: Mechanism,
         first: &[u8],
@@ -143,7 +144,7 @@ impl Exchange {
         Ok((exchange, answer))
     }
 
-    /// Checks the client's proof, and gives the server's.
+    /// Verifies the client's proof, and returns the server signature.
     pub fn finish(self, last: &[u8]) -> Result<String, ScramError> {
         let text = std::str::from_utf8(last).map_err(|_| ScramError::Malformed)?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or(ScramError::Malformed)?;

@@ -1,5 +1,5 @@
-//! Changes of users and roles: read, changed and written by one at a time on the primary, as one
-//! document each.
+//! Changes of users and roles: serialized read-modify-write operations on the primary, one document
+//! at a time.
 
 use bson::{RawDocumentBuf, rawdoc};
 use database::{OperationContext, read_point, write_path};
@@ -9,7 +9,7 @@ use tokio::sync::MutexGuard;
 use super::{DATABASE, Security};
 use crate::failure::Failure;
 
-/// The right to change them, and how they are: nobody else changes anything until it is dropped.
+/// Holds the lock on users and roles until it is dropped, with a snapshot taken under that lock.
 pub(crate) struct Change<'a> {
     context: &'a OperationContext<'a>,
     pub snapshot: Snapshot,
@@ -33,7 +33,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Puts a document in place of the one with this `_id`, if there is one.
+    /// Upserts the document with this `_id`.
     pub(crate) async fn put(
         &self,
         collection: &str,

@@ -1,4 +1,4 @@
-//! Users: documents of `admin.system.users`, as MongoDB has them.
+//! Users, stored in `admin.system.users` in MongoDB's format.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -14,21 +14,21 @@ use crate::failure::{Code, Failure};
 
 pub(crate) use super::scram::{Credentials, Mechanism};
 
-/// Where those are who are known by something else than a password.
+/// The database of users who authenticate without a password.
 pub(crate) const EXTERNAL: &str = "$external";
 
-/// A user by his name.
+/// A user's name and database.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct UserName {
     pub user: String,
     pub database: String,
 }
 
-/// What is known of a user.
+/// A stored user.
 #[derive(Debug, Clone)]
 pub(crate) struct User {
     pub name: UserName,
-    /// Drawn when he was made: another of the same name is another.
+    /// A random id that distinguishes this user from an earlier one of the same name.
     pub id: [u8; 16],
     pub credentials: Vec<Credentials>,
     pub roles: Vec<RoleName>,
@@ -49,7 +49,7 @@ impl UserName {
         }
     }
 
-    /// The `_id` of his document.
+    /// The `_id` of the user's document.
     pub(crate) fn id(&self) -> String {
         format!("{}.{}", self.database, self.user)
     }
@@ -91,7 +91,7 @@ pub(crate) fn ever_existed(snapshot: &Snapshot) -> bool {
 pub(crate) fn new_id() -> [u8; 16] {
     let mut id = [0; 16];
     OsEntropy.fill(&mut id);
-    // A random UUID says so (RFC 9562, 5.4).
+    // The version and variant bits of a random UUID (RFC 9562, 5.4).
     id[6] = id[6] & 0x0f | 0x40;
     id[8] = id[8] & 0x3f | 0x80;
     id
@@ -126,7 +126,7 @@ impl User {
         })
     }
 
-    /// The document that is kept.
+    /// The stored document.
     pub(crate) fn document(&self) -> Result<RawDocumentBuf, Failure> {
         let mut fields = DocumentWriter::new();
         fields.string("_id", &self.name.id());
@@ -156,7 +156,7 @@ impl User {
         Ok(fields.finish())
     }
 
-    /// As `usersInfo` shows him: never with what is kept of his password, unless that is asked for.
+    /// The user as `usersInfo` shows it, without credentials unless they are requested.
     pub(crate) fn shown(&self, with_credentials: bool) -> Result<RawDocumentBuf, Failure> {
         let mut shown = RawDocumentBuf::new();
         for field in &self.document()? {

@@ -1,7 +1,8 @@
-//! The dashboard: a page of fixed files without data, and what it asks for every second.
+//! The dashboard: static files that contain no data, and the endpoint that the page polls every
+//! second.
 //!
-//! The page is plain HTML, CSS and JavaScript as they stand beside this file. What goes on in the
-//! cluster comes from [`activity::document`], as it does for `cstore top`.
+//! The HTML, CSS and JavaScript files in this directory are served unmodified. Cluster activity
+//! comes from [`activity::document`], as it does for `cstore top`.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,10 +12,10 @@ use bson::Bson;
 use super::{Response, header};
 use crate::diagnostics::{Diagnostics, activity};
 
-/// Where the page gets its data.
+/// The path of the page's data endpoint.
 pub(super) const ACTIVITY: &str = "/dashboard/activity";
 
-/// One of the page's files, if it stands at this path.
+/// The static file at `path`, if there is one.
 pub(super) fn file(path: &str) -> Option<Response> {
     const HTML: &str = "text/html; charset=utf-8";
     const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -35,13 +36,13 @@ pub(super) fn file(path: &str) -> Option<Response> {
     })
 }
 
-/// The query of a request for [`ACTIVITY`]; `None` if it is for something else.
+/// The query string of a request for [`ACTIVITY`]; `None` for any other request.
 pub(super) fn activity_query<'a>(method: &str, path: &'a str) -> Option<&'a str> {
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     (matches!(method, "GET" | "HEAD") && path == ACTIVITY).then_some(query)
 }
 
-/// What goes on in the cluster; with `since=SECOND`, its course after that second.
+/// The cluster activity as JSON. `since=SECOND` limits the history to later seconds.
 pub(super) async fn activity(diagnostics: &Arc<Diagnostics>, query: &str) -> Response {
     let mut fields = query.split('&');
     let since = fields.find_map(|field| field.strip_prefix("since="));
@@ -61,9 +62,9 @@ pub(super) async fn activity(diagnostics: &Arc<Diagnostics>, query: &str) -> Res
     }
 }
 
-/// Whether a request that came over loopback asked for this machine: by address, as `localhost`, or by
-/// the name that the member tells others. Any page on the web can have its own name point here, and its
-/// scripts would then read what is shown.
+/// Whether the `Host` header of a loopback request is an IP address, `localhost` or the advertised
+/// name. Prevents DNS rebinding: any website can resolve its own name to this machine, and its
+/// scripts could then read the response.
 pub(super) fn names_this_machine(request: &[u8], advertised: &str) -> bool {
     let Some(host) = header(request, "host") else {
         return true;
@@ -75,7 +76,7 @@ pub(super) fn names_this_machine(request: &[u8], advertised: &str) -> bool {
         || name == name_of(advertised).to_ascii_lowercase()
 }
 
-/// What whoever asked for another machine hears.
+/// The response to a request whose `Host` is not allowed.
 pub(super) fn refusal() -> Response {
     Response::text(
         403,
@@ -83,7 +84,7 @@ pub(super) fn refusal() -> Response {
     )
 }
 
-/// `HOST:PORT` without the port, and without the brackets around an address of version 6.
+/// `HOST:PORT` without the port, and without the brackets around an IPv6 address.
 fn name_of(host: &str) -> &str {
     match host.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, _)) => address,

@@ -1,5 +1,5 @@
-//! Which collections are busy: how much the totals of [`Latencies`] rose in the last five to ten
-//! seconds.
+//! Per-collection operation rates: the increase of the [`Latencies`] totals over the last five to
+//! ten seconds.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -7,7 +7,7 @@ use std::time::Instant;
 use super::member_report::CollectionRates;
 use crate::diagnostics::latencies::{Latencies, Totals};
 
-/// Collections that are told of.
+/// Maximum number of collections reported.
 const COLLECTIONS_MAX: usize = 20;
 
 type ByNamespace = BTreeMap<String, Totals>;
@@ -20,13 +20,13 @@ pub(super) struct Collections {
 }
 
 impl Collections {
-    /// Notes how the totals stand; to be called every five seconds.
+    /// Samples the totals. Must be called every five seconds.
     pub(super) fn note(&mut self, latencies: &Latencies) {
         self.older = self.newer.take();
         self.newer = Some((Instant::now(), latencies.by_collection()));
     }
 
-    /// The busiest collections, those first that took most time.
+    /// The busiest collections, in descending order of time spent.
     pub(super) fn rates(&self, latencies: &Latencies) -> Vec<CollectionRates> {
         let Some((since, before)) = self.older.as_ref().or(self.newer.as_ref()) else {
             return Vec::new();
@@ -35,7 +35,7 @@ impl Collections {
         let now = latencies.by_collection().into_iter();
         let mut rates: Vec<_> = now
             .map(|(namespace, now)| {
-                // One that was dropped meanwhile has begun anew.
+                // The totals of a collection restart at zero if it was dropped meanwhile.
                 let before = before.get(&namespace).copied().unwrap_or_default();
                 let rise = |of: fn(&Totals) -> u64| {
                     of(&now).checked_sub(of(&before)).unwrap_or(of(&now)) as f64 / seconds
@@ -55,7 +55,7 @@ impl Collections {
     }
 }
 
-/// Leaves those that took most time, in that order.
+/// Sorts by time spent, in descending order, and keeps the first `COLLECTIONS_MAX`.
 pub(super) fn busiest(rates: &mut Vec<CollectionRates>) {
     let time = |rates: &CollectionRates| rates.read_ms + rates.write_ms;
     rates.sort_by(|a, b| time(b).total_cmp(&time(a)));

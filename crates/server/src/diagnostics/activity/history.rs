@@ -1,5 +1,5 @@
-//! What each member did in each of the last seconds, as one member remembers it: also of members that
-//! are gone meanwhile, for their last minutes are what one wants to see.
+//! Per-second activity samples of every member, as stored on one member. Samples of unreachable or
+//! removed members are retained, because their last minutes help to diagnose a failure.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 
 use super::timings::{Counts, Timings};
 
-/// Seconds that are kept: a quarter of an hour, in less than half a megabyte for each member.
+/// Retention in seconds: 15 minutes, which takes less than 0.5 MB per member.
 pub(super) const SECONDS_MAX: i64 = 900;
-/// Members that are remembered: as many as a cluster may have, and some that were replaced.
+/// Maximum number of members tracked: the cluster size limit, plus some replaced members.
 pub(super) const MEMBERS_MAX: usize = node::MEMBERS_MAX + 8;
-/// A member's clock may be set back by so much without its history beginning anew.
+/// Seconds that a member's clock may step back before its history is reset.
 const SETBACK_MAX: i64 = 5;
 
-/// One second of one member.
+/// One member's activity during one second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Sample {
-    /// The second in which it ended, since 1970.
+    /// The second that the sample covers, as a Unix timestamp.
     pub second: i64,
     pub reads: Timings,
     pub writes: Timings,
@@ -26,18 +26,18 @@ pub(super) struct Sample {
     pub commands: u64,
 }
 
-/// The last seconds of one member.
+/// The recent samples of one member.
 #[derive(Debug, Default)]
 struct Seconds(VecDeque<Sample>);
 
-/// The last seconds of all members.
+/// The recent samples of all members.
 #[derive(Debug, Default)]
 pub(super) struct History {
     members: BTreeMap<u64, Seconds>,
 }
 
-/// What all members did together, second after second from `first` on; times in milliseconds, `null`
-/// where nothing was done.
+/// Cluster-wide time series with one value per second, starting at `first`. Latencies are in
+/// milliseconds, and `null` for seconds without operations.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct Course {
     pub first: i64,
@@ -52,7 +52,7 @@ pub(super) struct Course {
     pub write_p99: Vec<Option<f64>>,
 }
 
-/// Operations of a member in one second.
+/// A member's operations per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Rates {
     pub reads: f64,
@@ -60,7 +60,7 @@ pub(super) struct Rates {
 }
 
 impl History {
-    /// Takes in what a member did in a second later than those that are known of it.
+    /// Appends a sample, which should be newer than the member's stored samples.
     pub(super) fn note(&mut self, member: u64, sample: Sample) {
         if !self.members.contains_key(&member) && self.members.len() == MEMBERS_MAX {
             let oldest = self
@@ -74,12 +74,12 @@ impl History {
         self.members.entry(member).or_default().note(sample);
     }
 
-    /// The latest second that is known of a member; 0 if none is.
+    /// The second of the member's newest sample; 0 if it has none.
     pub(super) fn last(&self, member: u64) -> i64 {
         self.members.get(&member).map_or(0, Seconds::last)
     }
 
-    /// What a member did after that second.
+    /// The member's samples after `second`.
     pub(super) fn after(&self, member: u64, second: i64) -> Vec<Sample> {
         let seconds = self.members.get(&member).into_iter();
         let samples = seconds.flat_map(|seconds| &seconds.0);
@@ -87,7 +87,7 @@ impl History {
         samples.cloned().collect()
     }
 
-    /// What a member did a second, on an average of the five up to `until`.
+    /// The member's rates, averaged over the five seconds up to `until`.
     pub(super) fn rates(&self, member: u64, until: i64) -> Rates {
         const SECONDS: i64 = 5;
         let mut rates = Rates::default();
@@ -100,7 +100,7 @@ impl History {
         rates
     }
 
-    /// What all did together in the seconds after `since`, up to `until`.
+    /// The cluster-wide time series for the seconds after `since`, up to and including `until`.
     pub(super) fn course(&self, since: i64, until: i64) -> Course {
         let earliest = self
             .members
@@ -150,7 +150,7 @@ impl Seconds {
 }
 
 impl Course {
-    /// Adds a second in which members did this.
+    /// Appends one second, aggregated from the members' samples.
     fn add(&mut self, samples: &[&Sample]) {
         let (mut reads, mut writes) = (Counts::default(), Counts::default());
         for sample in samples {
@@ -172,7 +172,7 @@ impl Course {
     }
 }
 
-/// Milliseconds to three places: more would only be longer.
+/// Rounds milliseconds to three decimal places, to keep the response short.
 fn to_micros(milliseconds: f64) -> f64 {
     (milliseconds * 1_000.0).round() / 1_000.0
 }
@@ -188,7 +188,7 @@ mod tests {
     use super::super::timings::Counters;
     use super::*;
 
-    /// A second with so many reads, of a millisecond each.
+    /// A sample with `reads` reads of one millisecond each.
     fn sample(second: i64, reads: usize) -> Sample {
         let counters = Counters::default();
         for _ in 0..reads {
@@ -229,7 +229,7 @@ mod tests {
         history.note(7, sample(SECONDS_MAX + 10, 1));
         assert_eq!(history.after(7, 0).len() as i64, SECONDS_MAX);
         assert_eq!(history.after(7, SECONDS_MAX + 8).len(), 2);
-        // A clock that was set back by hours begins anew.
+        // A large backward step of the clock resets the history.
         history.note(7, sample(3, 1));
         assert_eq!(history.after(7, 0).len(), 1);
         for member in 10..100 {

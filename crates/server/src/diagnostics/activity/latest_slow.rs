@@ -1,5 +1,5 @@
-//! The latest slow commands, for those who look on: what the log says of them, without the commands
-//! themselves, which hold values of documents. Those alike in name, collection and plan are one.
+//! Recent slow commands for the dashboard: their slow log entries without the command bodies, which
+//! contain document values. Commands with the same name, namespace, plan and error code are merged.
 
 use std::collections::VecDeque;
 
@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 
 use super::member_report::SlowCommand;
 
-/// Kinds of commands that are kept.
+/// Maximum number of distinct entries.
 const KEPT_MAX: usize = 50;
 
 #[derive(Debug, Default)]
 pub(crate) struct LatestSlow(Mutex<VecDeque<SlowCommand>>);
 
 impl LatestSlow {
-    /// Keeps what a line of the log says, if it is about a command.
+    /// Records a slow log line, if it describes a command.
     pub(crate) fn keep(&self, line: &Document) {
         let Some(mut command) = command(line) else {
             return;
@@ -32,7 +32,7 @@ impl LatestSlow {
         kept.push_back(command);
     }
 
-    /// The latest ones, as those of this member.
+    /// The recorded commands, attributed to `member`.
     pub(super) fn read(&self, member: u64) -> Vec<SlowCommand> {
         let kept = self.0.lock().iter().cloned().collect::<Vec<_>>();
         let kept = kept.into_iter();

@@ -1,8 +1,7 @@
-//! What one member says of what goes on at it: the answer to another member's question, and the same
-//! for itself.
+//! One member's activity report, for its peers and for its own overview.
 //!
-//! Members of other versions read what they know. Fields are added, never given another meaning. No
-//! value of a document is among them.
+//! Other versions ignore unknown fields, so fields may be added but must never change their
+//! meaning. A report contains no document values.
 
 use std::time::Duration;
 
@@ -16,26 +15,28 @@ use crate::command_entry::Class;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::Happening;
 
-/// Running commands, and open transactions, that are told of: those that run, or are open, longest.
+/// Maximum number of running commands, and of open transactions, in a report; the oldest come
+/// first.
 const ROWS_MAX: usize = 20;
-/// Commands that end sooner are gone before anybody has read of them.
+/// Shorter commands would finish before the report is displayed.
 const RUNNING_MIN: Duration = Duration::from_millis(100);
 
-/// What is asked of a member.
+/// A request for a member's report.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Question {
-    /// The seconds after this one, by the clock of who answers.
+    /// Requests the samples after this second, by the responder's clock.
     pub after: i64,
-    /// Whether somebody looks: then all the rest is told too.
+    /// Requests the full report rather than only samples. Set when a client requests the overview.
     pub in_full: bool,
 }
 
-/// The answer.
+/// The response to a `Question`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MemberReport {
-    /// By its clock, in milliseconds since 1970; so are all times here.
+    /// Milliseconds since the Unix epoch by the responder's clock, like all timestamps in the
+    /// report.
     pub now_ms: i64,
     pub seconds: Vec<Sample>,
     pub connections: u64,
@@ -44,14 +45,13 @@ pub(super) struct MemberReport {
     pub transactions_open: u64,
     pub transactions: Vec<OpenTransaction>,
     pub running: Vec<RunningCommand>,
-    /// From how many milliseconds on a command is slow; negative: each is.
+    /// The slow operation threshold in milliseconds; if negative, every command is slow.
     pub slow_ms: i32,
     pub slow: Vec<SlowCommand>,
     pub collections: Vec<CollectionRates>,
     pub events: Vec<Event>,
 }
 
-/// A transaction that has not ended.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct OpenTransaction {
@@ -60,18 +60,18 @@ pub(super) struct OpenTransaction {
     /// Documents that it has written.
     pub documents: u64,
     pub bytes: u64,
-    /// A command of it is under way; else it waits for its client.
+    /// True while one of its commands runs; false while it waits for its client.
     pub active: bool,
     pub client: Option<String>,
     pub app_name: Option<String>,
 }
 
-/// A command that runs for some time already.
+/// A command that has been running for at least `RUNNING_MIN`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct RunningCommand {
     pub member: u64,
-    /// What `killOp` takes.
+    /// The operation id for `killOp`.
     pub id: i32,
     pub command: String,
     pub namespace: String,
@@ -80,8 +80,8 @@ pub(super) struct RunningCommand {
     pub client: String,
 }
 
-/// Commands that took longer than the threshold and are alike: the latest of them, and how many there
-/// were since the first that is remembered.
+/// A group of similar slow commands: the most recent one, and their count since the group was first
+/// recorded.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct SlowCommand {
@@ -91,7 +91,7 @@ pub(super) struct SlowCommand {
     pub namespace: String,
     pub took_ms: i64,
     pub times: i64,
-    /// What the slowest of them took.
+    /// The duration of the slowest command in the group.
     pub longest_ms: i64,
     pub plan: Option<String>,
     pub keys_examined: Option<i64>,
@@ -100,19 +100,19 @@ pub(super) struct SlowCommand {
     pub error_code: Option<i64>,
 }
 
-/// What was done to a collection in each of the last five to ten seconds, on average.
+/// A collection's operations per second, averaged over the last five to ten seconds.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct CollectionRates {
     pub namespace: String,
     pub reads: f64,
     pub writes: f64,
-    /// Milliseconds that all these commands together took in a second.
+    /// Total read time per second, in milliseconds.
     pub read_ms: f64,
     pub write_ms: f64,
 }
 
-/// An election, a lost member, a repair.
+/// A cluster event, such as an election, an unreachable member or a repair.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Event {
@@ -123,11 +123,11 @@ pub(super) struct Event {
     pub part: String,
     pub sentence: String,
     pub details: Document,
-    /// Who has told of it.
+    /// The members that reported it.
     pub members: Vec<u64>,
 }
 
-/// This member's answer. Reads what is in memory only.
+/// Builds this member's report. Does no I/O.
 pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport {
     let id = diagnostics.node.status().id.0;
     let seconds = diagnostics
@@ -197,7 +197,7 @@ fn running(diagnostics: &Diagnostics, member: u64) -> Vec<RunningCommand> {
         .into_iter()
         .filter_map(|report| {
             let command = report.command?;
-            // These wait for news on purpose.
+            // Awaitable cursors and `hello` are expected to block.
             let waits = command.waits || command.class == Class::Handshake;
             (!waits && command.running >= RUNNING_MIN).then(|| RunningCommand {
                 member,

@@ -1,12 +1,12 @@
-//! What goes on in the cluster, for people who look on: the dashboard and `cstore top`.
+//! Cluster activity for the dashboard and `cstore top`.
 //!
 //! ```text
-//! each command ── counters ── a sample a second ── history of this member ─┐
-//! the others' samples, every five seconds, or as often as somebody looks ───┴─ overview
+//! each command ── counters ── one sample per second ── history of this member ─┐
+//! the peers' samples, polled every five seconds and for each overview ─────────┴─ overview
 //! ```
 //!
-//! While nobody looks, a member reads some hundred counters a second, and asks each other member one
-//! small question every five seconds, so that the last minutes of a member that is lost are known.
+//! With no client attached, a member reads a few hundred counters per second and sends each peer
+//! one small request every five seconds, so that the last minutes of a failed member are available.
 
 mod collections;
 mod history;
@@ -34,12 +34,12 @@ use super::latencies::Kind;
 pub(crate) use latest_slow::LatestSlow;
 pub(crate) use overview::document;
 
-/// The kind of question, for the peer transport's small requests.
+/// The request kind on the peer transport.
 pub(super) const ACTIVITY: u8 = 3;
-/// Seconds between two looks at the other members and at the collections' totals.
+/// Seconds between polls of the peers and of the per-collection totals.
 const LOOK_PERIOD: i64 = 5;
 
-/// What this member knows of what goes on.
+/// This member's activity counters and its view of the peers' activity.
 #[derive(Default)]
 pub(crate) struct Activity {
     reads: Counters,
@@ -47,15 +47,15 @@ pub(crate) struct Activity {
     commands: AtomicU64,
     history: Mutex<History>,
     collections: Mutex<Collections>,
-    /// By how many seconds the other members' clocks are ahead.
+    /// Each peer's clock offset in seconds; positive if it is ahead.
     clocks: Mutex<BTreeMap<u64, i64>>,
-    /// What each member has told last, as far as it stays true when the member is gone.
+    /// The slow commands and events that each member last reported, for when it is unreachable.
     remembered: Mutex<BTreeMap<u64, MemberReport>>,
     overview: tokio::sync::Mutex<Option<(Instant, Arc<Overview>)>>,
 }
 
 impl Activity {
-    /// Counts a command that has ended.
+    /// Counts a finished command.
     pub(crate) fn note(&self, kind: Kind, elapsed: Duration) {
         match kind {
             Kind::Read => self.reads.add(elapsed),
@@ -67,7 +67,7 @@ impl Activity {
     }
 }
 
-/// What the counters showed last.
+/// The counter values at the previous sample.
 #[derive(Default)]
 struct Shown {
     reads: Counts,
@@ -75,11 +75,11 @@ struct Shown {
     commands: u64,
 }
 
-/// Keeps the history until the task is dropped.
+/// Records the history until the task is dropped.
 pub(crate) async fn run(diagnostics: Arc<Diagnostics>) {
     let mut shown = Shown::default();
     loop {
-        // Just after the turn of the second, on every member.
+        // Every member samples just after the start of each second.
         let into = u64::try_from(wall_ms().rem_euclid(1_000)).unwrap_or(0);
         tokio::time::sleep(Duration::from_millis(1_002 - into)).await;
         let second = wall_ms().div_euclid(1_000);
@@ -114,7 +114,7 @@ fn take_sample(diagnostics: &Diagnostics, second: i64, shown: &mut Shown) {
     *shown = now;
 }
 
-/// This member's answer to another's question.
+/// Handles a peer's request for this member's report.
 pub(super) fn answer(diagnostics: &Diagnostics, question: &[u8]) -> Result<Vec<u8>, String> {
     let malformed = |error: bson::error::Error| format!("malformed request: {error}");
     let question: Question = bson::deserialize_from_slice(question).map_err(malformed)?;

@@ -1,7 +1,7 @@
-//! The whole cluster as one member sees it: every member's status and report, brought together.
+//! The cluster overview: the status and activity reports of all members, merged on one member.
 //!
-//! Whoever looks, over HTTP or the wire protocol, gets the same document. Members are asked at most
-//! once in half a second, however many look.
+//! HTTP and wire protocol clients get the same document. Members are polled for it at most once per
+//! half second, regardless of the number of clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,33 +24,33 @@ use crate::diagnostics::member_status::MemberStatus;
 use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings};
 use crate::failure::Failure;
 
-/// How long what was found out is good enough for the next who looks.
+/// How long an overview is cached.
 const FRESH: Duration = Duration::from_millis(500);
-/// How long a member has to answer.
+/// Timeout of a request to a peer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Two members tell of the same thing if they do so within this time.
+/// Matching events from two members are merged if they are at most this far apart.
 const SAME_EVENT_MS: i64 = 10_000;
 const EVENTS_MAX: usize = 100;
 const ROWS_MAX: usize = 50;
 
-/// The cluster at one time. Times are by the clock of the member that answers, in milliseconds since
-/// 1970.
+/// The cluster at one point in time. Timestamps are milliseconds since the Unix epoch, by the
+/// responding member's clock.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Overview {
     now_ms: i64,
-    /// The member that answers.
+    /// The responding member.
     member: u64,
     cluster_id: String,
     replica_set: String,
     term: i64,
     leader: Option<u64>,
-    /// A change of the members is under way.
+    /// A membership change is in progress.
     joint: bool,
     warnings: Vec<String>,
     members: Vec<MemberOverview>,
     transactions: Vec<OpenTransaction>,
     running: Vec<RunningCommand>,
-    /// The least of what the members call slow.
+    /// The lowest slow operation threshold among the members.
     slow_ms: i32,
     slow: Vec<SlowCommand>,
     collections: Vec<CollectionRates>,
@@ -61,7 +61,7 @@ pub(crate) struct Overview {
 struct MemberOverview {
     #[serde(flatten)]
     status: MemberStatus,
-    /// Commands a second that read, and wrote, documents.
+    /// Read and write commands per second.
     reads: f64,
     writes: f64,
     connections: u64,
@@ -70,7 +70,7 @@ struct MemberOverview {
     transactions_open: u64,
 }
 
-/// What goes on in the cluster, with its course after the second `since`.
+/// The cluster overview, with the time series after the second `since`.
 pub(crate) async fn document(
     diagnostics: &Arc<Diagnostics>,
     since: i64,
@@ -85,13 +85,13 @@ pub(crate) async fn document(
     Ok(document)
 }
 
-/// The last second of which all members have told by now.
+/// The last second that all members have sampled by now.
 fn last_complete() -> i64 {
     wall_ms() / 1_000 - 1
 }
 
 async fn overview(diagnostics: &Arc<Diagnostics>) -> Arc<Overview> {
-    // Others who look meanwhile wait for the same answers.
+    // Concurrent callers wait for the lock and share the result.
     let mut latest = diagnostics.activity.overview.lock().await;
     if let Some((at, overview)) = &*latest
         && at.elapsed() < FRESH
@@ -107,8 +107,8 @@ async fn overview(diagnostics: &Arc<Diagnostics>) -> Arc<Overview> {
     overview
 }
 
-/// Asks all members what goes on at them, and remembers what they did in the last seconds. Those that
-/// do not answer, or do not know the question, are left out.
+/// Requests every member's report and adds the peers' samples to the history. Omits members that do
+/// not respond or do not support the request.
 pub(super) async fn ask_all(
     diagnostics: &Arc<Diagnostics>,
     in_full: bool,
@@ -141,7 +141,7 @@ pub(super) async fn ask_all(
     }
     let mut reports = BTreeMap::new();
     for (id, task) in asked {
-        // A task that panicked has told so.
+        // The panic of a failed task has already been logged.
         if let Ok(Some(report)) = task.await {
             reports.insert(id, report);
         }
@@ -149,7 +149,7 @@ pub(super) async fn ask_all(
     reports
 }
 
-/// What a member answers, with all times by this member's clock.
+/// Fetches a peer's report, with its timestamps converted to this member's clock.
 fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<MemberReport> {
     let known = diagnostics.activity.history.lock().last(id);
     let ahead = diagnostics.activity.clocks.lock().get(&id).copied();
@@ -163,7 +163,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
         .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT)
         .ok()?;
     let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
-    // In whole seconds, so that the way of an answer moves nothing.
+    // Rounded to whole seconds, so that network latency does not shift the samples.
     let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
     diagnostics.activity.clocks.lock().insert(id, ahead);
     report.set_back(ahead);
@@ -247,7 +247,7 @@ fn bring_together(
     }
 }
 
-/// Adds what the members that are gone have told before: one wants to know what led to it.
+/// Adds the cached slow commands and events of unreachable members, to help diagnose their failure.
 fn remember(
     remembered: &mut BTreeMap<u64, MemberReport>,
     reports: &mut BTreeMap<u64, MemberReport>,
@@ -268,7 +268,7 @@ fn remember(
     }
 }
 
-/// Each collection once, with what all members did to it.
+/// Sums each collection's rates over all members.
 fn sum(rates: Vec<CollectionRates>) -> Vec<CollectionRates> {
     let mut sums: BTreeMap<String, CollectionRates> = BTreeMap::new();
     for rates in rates {
@@ -284,7 +284,7 @@ fn sum(rates: Vec<CollectionRates>) -> Vec<CollectionRates> {
     sums
 }
 
-/// The latest first; what several members tell alike stands there once, with all who told of it.
+/// Sorts newest first, and merges matching events of several members into one that lists them all.
 fn told_once(mut events: Vec<Event>) -> Vec<Event> {
     events.sort_by_key(|event| event.at_ms);
     let mut once: Vec<Event> = Vec::new();
@@ -303,7 +303,7 @@ fn told_once(mut events: Vec<Event>) -> Vec<Event> {
     once
 }
 
-/// What has happened, without how long it took and why: each member may see that otherwise.
+/// The event's message without duration and cause, which may differ between members.
 fn gist(event: &Event) -> &str {
     let sentence = event.sentence.as_str();
     let ends = ["; ", ": ", ", after "].into_iter();

@@ -1,23 +1,23 @@
-//! How many operations took how long, in classes fine enough to draw percentiles from: four to each
-//! power of two, so that a value is known to within an eighth.
+//! Latency histograms fine enough for percentiles: four buckets per power of two, so the error is
+//! at most one eighth.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Up to 2^27 µs, which is more than two minutes; the last class takes what is longer.
+/// Covers up to 2^27 µs, over two minutes; the last bucket also counts longer times.
 const CLASSES: usize = 104;
 
-/// Counts from the start of the process on.
+/// Cumulative bucket counts since process start.
 #[derive(Debug)]
 pub(super) struct Counters([AtomicU64; CLASSES]);
 
-/// What the counters showed at some time, or how much they rose between two.
+/// A snapshot of the counters, or their increase over an interval.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Counts([u64; CLASSES]);
 
-/// The classes that hold something, with how much: what is kept and travels between members.
+/// A sparse histogram of the non-empty buckets and their counts, for storage and for peers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Timings(Vec<(u8, u64)>);
 
@@ -47,7 +47,7 @@ impl Counters {
 }
 
 impl Counts {
-    /// What has come since `earlier`.
+    /// The increase since `earlier`.
     pub(super) fn since(&self, earlier: &Counts) -> Timings {
         let risen = self.0.iter().zip(&earlier.0).enumerate();
         let risen = risen.map(|(class, (now, then))| (class as u8, now - then));
@@ -56,7 +56,7 @@ impl Counts {
 
     pub(super) fn add(&mut self, timings: &Timings) {
         for (class, count) in &timings.0 {
-            // Another version may know classes that this one does not.
+            // Another version may have more buckets.
             let class = usize::from(*class).min(CLASSES - 1);
             self.0[class] += count;
         }
@@ -66,8 +66,7 @@ impl Counts {
         self.0.iter().sum()
     }
 
-    /// The time in milliseconds that this share of the operations did not exceed; `None` if there
-    /// were none.
+    /// The latency in milliseconds at the quantile `share`; `None` if the histogram is empty.
     pub(super) fn percentile(&self, share: f64) -> Option<f64> {
         let total = self.total();
         let rank = (share * total as f64).ceil().max(1.0);
@@ -75,7 +74,7 @@ impl Counts {
         for (class, count) in self.0.iter().enumerate().filter(|(_, count)| **count > 0) {
             let count = *count as f64;
             if before + count >= rank {
-                // As if those of one class were spread evenly over it.
+                // Interpolate linearly within the bucket.
                 let (least, next) = (least_of(class) as f64, least_of(class + 1) as f64);
                 let place = (rank - before - 0.5) / count;
                 return Some((least + (next - least) * place) / 1_000.0);
@@ -101,7 +100,7 @@ fn class_of(micros: u64) -> usize {
     ((power - 1) * 4 + quarter).min(CLASSES - 1)
 }
 
-/// The shortest time of a class, in microseconds.
+/// The lower bound of a bucket, in microseconds.
 fn least_of(class: usize) -> u64 {
     match class {
         0..4 => class as u64,
@@ -149,7 +148,7 @@ mod tests {
         let mut together = Counts::default();
         together.add(&since);
         together.add(&since);
-        // A class that a newer version has.
+        // A bucket that only a newer version has.
         together.add(&Timings(vec![(255, 1)]));
         assert_eq!(together.total(), 5);
     }

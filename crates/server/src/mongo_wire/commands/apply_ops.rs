@@ -1,8 +1,8 @@
-//! `applyOps`: does once more what entries of an oplog say, as `mongorestore --oplogReplay` asks for.
+//! `applyOps`: replays oplog entries, as `mongorestore --oplogReplay` requires.
 //!
-//! Each operation runs as the command that does the same, with the client's own rights. They take
-//! effect one by one: what comes before a failure stays, and the reply says how far it came. An
-//! insert replaces what has its `_id`, so that entries may be applied twice.
+//! Each operation runs as the equivalent command, with the client's privileges. The batch is not
+//! atomic: operations before a failure persist, and the reply reports the progress. An insert
+//! replaces an existing document with the same `_id`, so entries are idempotent.
 
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
@@ -25,10 +25,10 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("applyOps", "apply oplog entries", prepare)
 };
 
-/// Options that MongoDB no longer has, with its numbers for that.
+/// Options that MongoDB has removed, with their error codes.
 const WITHDRAWN: [(&str, i32); 2] = [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
 
-/// Fields of an entry that say when and for whom it was written: nothing depends on them here.
+/// Metadata fields of an entry, which are ignored.
 const CIRCUMSTANCES: &[&str] = &[
     "ts",
     "t",
@@ -65,7 +65,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         .iter()
         .enumerate()
         .try_for_each(|(place, entry)| check_namespace(place, entry))?;
-    // A malformed entry fails when its turn comes.
+    // A malformed entry fails only when it is reached.
     let operations: Vec<_> = entries.into_iter().map(Operation::parse).collect();
     let need = Need::cluster(actions!("applyOps"))
         .and(Need::all(operations.iter().flatten().map(Operation::need)));
@@ -74,7 +74,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         for operation in operations {
             match apply(invocation, operation).await {
                 Ok(Some(done)) => results.push(done),
-                // A note, which is not counted.
+                // No-op entries are not counted.
                 Ok(None) => {}
                 Err(failure) => {
                     results.push(false);
@@ -104,7 +104,7 @@ fn with_report(failure: Failure, results: &[bool]) -> Failure {
     }
 }
 
-/// How many operations were tried, and what became of each.
+/// Writes the number of attempted operations and the result of each.
 fn write_report(fields: &mut DocumentWriter, results: &[bool]) {
     fields.i32("applied", i32::try_from(results.len()).unwrap_or(i32::MAX));
     let results: RawArrayBuf = results.iter().copied().collect();
@@ -140,7 +140,7 @@ struct Operation<'a> {
     database: &'a str,
     collection: &'a str,
     object: &'a RawDocument,
-    /// Names the document of an update.
+    /// `o2`: identifies the document to update.
     selector: Option<&'a RawDocument>,
     uuid: Option<&'a [u8]>,
     upsert: bool,
@@ -203,10 +203,10 @@ impl<'a> Operation<'a> {
     }
 }
 
-/// The bytes of a document without fields.
+/// An empty BSON document.
 const EMPTY: &[u8] = &[5, 0, 0, 0, 0];
 
-/// Whether the operation could be applied; `None` if there is nothing to it.
+/// Applies one operation and returns whether it succeeded; `None` for a no-op entry.
 async fn apply(
     invocation: &Invocation<'_>,
     operation: Result<Operation<'_>, Failure>,
@@ -239,7 +239,7 @@ async fn apply(
         };
     };
     if operation.uuid.is_some_and(|uuid| uuid != collection.uuid) {
-        // It was another collection's.
+        // The entry belongs to another collection of the same name.
         return Ok(Some(false));
     }
     if collection.time_series().is_some() {
@@ -257,7 +257,7 @@ async fn apply(
     applied.map(Some)
 }
 
-/// The condition that finds the document by its `_id`, whatever type that has.
+/// A filter that matches the document's `_id` literally, whatever its type.
 fn by_id(operation: &Operation<'_>, named: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let Some(id) = named.get("_id")? else {
         let what = match operation.kind {
@@ -281,7 +281,7 @@ async fn insert(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Resul
     match write(invocation, operation, command).await {
         Ok(_) => Ok(true),
         Err(failure) if is_same_id(&failure) => {
-            // Taken as it is, whatever its fields are called.
+            // `$literal` keeps field names from being interpreted as operators or paths.
             let replacement =
                 rawdoc! { "$replaceWith": { "$literal": operation.object.to_owned() } };
             let mut stages = RawArrayBuf::new();
@@ -293,7 +293,7 @@ async fn insert(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Resul
     }
 }
 
-/// Whether a document with this `_id` was there.
+/// Whether `failure` is a duplicate key error on `_id`.
 fn is_same_id(failure: &Failure) -> bool {
     let duplicate = failure.duplicate.as_ref();
     duplicate.is_some_and(|it| {
@@ -330,7 +330,7 @@ async fn delete(invocation: &Invocation<'_>, operation: &Operation<'_>) -> Resul
     Ok(true)
 }
 
-/// Runs a write of one statement: how many documents it was about.
+/// Runs a single-statement write, and returns its count `n`.
 async fn write(
     invocation: &Invocation<'_>,
     operation: &Operation<'_>,
@@ -355,7 +355,7 @@ async fn write(
     )?)
 }
 
-/// Definitions of views are documents to MongoDB.
+/// Applies an operation on `system.views`, where MongoDB stores view definitions as documents.
 async fn change_view(
     invocation: &Invocation<'_>,
     operation: &Operation<'_>,
@@ -398,7 +398,7 @@ async fn change_catalog(
             "an operation of kind 'c' with an empty 'o'",
         ));
     };
-    // What is so already is no failure: the entry may have been applied before.
+    // The error that means "already done" is ignored, since the entry may have been applied before.
     let (command, done_already) = match name.as_str() {
         "create" if operation.uuid.is_some() => {
             return Err(Failure::not_supported(
@@ -440,7 +440,7 @@ async fn change_catalog(
     }
 }
 
-/// The command of an entry, whose `dropTarget` may be the UUID of the collection that was there.
+/// The `renameCollection` command for an entry, whose `dropTarget` may be a UUID.
 fn renaming(object: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut command = RawDocumentBuf::new();
     for field in object {

@@ -1,4 +1,4 @@
-//! `buildInfo`: the MongoDB version whose behaviour is followed, and this program's own.
+//! `buildInfo`: the compatible MongoDB version, and this server's own version.
 
 use document::raw::DocumentWriter;
 

@@ -1,7 +1,7 @@
 //! `bulkWrite`: inserts, updates and deletes on several collections in one command.
 //!
-//! Runs of operations on the same collection go out together; a statement's id is its place in
-//! `ops`, whatever collection it is on, so a retry finds what became of each.
+//! Consecutive operations on the same collection are executed together. A statement's id is its
+//! index in `ops`, regardless of its collection, so a retry finds the outcome of each.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -88,7 +88,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         operations.len(),
     )?;
     let errors_only = request.boolean("errorsOnly")?;
-    // Whatever is wrong is said before anything is written.
+    // Validate the whole command before any write.
     let batch_size = batches::batch_size(request)?;
     let runs = runs(&operations, &namespaces(request)?)?;
     let need = need(&runs, options.terms.bypass_validation);
@@ -134,7 +134,7 @@ fn need(runs: &[Run], bypass_validation: bool) -> Need {
     }))
 }
 
-/// The statement ids of a part of the operations.
+/// The statement ids of `count` operations, starting at `first`.
 fn ids(options: &WriteOptions, first: usize, count: usize) -> Vec<i32> {
     match options.statement_ids.get(first..first + count) {
         Some(given) => given.to_vec(),
@@ -208,7 +208,7 @@ pub(super) fn only_statement(request: &Request<'_>) -> Result<(Namespace, BulkSt
     only.ok_or_else(|| Failure::bad_value("'ops' is empty"))
 }
 
-/// Which collection, what kind, and the statement.
+/// Parses an operation into its `nsInfo` index, kind and statement.
 fn parse(operation: &RawDocument) -> Result<(usize, Kind, BulkStatement), Failure> {
     let Some(first) = operation.iter().next() else {
         return Err(Failure::bad_value("an element of 'ops' is empty"));
@@ -313,7 +313,7 @@ fn deletion(operation: &RawDocument) -> Result<BulkStatement, Failure> {
     }))
 }
 
-/// What the reply tells.
+/// The result rows and counts of the reply.
 #[derive(Default)]
 struct Totals {
     rows: Vec<RawDocumentBuf>,
@@ -393,7 +393,7 @@ fn answer(
         ("nUpserted", totals.upserted),
         ("nDeleted", totals.deleted),
     ];
-    // All rows at once, as far as they fit a reply, unless the client wants fewer.
+    // Without a `batchSize`, the first batch has all rows that fit.
     let size = batch_size.unwrap_or(u64::MAX);
     let mut answer =
         batches::of_documents_by(invocation, "$cmd.bulkWrite", totals.rows, Some(size))?;

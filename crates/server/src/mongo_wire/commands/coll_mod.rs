@@ -1,4 +1,4 @@
-//! `collMod`: other options for a collection or a view, and for one of its indexes.
+//! `collMod`: changes the options of a collection or view, or of one of its indexes.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::index_changes::{self, Modification, Violations};

@@ -1,7 +1,6 @@
-//! The options that `create` and `collMod` share: read, checked, and put into the form in which
-//! they are kept and listed.
+//! Parses, validates and normalizes the options that `create` and `collMod` share.
 //!
-//! All that can be wrong with an option is found here: what is replicated is taken as it stands.
+//! All validation happens here: apply accepts replicated options unchecked.
 
 use std::sync::Arc;
 
@@ -16,14 +15,14 @@ use super::view_definition::ViewDefinition;
 use crate::failure::{Code, Failure};
 use crate::request::{Request, unknown_field};
 
-/// Databases that belong to the server.
+/// The server's internal databases.
 pub(super) const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
-/// Whether change streams can tell documents as they were before and after a change.
+/// The option that enables pre-images and post-images for change streams.
 pub(super) const IMAGES: &str = "changeStreamPreAndPostImages";
 
-/// The options the command gives, in the order in which they are listed. `changed` is what
-/// `collMod` is about, if it exists.
+/// The command's options, in the order in which they are listed. `changed` is the target of
+/// `collMod`, if it exists.
 pub(super) fn read(
     request: &Request<'_>,
     view: Option<ViewDefinition<'_>>,
@@ -141,7 +140,7 @@ fn read_view(
         let message = "'viewOn' is not a valid collection name";
         return Err(Failure::new(Code::InvalidNamespace, message));
     }
-    // What a change does not name stays as it is.
+    // A part of the view that `collMod` omits keeps its value.
     let before = changed.and_then(|collection| collection.rules.view.as_ref());
     let Some(source) = on.or(before.map(|view| view.on.as_str())) else {
         return invalid("'pipeline' requires 'viewOn' to also be specified");
@@ -248,7 +247,7 @@ fn read_timestamps(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     Ok(names)
 }
 
-/// A field that the server fills in: any but `_id`, which the drivers fill in themselves.
+/// A field that the server generates. It cannot be `_id`, which drivers generate.
 fn own_field<'a>(option: &str, value: RawBsonRef<'a>) -> Result<&'a str, Failure> {
     match field_name(option, value)? {
         "_id" => Err(Failure::bad_value(format!(

@@ -1,5 +1,5 @@
-//! `collStats` and the stage `$collStats`: what is counted as documents come and go. Sizes of
-//! indexes are estimates, the same as `cstore status` shows.
+//! `collStats` and the `$collStats` stage. Document counts and sizes are maintained on every write.
+//! Index sizes are estimates, as in `cstore status`.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;

@@ -1,5 +1,5 @@
-//! `compact`: has this member's engine drop what nobody can read any more. All collections stand in
-//! the same tables, so it is all of them that are merged, whichever is named.
+//! `compact`: runs a full compaction on this member, which drops obsolete versions. All collections
+//! share the SSTables, so all are compacted regardless of the one that is named.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::mongo_wire::server::Server;
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
-/// How often it is looked whether the engine is done.
+/// The polling interval while the compaction runs.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);
 
 pub(super) static COMMAND: Command = Command {
@@ -52,7 +52,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             ));
         }
         check_collection(server, &namespace)?;
-        // What was deleted last has to be known to the tables first.
+        // Recent deletions must reach the SSTables first.
         flush(&server.database).await?;
         let mut fields = DocumentWriter::new();
         let estimate = estimated_bytes_freed(server);
@@ -70,7 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Asks the engine, and waits for the end.
+/// Requests a full compaction and waits for it.
 async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let server = invocation.server;
     let asked = Arc::downgrade(server.node.reader().engine());
@@ -91,8 +91,8 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
         if invocation.session.operation.is_killed() {
             return Err(Failure::interrupted());
         }
-        // The engine waits until no older version than that of its tables is readable. Versions stay so
-        // after their last reader has gone, for as long as little is written.
+        // The engine waits until no version older than its SSTables is readable. Under a low write
+        // rate, old versions stay readable after their last reader is gone.
         let reader = server.node.reader();
         let is_held_up = || Some(reader.readable_since().1) < engine.durable_version;
         if is_held_up() {
@@ -107,7 +107,7 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     }
 }
 
-/// From `freeSpaceTargetMB`: with less to free, nothing is done.
+/// `freeSpaceTargetMB` in bytes: the compaction is skipped if it would free less.
 fn least_bytes(request: &Request<'_>) -> Result<Option<u64>, Failure> {
     let Some(value) = request.field("freeSpaceTargetMB")? else {
         return Ok(None);
@@ -129,7 +129,7 @@ fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failur
     }
 }
 
-/// By the share of entries in tables that nobody can see any more.
+/// Estimated from the fraction of SSTable entries that are obsolete.
 fn estimated_bytes_freed(server: &Server) -> u64 {
     let engine = server.node.metrics().engine;
     let garbage = engine.garbage_entries.min(engine.entries);

@@ -23,7 +23,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// A member keeps its connections to another open, and uses them all.
+/// Peer connections are persistent, so every open one counts as in use.
 pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
     let peers = server.node.peer_health();
     let connected = peers.values().filter(|peer| peer.connected).count() as u64;

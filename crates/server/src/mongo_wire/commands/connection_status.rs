@@ -1,4 +1,4 @@
-//! `connectionStatus`: who has logged in on this connection, and what he may do.
+//! `connectionStatus`: the connection's authenticated user, with its roles and privileges.
 
 use document::raw::DocumentWriter;
 

@@ -51,7 +51,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Reads the command; shared with `explain`.
+/// Parses the command; shared with `explain`.
 pub(super) fn parse(request: &Request<'_>) -> Result<CountRequest, Failure> {
     let limit = request.field("limit")?.map(limit).transpose()?;
     Ok(CountRequest {
@@ -78,12 +78,12 @@ fn limit(value: RawBsonRef<'_>) -> Result<u64, Failure> {
     }
 }
 
-/// A long, for the statistics that MongoDB always reports as one.
+/// Writes an int64, for the statistics that MongoDB always reports as one.
 pub(super) fn write_long(fields: &mut DocumentWriter, key: &str, count: u64) {
     fields.i64(key, i64::try_from(count).unwrap_or(i64::MAX));
 }
 
-/// An int where it fits, as MongoDB does.
+/// Writes an int32 if the count fits, else an int64, as MongoDB does.
 pub(super) fn write_count(fields: &mut DocumentWriter, key: &str, count: u64) {
     match i32::try_from(count) {
         Ok(count) => fields.i32(key, count),

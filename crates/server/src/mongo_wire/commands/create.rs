@@ -154,7 +154,7 @@ fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {
 /// Whether a collation is that of the new collection.
 type IsOwnCollation<'a> = &'a dyn Fn(&RawDocument) -> Result<bool, Failure>;
 
-/// Refuses options that contradict each other or the collection.
+/// Rejects options that contradict each other or the collection.
 fn check(request: &Request<'_>, is_own: IsOwnCollation<'_>) -> Result<(), Failure> {
     if request
         .document("collation")?
@@ -182,7 +182,7 @@ fn check(request: &Request<'_>, is_own: IsOwnCollation<'_>) -> Result<(), Failur
     Ok(())
 }
 
-/// `idIndex` may only say what is so anyway.
+/// `idIndex` may only restate the default `_id` index.
 fn check_id_index(index: &RawDocument, is_own: IsOwnCollation<'_>) -> Result<(), Failure> {
     let (mut key, mut has_own_collation) = (None, true);
     for element in values::given(index, &["name", "ns", "v", "collation"]) {
@@ -225,16 +225,15 @@ fn check_id_index(index: &RawDocument, is_own: IsOwnCollation<'_>) -> Result<(),
     Ok(())
 }
 
-/// An option of a collection that `create` does not take.
+/// A collection option that `create` rejects.
 pub struct RefusedOption {
-    /// Its name.
+    /// The option's name.
     pub option: String,
-    /// What it is, and why not.
+    /// A description of the option, and why it is rejected.
     pub reason: String,
 }
 
-/// What `create` would refuse of a collection's options, whatever collections there are: for those who
-/// want to know before they begin.
+/// The options that `create` would reject regardless of the catalog, for preflight checks.
 pub fn refused_options(options: &RawDocument) -> Vec<RefusedOption> {
     let fields = COMMAND
         .fields

@@ -1,5 +1,5 @@
-//! `cstoreActivity`: what goes on in the cluster, as `cstore top` and the dashboard show it. Any member
-//! answers, asking the others. With `since`, the course of the last minutes begins after that second.
+//! `cstoreActivity`: the cluster activity that `cstore top` and the dashboard show. Any member
+//! serves it by polling the others. `since` limits the history to later seconds.
 
 use document::raw::DocumentWriter;
 
@@ -27,7 +27,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let since = invocation.request.count("since")?.unwrap_or(0);
         let since = i64::try_from(since).unwrap_or(i64::MAX);
-        // Most of its time is the other members': it must not fill the log of slow commands.
+        // Exclude the time spent waiting for peers, which would fill the slow operation log.
         let control = invocation.session.operation.control_within(None);
         let document = control
             .wait(activity::document(&invocation.server.diagnostics, since))

@@ -1,6 +1,6 @@
-//! `cstoreBackup`, `cstoreBackupNext`, `cstoreBackupEnd`: the state as of one log index in chunks,
-//! as many as the client asks for at a time. Any member answers; what was acknowledged before the
-//! backup began is in it, wherever it is taken.
+//! `cstoreBackup`, `cstoreBackupNext`, `cstoreBackupEnd`: export the state as of one log index, in
+//! chunks that the client pulls. Any member serves them, and the backup contains every write that
+//! was acknowledged before it began.
 
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
@@ -78,7 +78,7 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// About how much there is to back up.
+/// The approximate number of documents and bytes to back up.
 fn size(snapshot: &Snapshot) -> (u64, u64) {
     let collections = snapshot.catalog().collections();
     let counts = collections.filter_map(|collection| snapshot.counts(&collection.namespace));

@@ -1,11 +1,11 @@
 //! `cstoreHash {atIndex, verifyIndexes}`: the hash of every collection as of one log index, for
 //! comparing members.
 //!
-//! Answered by any member from what it has applied: `{index, collections: [{ns, hash,
-//! documents}]}`. Without `atIndex` the applied index is taken. An index not applied yet is waited
-//! for; one too old to read is an error. With `verifyIndexes` each collection has an array
-//! `errors`, which says where its indexes and documents disagree, and so has the whole, for data
-//! that nothing leads to. `currentOp` shows how far it has come.
+//! Any member serves it from its applied state:
+//! `{index, collections: [{ns, hash, documents}]}`. `atIndex` defaults to the applied index. The
+//! command waits for a later index, and fails for one that is no longer retained. With
+//! `verifyIndexes`, each collection has an `errors` array of inconsistencies between indexes and
+//! documents, and the reply has one for orphaned data. `currentOp` shows the progress.
 
 use database::Caller;
 use document::raw::DocumentWriter;

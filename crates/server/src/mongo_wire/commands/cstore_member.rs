@@ -1,12 +1,12 @@
-//! Changes of who is a member, for `cstore member`: `cstoreRemoveMembers {members}`,
+//! Membership changes for `cstore member`: `cstoreRemoveMembers {members}`,
 //! `cstorePromoteMember {member}`, `cstoreDemoteMember {member}`,
 //! `cstoreTransferLeadership {from, to}`.
 //!
-//! Only the leader carries them out; any other member answers that it is not primary. Each may be
-//! asked again after an answer got lost, and is to be after `ExceededTimeLimit`: what is done
-//! already is a success. A leader that is to be removed or demoted first transfers leadership, and
-//! leaves the change to its successor. A repeated change raises the configuration's version again,
-//! because the first attempt may have failed just before that step.
+//! Only the leader runs them; other members return a not-primary error. They are idempotent, so a
+//! client may retry after a lost reply, and should after `ExceededTimeLimit`. A leader that is to
+//! be removed or demoted first transfers leadership, and leaves the change to its successor. A
+//! repeated change raises the configuration's version again, because the first attempt may have
+//! failed just before that step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::mongo_wire::server::Server;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
-/// Most members that one command names.
+/// Maximum number of members in one command.
 const NAMED_MAX: usize = 64;
 
 pub(super) static REMOVE: Command = Command {
@@ -110,7 +110,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if let Some(first) = remove.first() {
             if remove.contains(&status.id) {
                 give_up_lead(server, &status, &remove).await?;
-                // The successor removes this member, when it is asked again there.
+                // The client retries on the successor, which removes this member.
                 return Err(database::ErrorKind::NotLeader.into());
             }
             let change = match remove.len() {
@@ -158,7 +158,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let status = settled(server).await?;
         let unknown = || explain(server, MembershipRefusal::UnknownMember(id));
         let change = status.demotion(id).ok_or_else(unknown)?;
-        // Checked here as well, so that a demotion that will be refused moves no leadership.
+        // Checked early, so that leadership does not move for a demotion that would be rejected.
         let too_old = |(_, it): &(_, MemberContext)| it.feature_level < FEATURE_LEVEL_NON_VOTING;
         if let Some((NodeId(old), member)) = status.members().find(too_old) {
             return Err(refused(format!(
@@ -175,7 +175,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 )));
             }
             give_up_lead(server, &status, &BTreeSet::from([id])).await?;
-            // The successor demotes this member, when it is asked again there.
+            // The client retries on the successor, which demotes this member.
             return Err(database::ErrorKind::NotLeader.into());
         }
         let already = status.is_non_voting(id);
@@ -240,7 +240,7 @@ fn id_of(field: &str, value: RawBsonRef<'_>) -> Result<NodeId, Failure> {
     Ok(NodeId(values::count(field, value)?))
 }
 
-/// Members that are not there must have been: to remove them again is no error.
+/// Rejects ids that were never assigned. Removing a former member again is not an error.
 fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(), Failure> {
     let never = |id: &&NodeId| id.0 >= status.membership.next_node_id || id.0 == 0;
     match gone.iter().find(never) {
@@ -295,7 +295,7 @@ fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Hands the lead to one of those that stay.
+/// Transfers leadership to one of the remaining voters.
 async fn give_up_lead(
     server: &Arc<Server>,
     status: &NodeStatus,
@@ -322,7 +322,7 @@ async fn give_up_lead(
     let needed = remaining.clone().count() / 2 + 1;
     let reachable = remaining.filter(|report| report.reachable).count();
     match successor {
-        // The successor would refuse the change, after leadership has moved for nothing.
+        // The successor would reject the change, so the transfer would be pointless.
         Some(_) if reachable < needed => Err(explain(
             server,
             MembershipRefusal::WouldLoseQuorum { reachable, needed },
@@ -351,12 +351,12 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
             if status.role != RoleName::Leader && status.leader.is_some() {
                 return;
             }
-            // The server lives as long as its commands.
+            // The server outlives its commands.
             if views.changed().await.is_err() {
                 return;
             }
             if views.borrow_and_update().is_primary() {
-                // Nobody took over in time, and this member leads on.
+                // The transfer timed out, and this member is still the leader.
                 server.node.transfer_leadership_to(to);
             }
         }

@@ -1,4 +1,4 @@
-//! `cstoreStatus`: the cluster as `cstore status` shows it. Any member answers, asking the others.
+//! `cstoreStatus`: the data of `cstore status`. Any member serves it by polling the others.
 
 use database::containment;
 use document::raw::DocumentWriter;
@@ -10,7 +10,7 @@ use crate::diagnostics::{cluster_status, layout_warnings};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
 
-/// Collections that are listed at most.
+/// Maximum number of collections listed.
 const COLLECTIONS_MAX: usize = 20;
 
 pub(super) static COMMAND: Command = Command::new(
@@ -53,7 +53,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             )
         };
         fields.open_array("collections");
-        // A task that panicked has told so.
+        // The panic of a failed task has already been logged.
         for collection in collections.await.unwrap_or_default() {
             collection.write_to(&mut fields);
         }
@@ -62,12 +62,12 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// What a collection holds, as this member has applied it.
+/// The size of a collection in this member's applied state.
 struct CollectionSize {
     namespace: String,
     counts: CollectionCounts,
     indexes: usize,
-    /// `None`: it could not be read.
+    /// `None` if it could not be read.
     index_bytes: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ impl CollectionSize {
     }
 }
 
-/// The collections with the most bytes of documents, the largest first.
+/// The largest collections by document bytes, in descending order.
 fn largest_collections(snapshot: &Snapshot) -> Vec<CollectionSize> {
     let mut all: Vec<_> = snapshot
         .catalog()

@@ -1,5 +1,4 @@
-//! `currentOp` and the stage `$currentOp`: what the connections of this member run, and the
-//! transactions that wait for their clients meanwhile.
+//! `currentOp` and the `$currentOp` stage: this member's running commands and idle transactions.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -29,7 +28,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::lenient("currentOp", "list running operations", Needs::Login, run)
 };
 
-/// Fields of the command that are no conditions on its rows.
+/// Fields of the command that are not part of its filter.
 const OPTIONS: &[&str] = &[
     "$all",
     "$ownOps",
@@ -79,13 +78,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Which rows there are beside those of the client's own commands under way.
+/// The rows to report besides the user's own running commands.
 struct Wanted {
-    /// Of connections that do nothing.
+    /// Idle connections.
     connections: bool,
-    /// Of sessions with an open transaction.
+    /// Idle sessions with an open transaction.
     sessions: bool,
-    /// Of other users.
+    /// Other users' operations.
     others: bool,
 }
 
@@ -122,7 +121,7 @@ pub(super) fn rows(
             "idleConnections" => wanted.connections = given()?,
             "idleSessions" => wanted.sessions = given()?,
             "allUsers" => wanted.others |= given()?,
-            // Every row is of this member, and every long command is cut.
+            // No effect: every row is local, and long commands are always truncated.
             "localOps" | "truncateOps" => _ = given()?,
             "idleCursors" | "backtrace" | "targetAllNodes" if !given()? => {}
             "targetAllNodes" => {
@@ -142,7 +141,7 @@ pub(super) fn rows(
     all(invocation, wanted)
 }
 
-/// A row for every command, and what else is wanted.
+/// A row for every running command, and the other `wanted` rows.
 fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf>, Failure> {
     let server = invocation.server;
     if wanted.others
@@ -211,7 +210,7 @@ fn operation(
     Ok(row.finish())
 }
 
-/// A transaction that waits for its client: whose it is, and what it keeps from others.
+/// The row of an idle transaction, with its client and the amount that it has written.
 fn idle_session(
     transaction: &SessionTransaction,
     server: &Server,
@@ -242,7 +241,7 @@ fn write_session(id: &[u8], row: &mut DocumentWriter) {
     }
 }
 
-/// `running`: how long its statement is under way.
+/// `running` is the elapsed time of its current statement.
 fn write_transaction(
     transaction: &SessionTransaction,
     running: Duration,

@@ -1,4 +1,4 @@
-//! `dataSize`: how much a collection holds, or a range of it by an index.
+//! `dataSize`: the size of a collection, or of an index range within it.
 
 use std::time::Instant;
 
@@ -20,7 +20,7 @@ use crate::mongo_wire::read_point;
 use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 
-/// What a read by `min` and `max` says when nothing lies between them.
+/// The error of a query whose `min` is not below its `max`.
 const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);
 
 pub(super) static COMMAND: Command = Command {
@@ -41,13 +41,13 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("dataSize", "report the size of a key range", prepare)
 };
 
-/// When to stop counting; `None`: not before the end.
+/// When to stop counting; `None` means no limit.
 struct Limits {
     bytes: Option<i64>,
     documents: Option<i64>,
 }
 
-/// What was counted.
+/// The counted size.
 #[derive(Default)]
 struct Size {
     bytes: u64,
@@ -129,7 +129,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             }
         };
         write(&size, began, &mut fields);
-        // Whatever is counted is exact.
+        // The flag is only echoed: counts are always exact.
         fields.bool("estimate", estimate);
         if size.is_cut {
             fields.bool("maxReached", true);
@@ -138,7 +138,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// The collection, which the command names with its database.
+/// Parses the command's `database.collection` value.
 fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
     let name = values::string("dataSize", request.target)?;
     match name.split_once('.') {
@@ -152,8 +152,8 @@ fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
     }
 }
 
-/// Has the read go through the entries of an index between two keys: of the first that begins with
-/// the fields of the pattern, or of the bounds if there is none.
+/// Restricts the query to an index range. Uses the first index whose key starts with the fields of
+/// `pattern` or, without a pattern, of the bounds.
 fn narrow(
     find: &mut FindRequest,
     snapshot: &Snapshot,
@@ -195,7 +195,7 @@ fn narrow(
     ))
 }
 
-/// A bound, with the least value for each further field of the index.
+/// Extends a bound with `MinKey` for each remaining field of the index.
 fn extended(bound: &RawDocument, rest: &[String]) -> Result<RawDocumentBuf, Failure> {
     let mut extended = bound.to_owned();
     for name in rest {

@@ -38,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         long(true, || {
             write(&snapshot, request.database, scale, &mut fields)
         })?;
-        // A file system that does not say is left out.
+        // Omitted if the file system reports no size.
         if let Ok(space) = platform::file_system_space(&invocation.server.settings.data_dir) {
             let used = space.total_bytes.saturating_sub(space.available_bytes);
             fields.double("fsUsedSize", used as f64 / scale as f64);
@@ -68,7 +68,7 @@ fn write(
         objects += counts.documents;
         bytes += counts.bytes;
     }
-    // Not rounded, unlike those of one collection.
+    // Not rounded, unlike the sizes in `collStats`.
     let size = bytes as f64 / scale as f64;
     let index_size = index_bytes as f64 / scale as f64;
     fields.string("db", database);

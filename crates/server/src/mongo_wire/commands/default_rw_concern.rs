@@ -1,4 +1,4 @@
-//! `getDefaultRWConcern` and `setDefaultRWConcern`: the concerns of commands that name none.
+//! `getDefaultRWConcern` and `setDefaultRWConcern`: the cluster-wide default concerns.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::{Acknowledgement, ReadLevel, WriteConcern, values, wall_ms, write_path};
@@ -57,7 +57,7 @@ fn answer(invocation: &Invocation<'_>, in_memory: bool) -> Result<DocumentWriter
     let server = invocation.server;
     let (concerns, known_since_ms) = server.concern_defaults.current(&server.node)?;
     let mut fields = DocumentWriter::new();
-    // The least that a read has where nothing is set; on the primary it has more.
+    // The implicit default guarantees at least `local`; reads on the primary are stronger.
     write_level(concerns.read.unwrap_or(ReadLevel::Local), &mut fields);
     let write = concerns.write.clone();
     let implicit = || DefaultWriteConcern {
@@ -107,7 +107,7 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// `{}` takes back what was set.
+/// `{}` unsets the default.
 fn read_concern(given: &RawDocument) -> Result<Option<ReadLevel>, Failure> {
     let mut level = None;
     for element in values::given(given, &["level"]) {

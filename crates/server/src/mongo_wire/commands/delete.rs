@@ -23,7 +23,7 @@ pub(super) static COMMAND: Command = Command {
             "ordered",
             "stmtIds",
             "let",
-            // Says nothing about a delete, but object mappers send it with every write.
+            // Has no effect on a delete, but object mappers send it with every write.
             "bypassDocumentValidation",
         ],
         refused: &["encryptionInformation"],

@@ -55,7 +55,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Reads the command; shared with `explain`.
+/// Parses the command; shared with `explain`.
 pub(super) fn parse(request: &Request<'_>) -> Result<DistinctRequest, Failure> {
     let key = request
         .string("key")?

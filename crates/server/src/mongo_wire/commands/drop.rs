@@ -54,7 +54,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 fields.string("ns", &name);
                 Ok(fields.into())
             }
-            // As in MongoDB 7: what is not there is dropped already.
+            // As in MongoDB 7, dropping a missing collection succeeds.
             Reply::Failed(CommandError::NamespaceNotFound { .. }) => {
                 Ok(DocumentWriter::new().into())
             }

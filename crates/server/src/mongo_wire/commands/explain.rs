@@ -1,5 +1,5 @@
-//! `explain`: the plan of a read, or of the read by which a write finds its documents. Nothing is
-//! written.
+//! `explain`: the plan of a read, or of the query with which a write finds its documents. Writes
+//! nothing.
 
 use bson::oid::ObjectId;
 use bson::raw::RawDocument;
@@ -127,7 +127,7 @@ fn one<'a>(statements: Vec<&'a RawDocument>, what: &str) -> Result<&'a RawDocume
     }
 }
 
-/// What planning refuses of a write is refused here, too. Nothing is proposed.
+/// Fails if the write planner rejects the statement. Nothing is proposed.
 fn check(mut planner: WritePlanner) -> Result<(), Failure> {
     let mut environment = Environment {
         now_ms: wall_ms(),

@@ -73,7 +73,7 @@ pub(super) fn namespace_of(explained: &ExplainedCommand) -> &Namespace {
     }
 }
 
-/// How long it took, where the statistics of a run have their place for it.
+/// Adds `executionTimeMillis` to the plan's `executionStats`, if it has any.
 fn add_time(plan: &mut Document, elapsed: Duration) {
     let millis = i32::try_from(elapsed.as_millis()).unwrap_or(i32::MAX);
     if let Ok(statistics) = plan.get_document_mut("executionStats") {

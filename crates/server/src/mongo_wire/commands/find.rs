@@ -26,7 +26,7 @@ pub(super) static COMMAND: Command = Command {
             "allowDiskUse",
             "noCursorTimeout",
             "oplogReplay",
-            // About shards that do not answer: there are none.
+            // Concerns unavailable shards, so it has no effect.
             "allowPartialResults",
             "collation",
             "let",
@@ -77,7 +77,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if is_tailable {
             return tailable::find(invocation, &*view, request, shape);
         }
-        // Fetching one document by its key is quick; everything else may scan or sort.
+        // A point read is quick; any other query may scan or sort.
         shape.may_be_long = !request.is_point_read(&*view);
         batches::first(invocation, shape, request.namespace.clone(), |interrupt| {
             Ok(Box::new(query::find(
@@ -91,7 +91,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Reads the command; shared with `explain`.
+/// Parses the command; shared with `explain`.
 pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shape), Failure> {
     let namespace = Namespace::new(request.database, request.collection()?);
     let limit = request.count("limit")?.filter(|limit| *limit > 0);

@@ -1,5 +1,5 @@
-//! Collations as MongoDB lists them, which dumps repeat: with the version of its own rules. Here a
-//! collection or an index gets the rules of this server, and is listed with their version.
+//! Accepts collations as MongoDB lists them and dumps repeat them, with MongoDB's ICU version. The
+//! collection or index uses this server's rules instead, and is listed with their version.
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
@@ -7,10 +7,10 @@ use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
 use crate::failure::Failure;
 use crate::mongo_wire::query_options::normalized_collation;
 
-/// The version of all of MongoDB's collations, since there are any.
+/// The collation version of every MongoDB release that has collations.
 const THEIR_VERSION: &str = "57.1";
 
-/// A collation without the version of MongoDB's rules.
+/// A collation without MongoDB's `version` field.
 pub(super) fn adopted(collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut adopted = RawDocumentBuf::new();
     for field in &normalized_collation(collation)? {
@@ -22,7 +22,7 @@ pub(super) fn adopted(collation: &RawDocument) -> Result<RawDocumentBuf, Failure
     Ok(adopted)
 }
 
-/// The definition of an index, whose collation is adopted.
+/// An index specification, with MongoDB's `version` removed from its collation.
 pub(super) fn adopted_index(spec: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut adopted_spec = RawDocumentBuf::new();
     for field in spec {

@@ -1,5 +1,5 @@
-//! `fsync` and `fsyncUnlock`. What is acknowledged is on disk in the log anyway; `fsync` has it
-//! written to the engine's tables too, and with `lock` nothing changes those until `fsyncUnlock`.
+//! `fsync` and `fsyncUnlock`. Acknowledged writes are already durable in the WAL; `fsync` also
+//! flushes them to SSTables, and `lock` keeps those unchanged until `fsyncUnlock`.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::mongo_wire::invocation::Invocation;
 use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
-/// How long the lock waits for writes under way if the client does not say it.
+/// The default time that the lock waits for writes in progress.
 const PATIENCE_DEFAULT: Duration = Duration::from_secs(90);
 
 pub(super) static COMMAND: Command = Command {
@@ -55,7 +55,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         if !request.boolean("lock")? {
             flush(&server.database).await?;
-            // MongoDB reports this constant, whatever it has flushed.
+            // MongoDB always reports 1.
             fields.i32("numFiles", 1);
             return Ok(fields.into());
         }

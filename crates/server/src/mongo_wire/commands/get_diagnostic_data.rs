@@ -1,5 +1,5 @@
-//! `getDiagnosticData`: what tools that record a member's state want at one moment. Nothing is
-//! recorded here: the sample is taken when it is asked for.
+//! `getDiagnosticData`: one sample of the member's state, for monitoring tools. It is taken on
+//! request; no history is recorded.
 
 use database::wall_ms;
 use document::raw::DocumentWriter;
@@ -39,7 +39,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Each part says when it was taken.
+/// Each section records its start and end time.
 fn begin(fields: &mut DocumentWriter, part: &str) {
     fields.open_document(part);
     fields.date("start", wall_ms());

@@ -1,4 +1,4 @@
-//! `getLog`: the latest lines of the program's log, which are kept in memory.
+//! `getLog`: the latest lines of the server log, which are kept in memory.
 
 use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;

@@ -1,4 +1,4 @@
-//! `getParameter`: the few parameters that clients ask for.
+//! `getParameter`: the few parameters that clients use.
 
 use bson::raw::RawBsonRef;
 use database::values;
@@ -24,7 +24,7 @@ pub(super) static COMMAND: Command = Command {
     )
 };
 
-/// What can be asked for.
+/// The supported parameters.
 const NAMES: &[&str] = &[
     "authSchemaVersion",
     "enableTestCommands",

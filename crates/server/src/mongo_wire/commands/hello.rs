@@ -1,8 +1,8 @@
-//! `hello` and its old form `isMaster`: the handshake, and the monitoring that drivers follow
-//! fail-overs with.
+//! `hello` and its legacy form `isMaster`: the handshake, and the monitoring with which drivers
+//! detect failovers.
 //!
-//! A request that carries `topologyVersion` and `maxAwaitTimeMS` waits until the topology changes;
-//! with exhaustAllowed the replies then go on by themselves. Follows drivers' "Server Discovery and
+//! A request with `topologyVersion` and `maxAwaitTimeMS` waits until the topology changes; with
+//! exhaustAllowed, further replies are streamed. Follows the drivers' "Server Discovery and
 //! Monitoring" and "Server Monitoring" specifications.
 
 use std::sync::Arc;
@@ -118,7 +118,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// The next reply of a stream: at the next change, or when the interval is over.
+/// The next reply of a stream, after a topology change or when the interval expires.
 pub(crate) async fn next(server: &Arc<Server>, session: &Session, watch: &mut Watch) -> Answer {
     wait_for_change(server, watch.seen, watch.await_time).await;
     let view = view_for(server, session);
@@ -136,11 +136,11 @@ fn view_for(server: &Server, session: &Session) -> Arc<View> {
     crate::horizon::view_for(&server.settings.horizons, session.peer.ip(), view)
 }
 
-/// Drivers that run on one thread, and what is built on them (PHP's).
+/// Single-threaded drivers, and those built on them (PHP's), which scan the topology only once.
 const LOOK_ONCE: [&str; 3] = ["mongoc", "MongoDB Perl Driver", "mongo-ruby-driver"];
 
-/// Keeps what the first handshake says of the client: the application's name, for fail points,
-/// whether it knows the errors of today, and whether it looks at the members only once.
+/// Records the client's handshake metadata: the application name, for fail points, whether it
+/// supports `helloOk`, and whether it scans the topology only once.
 pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
     if request.body.get_bool("helloOk").unwrap_or(false) {
         session.hello_ok.store(true, Ordering::Relaxed);
@@ -149,7 +149,7 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         let client = request.body.get_document("client").ok()?;
         client.get_document(of).ok()?.get_str("name").ok()
     };
-    // Who says nothing of itself is older than all of them.
+    // A client that sends neither metadata nor `helloOk` is treated as a legacy driver.
     if request
         .body
         .get("topologyVersion")
@@ -166,8 +166,8 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
     }
 }
 
-/// Grows with the term, as drivers compare it: big-endian, behind a constant that sorts after
-/// old servers' ids.
+/// Increases with the term in the drivers' byte order: the big-endian term, after a prefix that
+/// sorts above old servers' ids.
 fn election_id(view: &View) -> ObjectId {
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&[0x7f, 0xff, 0xff, 0xff]);
@@ -196,12 +196,12 @@ fn parse_version(version: &RawDocument) -> Result<(ObjectId, i64), Failure> {
 async fn wait_for_change(server: &Server, seen: i64, await_time: Duration) {
     let mut views = server.database.topology.subscribe();
     let changed = views.wait_for(|view| view.counter > seen);
-    // Time being up is an answer too.
+    // A timeout also produces a reply.
     let _ = tokio::time::timeout_at(Instant::now() + await_time, changed).await;
 }
 
-/// How the user can log in whom `saslSupportedMechs` names. One who does not exist could in any way: whether
-/// he does is nobody's business.
+/// The mechanisms of the user that `saslSupportedMechs` names. An unknown user gets all mechanisms,
+/// to prevent user enumeration.
 fn write_mechanisms(
     invocation: &Invocation<'_>,
     fields: &mut DocumentWriter,
@@ -227,8 +227,8 @@ fn write_mechanisms(
     Ok(())
 }
 
-/// The answer to a login's first message, if the handshake carries one. If that cannot be answered, the
-/// client begins again, and is told why.
+/// Answers `speculativeAuthenticate`, if present. On failure the field is omitted, so the client
+/// authenticates normally and gets the error then.
 async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWriter) {
     let Ok(Some(first)) = invocation.request.document("speculativeAuthenticate") else {
         return;
@@ -249,7 +249,7 @@ async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWrit
     }
 }
 
-/// The compressors both sides know, in the client's order. Omitted if there are none.
+/// The compressors that both sides support, in the client's order. Omitted if there are none.
 fn write_compression(body: &RawDocument, fields: &mut DocumentWriter) -> Result<(), Failure> {
     let Some(asked) = body.get("compression")? else {
         return Ok(());
@@ -322,13 +322,13 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
     write_last_write(server, view, fields);
 }
 
-/// Marks a node that is in no replica set, in the words that scripts look for.
+/// Marks a node that is in no replica set, with the message that scripts match.
 pub(super) fn write_no_config(fields: &mut DocumentWriter) {
     fields.bool("isreplicaset", true);
     fields.string("info", "Does not have a valid replica set config");
 }
 
-/// The members that drivers may use, and this member's place among them.
+/// The members that drivers may use, and this member's own listing.
 pub(super) fn write_listing(view: &View, fields: &mut DocumentWriter) {
     let mut list = |name, addresses: &[String]| {
         fields.open_array(name);
@@ -356,7 +356,7 @@ pub(super) fn write_listing(view: &View, fields: &mut DocumentWriter) {
 
 fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {
     let applied = server.node.reader().clock().time;
-    // A primary has everything. What another lacks is not known until it has applied a write.
+    // A primary is never stale. A secondary's staleness is unknown until it has applied a write.
     let unknown = if view.is_primary() { wall_ms() } else { 0 };
     let date = server.node.written_ms().unwrap_or(unknown);
     fields.open_document("lastWrite");

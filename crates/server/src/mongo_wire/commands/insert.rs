@@ -19,9 +19,9 @@ use crate::security::Need;
 use crate::security::actions;
 use crate::security::actions::Actions;
 
-/// Errors of one reply that have their text whatever its length.
+/// The first write errors of a reply, which keep their message regardless of its length.
 const ERROR_TEXTS_MIN: usize = 2;
-/// Bytes of errors after which the others have none.
+/// Once the write errors reach this size, further ones omit their message.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 pub(super) static COMMAND: Command = Command {
@@ -90,7 +90,7 @@ pub(super) fn need(options: &WriteOptions, actions: Actions) -> Need {
     Need::collection(&options.namespace, actions)
 }
 
-/// What holds for all statements of a write command.
+/// The options that apply to all statements of a write command.
 pub(super) fn options(
     invocation: &Invocation<'_>,
     statements: usize,
@@ -101,7 +101,7 @@ pub(super) fn options(
     options_on(invocation, namespace, statements)
 }
 
-/// The same for statements on `namespace`.
+/// Like `options`, for statements on `namespace`.
 pub(super) fn options_on(
     invocation: &Invocation<'_>,
     namespace: Namespace,
@@ -162,8 +162,8 @@ fn statement_ids(invocation: &Invocation<'_>, statements: usize) -> Result<Vec<i
     Ok(ids)
 }
 
-/// Writes `writeErrors`, when there are any. A reply has to fit a message, so after the first MiB
-/// they come without text.
+/// Writes `writeErrors`, if there are any. The reply must fit in one wire message, so errors after
+/// the first MiB have no text.
 pub(super) fn write_errors(outcome: &WriteOutcome, fields: &mut DocumentWriter) {
     let mut errors = outcome.errors().enumerate().peekable();
     if errors.peek().is_none() {

@@ -1,5 +1,5 @@
-//! `killOp`: stops a command that reads, or that still searches for what it will write. The
-//! transaction of a statement ends with it.
+//! `killOp`: interrupts a read, or a write that is still searching for its documents. Aborts the
+//! command's transaction, if it has one.
 
 use database::{transactions, values};
 use document::raw::DocumentWriter;
@@ -26,8 +26,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
         let id = request.field("op")?.ok_or_else(|| request.missing("op"))?;
-        // No command has a number beyond the ints: there is nothing to stop then, as when it has
-        // ended.
+        // An id outside the int32 range matches no command, like that of a finished one.
         let server = invocation.server;
         let id = i32::try_from(values::integer("op", id)?);
         if let Some(owner) = id

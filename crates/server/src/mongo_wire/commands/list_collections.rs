@@ -103,7 +103,7 @@ fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, 
         row.bool("readOnly", false);
         row.uuid("uuid", &collection.uuid);
         row.close();
-        // Of a clustered collection it stands among the options.
+        // A clustered collection lists this index among its options instead.
         if let Some(id) = collection.indexes.first()
             && storage_options::clustered_index(collection).is_none()
         {

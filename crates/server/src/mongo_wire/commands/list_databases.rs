@@ -1,4 +1,4 @@
-//! `listDatabases`. As in MongoDB's replica sets, those that belong to the server are listed too.
+//! `listDatabases`. Includes the internal databases, as a MongoDB replica set does.
 
 use std::collections::BTreeMap;
 

@@ -66,7 +66,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// An index as it is listed. That of `_id` has the collation of its collection, as MongoDB shows it.
+/// An index as it is listed. As in MongoDB, the `_id` index shows its collection's collation.
 pub(super) fn shown(collection: &CollectionEntry, index: &IndexEntry) -> RawDocumentBuf {
     let mut spec = index.spec.clone();
     if index.is_id()

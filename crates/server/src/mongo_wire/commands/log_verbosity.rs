@@ -1,5 +1,5 @@
-//! `logLevel` and `logComponentVerbosity`, by which `setParameter` changes what the program's log
-//! tells. Of MongoDB's components those are known that have lines here.
+//! The `logLevel` and `logComponentVerbosity` parameters, which set the server log's levels. Only
+//! the MongoDB components that this server logs under are supported.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::values;
@@ -11,15 +11,16 @@ use crate::program_log::{Level, Levels, components, part_of_component};
 
 pub(super) const LEVEL: &str = "logLevel";
 pub(super) const VERBOSITY: &str = "logComponentVerbosity";
-/// What a component has that follows the one above it.
+/// The verbosity of a component that inherits from its parent.
 const INHERITED: i32 = -1;
 
-/// Levels to set, each of a part or of everything. `None`: the part follows the others again.
+/// Pairs of component and level to set. No component means the global level; no level means
+/// inherit.
 #[derive(Debug, Default)]
 pub(super) struct Changes(Vec<(Option<Part>, Option<Level>)>);
 
 impl Changes {
-    /// What a value of `logLevel` asks for.
+    /// Parses a value of `logLevel`.
     pub(super) fn of_level(value: RawBsonRef<'_>) -> Result<Changes, Failure> {
         match level(values::integer(LEVEL, value)?)? {
             Some(level) => Ok(Changes(vec![(None, Some(level))])),
@@ -27,7 +28,7 @@ impl Changes {
         }
     }
 
-    /// What a value of `logComponentVerbosity` asks for.
+    /// Parses a value of `logComponentVerbosity`.
     pub(super) fn of_verbosity(value: RawBsonRef<'_>) -> Result<Changes, Failure> {
         let RawBsonRef::Document(components) = value else {
             return Err(Failure::type_mismatch(
@@ -92,7 +93,7 @@ fn level(verbosity: i64) -> Result<Option<Level>, Failure> {
     })
 }
 
-/// Elections are a part of replication; the others stand by themselves.
+/// Whether `of` is the parent of `part`. Election is under replication; the others are top-level.
 fn is_within(part: Part, of: Option<Part>) -> bool {
     match part {
         Part::Election => of == Some(Part::Replication),
@@ -100,7 +101,7 @@ fn is_within(part: Part, of: Option<Part>) -> bool {
     }
 }
 
-/// All levels, as parameters show them.
+/// Writes all levels in the format of `logComponentVerbosity`.
 pub(super) fn write(name: &str, levels: &Levels, fields: &mut DocumentWriter) {
     let verbosity = |part| levels.part(part).map_or(INHERITED, Level::verbosity);
     fields.open_document(name);

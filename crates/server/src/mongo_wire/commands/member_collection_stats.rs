@@ -1,4 +1,4 @@
-//! `collStats` and `$collStats` of what a member has for itself.
+//! `collStats` and `$collStats` for a member's virtual collections.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
 
-/// By how much sizes are divided.
+/// The divisor of reported sizes.
 pub(super) fn scale(value: Option<RawBsonRef<'_>>) -> Result<u64, Failure> {
     Ok(match value {
         Some(scale) if !values::is_absent(scale) => values::positive("scale", scale)?,
@@ -19,7 +19,7 @@ pub(super) fn scale(value: Option<RawBsonRef<'_>>) -> Result<u64, Failure> {
     })
 }
 
-/// The fields of `collStats`; `None` if the collection is none of them.
+/// The fields of `collStats`; `None` for an ordinary collection.
 pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentWriter>, Failure> {
     let request = &invocation.request;
     let Some(size) = size(invocation)? else {
@@ -31,7 +31,7 @@ pub(super) fn of_command(invocation: &Invocation<'_>) -> Result<Option<DocumentW
     Ok(Some(fields))
 }
 
-/// The document of the stage; `None` if the collection is none of them.
+/// The document of `$collStats`; `None` for an ordinary collection.
 pub(super) fn of_stage(
     invocation: &Invocation<'_>,
     sections: &Sections,

@@ -1,8 +1,8 @@
-//! `_mergeAuthzCollections`: users and roles out of a dump. `mongorestore` puts them into two
-//! ordinary collections of `admin` first, and then asks for this.
+//! `_mergeAuthzCollections`: imports users and roles from a dump. `mongorestore` first loads them
+//! into two ordinary collections of `admin`, and then runs this command.
 //!
-//! Those that are there stay as they are; with `drop` they are replaced, and those that are not in the
-//! dump are removed. Everything is read and checked before anything is changed.
+//! Existing users and roles are kept. With `drop` they are replaced, and those that are not in the
+//! dump are removed. All documents are validated before anything changes.
 
 use bson::RawDocument;
 use bson::raw::RawBsonRef;
@@ -149,7 +149,7 @@ fn user(document: &RawDocument) -> Result<User, Failure> {
     refuse_restrictions(document)?;
     let user = User::parse(document)?;
     Ok(User {
-        // Users of old versions have none.
+        // Users from old MongoDB versions have no id.
         id: match user.id {
             id if id == [0; 16] => users::new_id(),
             id => id,
@@ -158,7 +158,7 @@ fn user(document: &RawDocument) -> Result<User, Failure> {
     })
 }
 
-/// From where somebody may log in cannot be kept: without it he could from anywhere.
+/// Restrictions cannot be enforced, and dropping them would let the user log in from anywhere.
 fn refuse_restrictions(document: &RawDocument) -> Result<(), Failure> {
     match document.get("authenticationRestrictions")? {
         Some(RawBsonRef::Array(some)) if !some.is_empty() => {

@@ -1,8 +1,7 @@
-//! The commands, one file each, and the table that finds them by name.
+//! The commands, one file each, and the registry that finds them by name.
 //!
-//! A command states its fields, so that what it does not know is refused by name, never ignored. A
-//! new one is a file here and a row in [`COMMANDS`]; a dialogue in `tests/dialogues/` shows what it
-//! answers.
+//! A command declares its fields, so that unknown ones are rejected rather than ignored. A new
+//! command needs a file here, a row in [`COMMANDS`], and a dialogue in `tests/dialogues/`.
 
 mod aggregate;
 mod apply_ops;
@@ -117,7 +116,7 @@ pub(crate) type Command = Entry<Handler>;
 type Run = for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>;
 
 impl Command {
-    /// A command of no fields that touches no data; the others change what differs.
+    /// A command that has no fields and accesses no data. Callers override what differs.
     const fn new(name: &'static str, help: &'static str, needs: Needs, run: Run) -> Self {
         Command::with_defaults(name, help, needs, Handler::fixed(run))
     }
@@ -127,8 +126,8 @@ impl Command {
         Command::with_defaults(name, help, Needs::Parsed, Handler::parsed(prepare))
     }
 
-    /// Like [`Command::new`], but ignores unknown fields, as MongoDB does: the
-    /// handshake, and what came before there were rules for fields.
+    /// Like [`Command::new`], but ignores unknown fields, as MongoDB does for the handshake and for
+    /// commands that predate its strict parsing.
     const fn lenient(name: &'static str, help: &'static str, needs: Needs, run: Run) -> Self {
         Command {
             fields: None,

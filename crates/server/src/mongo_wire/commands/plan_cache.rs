@@ -115,7 +115,7 @@ async fn target(
     }
 }
 
-/// The query whose shape is meant; `None` means all.
+/// The query whose shape the command selects; `None` selects all shapes.
 fn like(
     request: &Request<'_>,
     collection: &CollectionEntry,
@@ -142,7 +142,7 @@ fn like(
     }))
 }
 
-/// An array counts as the document with its positions as names.
+/// An array is treated as a document whose field names are its indexes.
 fn object<'a>(request: &Request<'a>, name: &str) -> Result<Option<&'a RawDocument>, Failure> {
     match request.field(name)? {
         None => Ok(None),

@@ -1,5 +1,5 @@
-//! `profile`: which operations of a database are kept in its `system.profile`, and which of all are
-//! logged as slow. Holds for the member that is asked, until it stops.
+//! `profile`: configures a database's profiler and the slow operation log. The settings apply only
+//! to this member, until it restarts.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(super) static COMMAND: Command = Command {
 const FILTER_NOTE: &str = "When a filter expression is set, slowms and sampleRate are not used for profiling and slow-query log \
                            lines.";
 
-/// What `filter` asks for.
+/// The change that `filter` requests.
 enum FilterChange {
     None,
     Unset,

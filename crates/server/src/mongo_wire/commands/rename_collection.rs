@@ -16,7 +16,7 @@ use crate::security::{Need, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        // No collection is temporary here, so `stayTemp` has nothing to keep.
+        // There are no temporary collections, so `stayTemp` has no effect.
         known: &["to", "dropTarget", "stayTemp"],
         refused: &["collectionUUID"],
     }),

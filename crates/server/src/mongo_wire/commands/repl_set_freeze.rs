@@ -1,4 +1,4 @@
-//! `replSetFreeze`: only the end of a freeze, which members here are never in.
+//! `replSetFreeze`: supports only 0 (unfreeze), which is a no-op.
 
 use database::values;
 use document::raw::DocumentWriter;

@@ -1,4 +1,4 @@
-//! `replSetGetStatus`: the members and how far each is, in the shape that shells show.
+//! `replSetGetStatus`: the members and their replication progress, in MongoDB's format.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,13 +57,13 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
     );
     fields.date("newTermStartDate", after(won.elected));
     fields.date("wMajorityWriteAvailabilityDate", after(won.writable));
-    // Dates count milliseconds, which is coarse here.
+    // Dates have only millisecond resolution, which is too coarse here.
     fields.i64("electedMicros", micros(won.elected));
     fields.i64("writableMicros", micros(won.writable));
     fields.close();
 }
 
-/// Whom a member has its entries from: nobody but the leader sends any.
+/// Writes a member's sync source, which is always the leader.
 fn write_source(
     fields: &mut DocumentWriter,
     report: &MemberStatus,
@@ -87,7 +87,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Asks the others.
+/// Polls the other members and writes the status.
 pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     let reports = cluster_status::collect(&server.diagnostics).await;
     let status = server.node.status();
@@ -135,7 +135,7 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         fields.i64("t", term);
         fields.close();
         if report.reachable {
-            // A primary that nobody has written to yet lacks nothing.
+            // A primary without any writes is not stale.
             let unknown = if state == 1 { wall_ms() } else { 0 };
             let date = report.written_ms.unwrap_or(unknown);
             fields.date("optimeDate", date);

@@ -1,4 +1,4 @@
-//! `replSetStepDown`: hands leadership to the most caught-up voter.
+//! `replSetStepDown`: transfers leadership to the most caught-up voter.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::mongo_wire::replica_set::require_config;
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
-/// How long another member has to take over.
+/// Timeout of the leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) static COMMAND: Command = Command {

@@ -1,4 +1,4 @@
-//! `createRole`, `updateRole`, `rolesInfo` and what else is about roles.
+//! `createRole`, `updateRole`, `rolesInfo` and the other role management commands.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
@@ -157,8 +157,7 @@ fn on_changed_privileges(role: &RoleName, privileges: &[Privilege], actions: Act
     }
 }
 
-/// Refuses a role that would grant what roles of its database cannot, or that would inherit from
-/// itself.
+/// Rejects a role outside `admin` that reaches beyond its database, and inheritance cycles.
 fn check(snapshot: &Snapshot, name: &RoleName, record: &RoleRecord) -> Result<(), Failure> {
     for role in &record.roles {
         role.check(snapshot)?;
@@ -194,7 +193,7 @@ async fn put(change: &Change<'_>, name: &RoleName, record: &RoleRecord) -> Resul
     Ok(DocumentWriter::new().into())
 }
 
-/// The document that is kept of a role.
+/// The stored document of a role.
 pub(super) fn document(
     change: &Change<'_>,
     name: &RoleName,
@@ -289,8 +288,8 @@ fn drop_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Removes roles, first from those who have them: who gets a new role of the same name later is to be
-/// given it anew.
+/// Drops roles. Revokes them from users and roles first, so that a later role of the same name is
+/// not granted implicitly.
 async fn remove(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> {
     for mut user in security::users::all(&change.snapshot)? {
         let before = user.roles.len();
@@ -419,7 +418,7 @@ fn may_view(invocation: &Invocation<'_>, database: &str) -> Result<bool, Failure
     invocation.subject().may(target, Actions::of(&["viewRole"]))
 }
 
-/// Refuses whoever asks for roles that he neither has nor may look at.
+/// Rejects a request for roles that the user neither holds nor may view.
 fn check_visible(
     invocation: &Invocation<'_>,
     snapshot: &Snapshot,

@@ -51,7 +51,7 @@ fn start<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Begins an exchange for a handshake that carries the first message, if it can go on by it.
+/// Starts speculative authentication for a handshake; `None` if the user needs another mechanism.
 pub(super) fn begin_early(
     invocation: &Invocation<'_>,
     options: &RawDocument,
@@ -92,7 +92,7 @@ fn payload(options: &RawDocument) -> Result<&[u8], Failure> {
     }
 }
 
-/// Writes what a step is answered.
+/// Writes the reply to one SASL step.
 pub(super) fn write(step: &Step, fields: &mut DocumentWriter) {
     fields.i32("conversationId", step.conversation);
     fields.bool("done", step.done);
@@ -121,7 +121,7 @@ fn authenticate<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Logs the user in whom the connection's certificate names; also for the handshake.
+/// Authenticates the user named by the connection's certificate; also used by the handshake.
 pub(super) async fn by_certificate(
     invocation: &Invocation<'_>,
     options: &RawDocument,

@@ -1,6 +1,6 @@
-//! `endSessions`, `refreshSessions`, `startSession`, `killSessions` and its kin. What a session did
-//! is remembered by the state machine and forgotten after the session time-out; here its open
-//! transaction is aborted, and its cursors are closed.
+//! `endSessions`, `refreshSessions`, `startSession`, and `killSessions` with its variants. Ending a
+//! session aborts its open transaction and closes its cursors. Its record in the state machine
+//! remains until the session timeout.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -165,7 +165,7 @@ fn end_matching(server: &Server, patterns: &[Pattern]) {
         .close_sessions(|session, owner| matches(session, Ownership::user(owner)));
 }
 
-/// How MongoDB identifies the user of a session: the SHA-256 of `user@db`, or of nothing.
+/// How MongoDB identifies the user of a session: the SHA-256 of `user@db`, or of an empty string.
 pub(super) type Uid = [u8; 32];
 
 pub(super) fn uid_of(login: Option<&Login>) -> Uid {

@@ -1,4 +1,4 @@
-//! `setParameter`: what can be changed while this member runs. Holds until it stops.
+//! `setParameter`: changes runtime parameters of this member, until it restarts.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) const PARAMETERS: [&str; 5] = [
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
-        // Any name may be asked for; one that is not there is a wrong option, not an unknown field.
+        // An unrecognized parameter is `InvalidOptions`, not an unknown field error.
         if let Some(other) = request.own_fields().find(|name| !PARAMETERS.contains(name)) {
             return Err(Failure::new(
                 Code::InvalidOptions,
@@ -48,7 +48,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             &invocation.server.database.transactions,
         );
         let before = monitor.pace();
-        // All of them are read before the first is changed.
+        // Validate all parameters before changing any.
         let period = period_of(request, TTL_PERIOD)?;
         let lifetime = period_of(request, TRANSACTION_LIFETIME)?;
         let enabled = request.field(TTL_ENABLED)?;
@@ -101,7 +101,7 @@ fn period_of(request: &Request<'_>, name: &str) -> Result<Option<Duration>, Fail
     }
 }
 
-/// A period as parameters show it.
+/// A period in whole seconds.
 pub(super) fn seconds(period: Duration) -> i32 {
     i32::try_from(period.as_secs()).unwrap_or(i32::MAX)
 }

@@ -1,4 +1,4 @@
-//! Options of `create` that say how a collection lies on the disk.
+//! The storage options of `create`.
 //!
 //! `clusteredIndex` chooses the clustered layout. Options for MongoDB's storage engine are stored
 //! and listed without effect, as on a MongoDB member with another engine.
@@ -14,7 +14,7 @@ use crate::request::{Request, unknown_field};
 pub(super) const CLUSTERED_INDEX: &str = "clusteredIndex";
 const ENGINE: &str = "storageEngine";
 
-/// Adds those that the command gives, checked.
+/// Validates the command's storage options, and adds them to `options`.
 pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
     let is_clustered = is_clustered(request)?;
     if request.field("viewOn")?.is_some() {
@@ -81,7 +81,7 @@ fn add_engine(
     Ok(())
 }
 
-/// Options are given by engine.
+/// Options are keyed by engine name.
 fn check_engine(engine: &RawDocument) -> Result<(), Failure> {
     for element in engine {
         let (name, value) = element?;
@@ -149,7 +149,7 @@ fn read_clustered_index(given: &RawDocument) -> Result<RawDocumentBuf, Failure> 
     Ok(rawdoc! { "v": 2, "key": { "_id": 1 }, "name": name, "unique": true })
 }
 
-/// What `listIndexes` shows of the order of a collection that was created as a clustered one.
+/// The `listIndexes` entry of a collection that was created with `clusteredIndex`.
 pub(super) fn clustered_index(collection: &CollectionEntry) -> Option<RawDocumentBuf> {
     let index = collection.options.get_document(CLUSTERED_INDEX).ok()?;
     let mut index = index.to_owned();

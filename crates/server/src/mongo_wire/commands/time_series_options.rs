@@ -37,7 +37,7 @@ pub(super) fn check_create(request: &Request<'_>) -> Result<(), Failure> {
     check_excluded(request)
 }
 
-/// Adds them to the options of a new collection.
+/// Adds the time series options to those of a new collection.
 pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
     let expiry = request.field(EXPIRY)?;
     let Some(given) = request.document("timeseries")? else {
@@ -56,7 +56,7 @@ pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result
     Ok(())
 }
 
-/// Adds them to the changes of a `collMod`.
+/// Adds the time series options to the changes of a `collMod`.
 pub(super) fn add_changes(
     request: &Request<'_>,
     collection: &CollectionEntry,

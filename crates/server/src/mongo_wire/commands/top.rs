@@ -1,4 +1,4 @@
-//! `top`: how long commands took on each collection, since the start of this member.
+//! `top`: the time that commands have spent on each collection since this member started.
 
 use document::raw::DocumentWriter;
 

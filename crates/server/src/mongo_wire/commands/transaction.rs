@@ -1,5 +1,5 @@
-//! `commitTransaction` and `abortTransaction`. What comes before them are other commands, with the
-//! fields that every command may carry.
+//! `commitTransaction` and `abortTransaction`. A transaction's statements are ordinary commands
+//! with generic arguments.
 
 use database::transactions;
 use document::raw::DocumentWriter;
@@ -11,7 +11,8 @@ use crate::mongo_wire::transactions::name;
 use crate::request::Fields;
 use crate::security::Needs;
 
-/// Clients of sharded clusters say where to look for the outcome: here it stands in the log.
+/// Clients of sharded clusters send `recoveryToken`. It is ignored, because the log has the
+/// outcome.
 const FIELDS: Fields = Fields {
     known: &["recoveryToken"],
     refused: &[],

@@ -1,4 +1,4 @@
-//! Commands of features that are not there, so that clients read why.
+//! Commands of unsupported features, registered so that clients get a specific error.
 
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
@@ -28,7 +28,7 @@ fn search<'a>(_: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async { Err(search_not_enabled()) })
 }
 
-/// What MongoDB says where there is no search beside it; drivers look for the name in it.
+/// MongoDB's error when search is not deployed. Drivers match the product name in its message.
 pub(super) fn search_not_enabled() -> Failure {
     Failure::new(
         Code::SearchNotEnabled,

@@ -71,7 +71,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// What counts as left out when it is null; of `bulkWrite`'s updates too.
+/// The fields of an update statement, here and in `bulkWrite`, for which null means absent.
 pub(super) const OPTIONAL: &[&str] = &[
     "q",
     "filter",

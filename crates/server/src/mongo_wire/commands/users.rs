@@ -1,4 +1,4 @@
-//! `createUser`, `updateUser`, `usersInfo` and what else is about users.
+//! `createUser`, `updateUser`, `usersInfo` and the other user management commands.
 
 use bson::raw::RawBsonRef;
 use database::values;
@@ -142,7 +142,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             }
         };
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
-        // Nobody was there when this was allowed; by now somebody may be.
+        // The localhost exception was checked before the lock; a user may have been created since.
         let is_first = invocation.session.login().is_none() && invocation.server.settings.auth;
         if is_first && users::ever_existed(&change.snapshot) {
             return Err(unauthorized("createUser", request));
@@ -173,8 +173,7 @@ fn check_roles(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> {
     roles.try_for_each(|role| role.check(&change.snapshot))
 }
 
-/// What is to be kept of the password that a request brings; the costly part runs where it holds up
-/// nobody.
+/// Derives the credentials for the request's password, on a blocking thread.
 async fn credentials(
     request: &Request<'_>,
     name: &UserName,
@@ -285,7 +284,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     }))
 }
 
-/// Without the password only fewer mechanisms are possible.
+/// Without a new password, mechanisms can only be removed.
 fn keep_mechanisms(user: &mut User, kept: RawBsonRef<'_>) -> Result<(), Failure> {
     let mut names = Vec::new();
     for name in values::array("mechanisms", kept)? {
@@ -391,7 +390,7 @@ pub(super) fn optional_roles(request: &Request<'_>) -> Result<Option<Vec<RoleNam
         .transpose()
 }
 
-/// The roles that a command about them cannot do without.
+/// The `roles` field, which must be present and non-empty.
 pub(super) fn listed_roles(request: &Request<'_>) -> Result<Vec<RoleName>, Failure> {
     let roles = request
         .field("roles")?
@@ -405,7 +404,7 @@ pub(super) fn listed_roles(request: &Request<'_>) -> Result<Vec<RoleName>, Failu
     }
 }
 
-/// Whom `usersInfo` asks for.
+/// The users that `usersInfo` selects.
 enum Asked {
     All,
     Of(String),

@@ -1,5 +1,4 @@
-//! `validate`: whether a collection's indexes say what its documents say. Reads the whole
-//! collection.
+//! `validate`: checks that a collection's indexes match its documents. Reads the whole collection.
 
 use database::Caller;
 use document::raw::DocumentWriter;
@@ -17,7 +16,7 @@ use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        // Reads never hold up writes here, and all there is to check is always checked.
+        // No effect: validation never blocks writes, and is always complete.
         known: &["full", "background", "scandata"],
         refused: &[
             "repair",

@@ -1,6 +1,6 @@
-//! The fail points of drivers' test-suites, in the wire layer alone and only with
-//! `--enable-test-commands`: `failCommand`, `failGetMoreAfterCursorCheckout`,
-//! `onPrimaryTransactionalWrite` and `maxTimeAlwaysTimeOut`.
+//! Fail points for drivers' test suites: `failCommand`, `failGetMoreAfterCursorCheckout`,
+//! `onPrimaryTransactionalWrite` and `maxTimeAlwaysTimeOut`. They exist only in the wire layer, and
+//! only with `--enable-test-commands`.
 
 mod transactional_write;
 
@@ -22,10 +22,10 @@ pub(crate) use self::transactional_write::WriteCut;
 #[derive(Debug, Default)]
 pub(crate) struct FailPoints {
     fail_command: Mutex<Option<FailCommand>>,
-    /// Fails the next batch of a cursor, which is lost by that.
+    /// Fails the next `getMore`, which closes its cursor.
     fail_batch: Mutex<Option<FailCommand>>,
     transactional_write: Mutex<Option<TransactionalWrite>>,
-    /// Every command that has a time limit finds it passed.
+    /// Every command that has a time limit times out.
     max_time_always_out: AtomicBool,
 }
 
@@ -49,7 +49,7 @@ enum Mode {
 }
 
 impl Mode {
-    /// Counts one occasion; whether it is one to act on.
+    /// Counts one hit, and returns whether the fail point triggers.
     fn fires(&mut self) -> bool {
         match self {
             Mode::AlwaysOn => true,
@@ -63,7 +63,7 @@ impl Mode {
     }
 }
 
-/// What a fail point does to one command.
+/// The effect of a fail point on one command.
 #[derive(Debug, Default)]
 pub(crate) struct FailPointEffect {
     pub close: bool,
@@ -76,7 +76,7 @@ impl FailPoints {
         Self::default()
     }
 
-    /// Sets or clears a fail point as `configureFailPoint` asks.
+    /// Sets or clears a fail point, for `configureFailPoint`.
     pub(crate) fn configure(
         &self,
         name: &str,
@@ -119,7 +119,7 @@ impl FailPoints {
         Ok(())
     }
 
-    /// What becomes of a retryable write that is about to run.
+    /// Applies `onPrimaryTransactionalWrite` to a retryable write that is about to run.
     pub(crate) fn meet_write(&self, request: &Request<'_>) -> Result<WriteCut, Failure> {
         let mut slot = self.transactional_write.lock();
         match (slot.as_mut(), request.options.stamp()) {
@@ -128,8 +128,7 @@ impl FailPoints {
         }
     }
 
-    /// What becomes of a batch whose cursor was found: a failure like any other, with the labels that
-    /// its code brings.
+    /// Applies `failGetMoreAfterCursorCheckout`. Its error gets the usual labels for its code.
     pub(crate) fn meet_batch(&self) -> Result<(), Failure> {
         let mut slot = self.fail_batch.lock();
         let error = slot
@@ -144,13 +143,13 @@ impl FailPoints {
         }
     }
 
-    /// Whether every time limit counts as passed.
+    /// Whether `maxTimeAlwaysTimeOut` is on.
     pub(crate) fn time_is_always_out(&self) -> bool {
         self.max_time_always_out.load(Ordering::Relaxed)
     }
 
-    /// Applies `failCommand` and the time limit's fail point to a command that is about to run;
-    /// blocks when told to.
+    /// Applies `failCommand` and `maxTimeAlwaysTimeOut` to a command that is about to run. Sleeps
+    /// if `blockConnection` is set.
     pub(crate) async fn meet(&self, request: &Request<'_>, session: &Session) -> FailPointEffect {
         if request.options.max_time_ms.is_some() && self.time_is_always_out() {
             return FailPointEffect {

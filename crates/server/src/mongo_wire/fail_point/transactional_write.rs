@@ -1,10 +1,8 @@
-//! The fail point `onPrimaryTransactionalWrite`: breaks the connection of a retryable write after
-//! some of its statements were carried out, or after all of them, so that tests see a retry finish
-//! the rest and repeat nothing.
+//! The `onPrimaryTransactionalWrite` fail point. Closes the connection of a retryable write after
+//! some or all of its statements, so that tests can check that the retry runs only the remainder.
 //!
-//! Counts statements as MongoDB does, those that are really carried out: it remembers what ran
-//! under which `txnNumber` while it is set. Statements after the broken one are not tried, in
-//! unordered writes either.
+//! Like MongoDB, it counts only statements that actually execute, which it tracks per `txnNumber`
+//! while it is set. Statements after the failed one are not attempted, even in unordered writes.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +13,21 @@ use state_machine::SessionStamp;
 use super::Mode;
 use crate::failure::{Code, Failure};
 
-/// The fail point, set.
+/// The state of the enabled fail point.
 #[derive(Debug)]
 pub(super) struct TransactionalWrite {
     mode: Mode,
-    /// Breaks before the statement, not after it.
+    /// Fails before the statement instead of after it.
     before: bool,
     close: bool,
-    /// How many statements ran, by session and number.
+    /// Statements executed, by session and transaction number.
     ran: BTreeMap<(Vec<u8>, i64), usize>,
 }
 
-/// What is done to one write.
+/// The fail point's effect on one write.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WriteCut {
-    /// How many of the statements are carried out.
+    /// How many statements are executed.
     pub statements_max: usize,
     /// Whether the connection is closed in place of a reply.
     pub close: bool,
@@ -71,7 +69,7 @@ impl TransactionalWrite {
         Ok(point)
     }
 
-    /// What happens to a write of this many statements.
+    /// The effect on a write of `statements` statements.
     pub(super) fn meet(&mut self, stamp: SessionStamp, statements: usize) -> WriteCut {
         let ran = self.ran.entry((stamp.lsid, stamp.txn_number)).or_insert(0);
         let mut broken = false;

@@ -31,7 +31,7 @@ const ENTRY_BYTES_MAX: usize = 128 << 20;
 /// MongoDB's number for the error of a scan whose position was trimmed.
 const CAPPED_POSITION_LOST: i32 = 136;
 
-/// The order in which entries are wanted.
+/// The requested order of entries.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Order {
     Forward,
@@ -44,7 +44,7 @@ pub(super) struct OplogCursor {
     /// Within the first record at the reader's position.
     progress: RecordProgress,
     direction: Direction,
-    /// The time of the no-op entry that precedes the history, while that entry is due.
+    /// The time of the no-op entry that precedes the history, until that entry is returned.
     beginning: Option<Timestamp>,
     output: Output,
     /// Used only with `awaitData`, where a batch may be empty.
@@ -76,7 +76,7 @@ struct Window {
     indexes: Vec<u64>,
     /// The log index of the record whose entries are being listed.
     listing: Option<u64>,
-    /// Where the entries of the current record start that are still due.
+    /// The start positions of the current record's entries that have not been returned yet.
     starts: Vec<(ChunkStart, RecordProgress)>,
 }
 
@@ -241,7 +241,8 @@ impl OplogCursor {
         Ok(Step::Other(Look::ReadOn))
     }
 
-    /// Notes where the next entry of the record at `index` starts. The last one is due at once.
+    /// Records where the next entry of the record at `index` starts. Returns the last entry
+    /// directly.
     fn list_entry(&mut self, database: &Database, index: u64) -> Result<Step, Error> {
         let start = (self.reader.position().clone(), self.progress);
         let step = self.read_up_to(database, index)?;

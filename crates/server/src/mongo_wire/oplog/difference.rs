@@ -19,7 +19,7 @@ struct Node {
 }
 
 impl Node {
-    /// The node at all but the last part of a path, and that part.
+    /// The parent node of a path, created if necessary, and the path's last part.
     fn parent_of<'p>(&mut self, parts: &'p [Part]) -> Option<(&mut Node, &'p Part)> {
         let (last, before) = parts.split_last()?;
         let mut node = self;
@@ -80,7 +80,7 @@ impl Node {
 }
 
 fn append<'v>(document: &mut RawDocumentBuf, name: &str, value: impl Into<RawBsonRef<'v>>) {
-    // Names come out of documents: they have no null characters.
+    // Field names come from BSON, so they contain no null bytes.
     if let Ok(name) = CString::try_from(name) {
         document.append(name, value.into());
     }
@@ -88,11 +88,11 @@ fn append<'v>(document: &mut RawDocumentBuf, name: &str, value: impl Into<RawBso
 
 struct Part {
     name: String,
-    /// In an array.
+    /// Whether the part is an array index.
     is_place: bool,
 }
 
-/// The parts of a dotted path: a number is a place, unless it is said to be a name.
+/// Splits a dotted path. A numeric part is an array index, unless `ambiguous` lists it as a name.
 fn parts(path: &str, ambiguous: &RawDocument) -> Vec<Part> {
     if let Ok(parts) = ambiguous.get_array(path) {
         let parts = parts.into_iter().flatten().map(|part| match part {

@@ -181,7 +181,8 @@ fn write_time(entry: &mut DocumentWriter, time: Timestamp) {
     entry.i64("v", 2);
 }
 
-/// A change, or what of it concerns one index: MongoDB tells of each by itself.
+/// One oplog operation: a change, or its part for one index, since MongoDB logs each index
+/// separately.
 struct Operation<'a> {
     change: &'a Change,
     index: Option<&'a RawDocument>,
@@ -272,7 +273,7 @@ fn write_id(entry: &mut DocumentWriter, field: &str, id: RawBsonRef<'_>) {
     entry.close();
 }
 
-/// What would do the same to the catalog.
+/// Writes the command that would make the same catalog change.
 fn write_command(
     entry: &mut DocumentWriter,
     change: &Change,

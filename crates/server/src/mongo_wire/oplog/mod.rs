@@ -33,7 +33,7 @@ use crate::request::Request;
 
 pub(crate) use replay::update_of;
 
-/// Whether a command is about it.
+/// Whether a request targets the oplog.
 pub(crate) fn is_meant(request: &Request<'_>) -> bool {
     let collection = request.target.as_str();
     collection.is_some_and(|collection| is_oplog(request.database, collection))
@@ -80,7 +80,7 @@ pub(crate) async fn find(
     batches::first_of(invocation, shape, find.namespace, |_| Ok(source))
 }
 
-/// Prepares a pipeline; the result starts it.
+/// Prepares a pipeline, and returns a function that starts it.
 pub(crate) async fn aggregate(
     invocation: &Invocation<'_>,
     request: AggregateRequest,
@@ -175,7 +175,7 @@ fn natural_order(sort: &RawDocument) -> Result<Option<Order>, Failure> {
     Ok(None)
 }
 
-/// What a write to it is answered.
+/// Rejects a write to the oplog.
 pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
     match is_oplog(&namespace.database, &namespace.collection) {
         true => Err(Failure::new(

@@ -1,9 +1,9 @@
-//! The update that an entry of an oplog describes, as an update command takes it.
+//! Converts an oplog update entry into the `u` of an update command.
 //!
-//! Entries of version 2 tell a document's difference (see [`super::difference`]). It becomes a
-//! pipeline of ordinary expressions, so that it is applied to the document as it is then, alike on
-//! every member. What does not fit the document, such as a change inside of what is no document any
-//! more, changes nothing: a later entry puts it right.
+//! Version 2 entries hold a diff (see [`super::difference`]). It becomes a pipeline of ordinary
+//! expressions, which applies deterministically to the current document. Parts that do not fit the
+//! document, such as a nested change in a field that is no longer an object, are ignored; a later
+//! entry corrects the field.
 
 use bson::raw::{CString, RawArrayBuf, RawBsonRef, RawDocument, cstr};
 use bson::{RawBson, RawDocumentBuf, rawdoc};
@@ -11,12 +11,12 @@ use database::values;
 
 use crate::failure::{Code, Failure};
 
-/// Places up to which an array is filled up; MongoDB's own limit.
+/// MongoDB's limit on the index up to which an array is padded.
 const PLACE_MAX: usize = 1_500_000;
-/// More than an array can have.
+/// A `$slice` count that exceeds the length of any array.
 const REST: i32 = i32::MAX;
 
-/// The `u` of the update that does what the `o` of an entry says.
+/// The `u` of the update that is equivalent to an entry's `o`.
 pub(crate) fn update_of(object: &RawDocument) -> Result<RawBson, Failure> {
     let version = match object.get("$v")? {
         None => return Ok(RawBson::Document(object.to_owned())),
@@ -52,7 +52,7 @@ pub(crate) fn update_of(object: &RawDocument) -> Result<RawBson, Failure> {
     }
 }
 
-/// The document that `input`, a variable, becomes.
+/// An expression that applies a document diff to the variable `input`.
 fn in_document(
     difference: &RawDocument,
     input: &str,
@@ -84,7 +84,7 @@ fn in_document(
     let mut parts = RawArrayBuf::new();
     match deleted.is_empty() {
         true => parts.push(input),
-        // By data, for names may hold dots and dollar signs.
+        // Compare names as values, because they may contain dots and dollar signs.
         false => parts.push(rawdoc! { "$arrayToObject": { "$filter": {
             "input": { "$objectToArray": input },
             "as": "field",
@@ -100,7 +100,7 @@ fn in_document(
     Ok(rawdoc! { "$mergeObjects": parts })
 }
 
-/// `{name: its changed value}`, or nothing if the field has no value that can change so.
+/// An expression for `{name: new value}`, or for `{}` if the field's type does not match the diff.
 fn changed_field(
     name: &str,
     changes: &RawDocument,
@@ -134,7 +134,8 @@ fn changed_field(
     ] } } })
 }
 
-/// The array that `input` becomes: the pieces between the places that change, and what comes there.
+/// An expression that applies an array diff to `input`, by concatenating the unchanged slices and
+/// the new elements.
 fn in_array(
     difference: &RawDocument,
     input: &str,
@@ -156,7 +157,7 @@ fn in_array(
     for (place, is_inside, value) in places {
         if place > next {
             pieces.push(slice(input, next, number(place - next)));
-            // An array that is shorter by now is filled up.
+            // Pad the array with nulls if it has become shorter.
             let missing = rawdoc! { "$range": [{ "$max": [{ "$size": input }, number(next)] }, number(place)] };
             pieces.push(rawdoc! { "$map": { "input": missing, "in": null } });
         }
@@ -183,7 +184,8 @@ fn in_array(
     })
 }
 
-/// The member at a place with its changes; as it is, if it cannot change so.
+/// An expression for the updated element at `place`, which is unchanged if its type does not match
+/// the diff.
 fn changed_member(
     place: usize,
     changes: &RawDocument,
@@ -217,7 +219,7 @@ fn number(place: usize) -> i32 {
     i32::try_from(place).unwrap_or(REST)
 }
 
-/// The place in a name such as `u12`.
+/// The array index in a name such as `u12`.
 fn place(name: &str) -> Result<usize, Failure> {
     let digits = name.strip_prefix(['u', 's']);
     let place = digits.and_then(|digits| digits.parse().ok());
@@ -276,7 +278,7 @@ mod tests {
                 doc! { "sl": { "a": true, "l": 1, "u0": 7 } },
                 doc! { "_id": 1, "a": { "b": 1, "c.d": 2, "$e": 3 }, "l": [7], "z": 1 },
             ),
-            // Inside of what is no document, or is not there.
+            // Nested changes in a field that is missing or has another type.
             (
                 doc! { "sz": { "u": { "x": 2 } }, "sgone": { "u": { "x": 2 } }, "sa": { "a": true, "u0": 1 } },
                 document.clone(),
@@ -302,19 +304,19 @@ mod tests {
     }
 
     proptest! {
-        /// What the oplog tells of an update makes the same document of the one before.
+        /// Applying an update's diff to the old document yields the new one.
         #[test]
         fn what_is_told_can_be_done_again(before in value(), after in value()) {
             let (before, after) = (doc! { "_id": "x".repeat(64), "v": before }, doc! { "_id": "x".repeat(64), "v": after });
             if let Some(told) = Diff::between(&raw(&before), &raw(&after)) {
                 let told = Document::try_from(told.as_document()).expect("sound");
-                // The order of fields is the document's before, where it has them.
+                // Existing fields keep their old order.
                 prop_assert!(same(&applied(&before, &told).into(), &after.into()));
             }
         }
     }
 
-    /// Equal, in whatever order the fields stand.
+    /// Equality that ignores field order.
     fn same(one: &bson::Bson, other: &bson::Bson) -> bool {
         match (one, other) {
             (bson::Bson::Document(one), bson::Bson::Document(other)) => {

@@ -1,4 +1,4 @@
-//! Membership changes on the leader, and the errors that explain their refusal.
+//! Membership changes on the leader, and the errors for rejected ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,12 +15,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::server::Server;
 
-/// How long a command waits for what it asked for; then it says that it is under way, and is to be
-/// asked again. Whoever asks thus notices soon when this member is cut off.
+/// How long a command waits for its change before it reports that the change is in progress and
+/// should be retried. This lets the client detect a partitioned leader quickly.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PERIOD: Duration = Duration::from_millis(20);
 
-/// The status of this member, if it leads.
+/// This member's status, if it is the leader and accepts writes.
 pub(crate) fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     let status = server.node.status();
     match status.writable {
@@ -29,8 +29,8 @@ pub(crate) fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     }
 }
 
-/// The status of this member, if it leads, once no change is under way: one that is not committed
-/// may still come to nothing.
+/// The leader's status once no membership change is in progress, since an uncommitted change may
+/// still be lost.
 pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     let give_up = Instant::now() + ANSWER_TIMEOUT;
     loop {
@@ -78,7 +78,7 @@ pub(crate) fn require_member(status: &NodeStatus, id: NodeId) -> Result<(), Fail
     ))
 }
 
-/// Makes a change. Returns the index at which it is in force for good.
+/// Makes a membership change, and returns the log index at which it was applied.
 pub(crate) async fn change_members(
     server: &Server,
     change: MembershipChange,
@@ -141,7 +141,7 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
         server.node.change_membership(
             change.clone(),
             Box::new(move |outcome| {
-                // The asker may have given up.
+                // The caller may have timed out.
                 let _ = sender.send(outcome);
             }),
         );
@@ -204,7 +204,7 @@ pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the operator is told of a refusal: why, and what to do.
+/// An error that gives the reason for a rejected change, and the remedy.
 pub(crate) fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
     let text = match refusal {
         MembershipRefusal::UnknownMember(id) => {

@@ -1,4 +1,4 @@
-//! A replica set configuration, and the one that the current membership amounts to.
+//! The replica set configuration, and its derivation from the current membership.
 //!
 //! A member that no configuration names yet appears with its node id and the values of its flags.
 

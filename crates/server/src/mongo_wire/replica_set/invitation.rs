@@ -23,10 +23,10 @@ const REACH: u8 = 6;
 const INVITE: u8 = 7;
 /// For each step of a connection.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For requests whose answer needs a connection or a sync.
+/// For requests whose handler opens a connection or syncs a file.
 const WORK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A process that has answered over its peer port.
+/// A process that responded on its peer port.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Candidate {
     pub process: String,
@@ -34,9 +34,9 @@ pub(super) struct Candidate {
     cluster: String,
     member: u64,
     state: State,
-    /// The record of its next directory.
+    /// The member record that it will have in its new data directory.
     pub record: String,
-    /// Where it has answered.
+    /// The peer address at which it responded.
     #[serde(skip)]
     pub peer: String,
 }
@@ -45,7 +45,7 @@ pub(super) struct Candidate {
 enum State {
     /// Uninitiated, without collections.
     Empty,
-    /// Uninitiated, with this collection among others.
+    /// Uninitiated, with user data; names one of its collections.
     HasData(String),
     /// Starting, initiating or joining.
     Busy,
@@ -55,11 +55,11 @@ enum State {
     Unavailable,
 }
 
-/// What a [`Candidate`] is to this cluster.
+/// The relation of a [`Candidate`] to this cluster.
 pub(super) enum Standing {
     Member(NodeId),
     Joinable,
-    /// Ask again soon.
+    /// Retry shortly.
     Busy,
     Refused(String),
 }
@@ -79,7 +79,7 @@ struct Invite {
 }
 
 impl Candidate {
-    /// Asks a discovered process at each of its possible peer addresses.
+    /// Tries each possible peer address of a discovered process.
     pub(super) async fn find(server: &Server, found: &Discovered) -> Result<Candidate, String> {
         let mut reasons = Vec::new();
         for peer in &found.peers {
@@ -158,7 +158,7 @@ impl Candidate {
     }
 }
 
-/// Answers other members' requests from now on, each on the thread of its connection.
+/// Installs the handler for peer requests, which runs on the thread of each peer connection.
 pub(crate) fn answer_members(server: &Arc<Server>) {
     let weak = Arc::downgrade(server);
     server.node.set_request_handler(Box::new(move |kind, body| {

@@ -86,7 +86,7 @@ impl Proposal {
     }
 }
 
-/// Checks the rules among the members. What flags have put into `current` stays acceptable.
+/// Checks the constraints between members. Values that flags have put into `current` remain valid.
 pub(super) fn validate(config: &SetConfig, current: &SetConfig) -> Result<(), String> {
     let members = &config.members;
     if !(1..=MEMBERS_MAX).contains(&members.len()) {
@@ -272,7 +272,7 @@ fn modes(document: &RawDocument) -> Result<WriteConcernModes, Failure> {
     Ok(modes)
 }
 
-/// A name without the separators of the text that `node` parses.
+/// Rejects a name that contains a separator of the text format that `node` parses.
 fn plain(name: &str) -> Result<&str, Failure> {
     if name.contains(['=', ':', ',']) {
         let error = TagError::Characters(bounded_name(name).to_owned());

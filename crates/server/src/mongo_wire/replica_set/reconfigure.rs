@@ -480,7 +480,7 @@ fn warn_of_settings(server: &Server, new: &SetConfig, old: &SetConfig) {
     }
 }
 
-/// Waits briefly until new members are connected, and reachable learners that are to vote do.
+/// Waits briefly until new members are connected, and reachable learners due for promotion vote.
 async fn await_members(server: &Server, joining: &[NodeId], seats: &[Seat<'_>]) {
     let ids = seats
         .iter()

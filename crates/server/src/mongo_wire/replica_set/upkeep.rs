@@ -51,7 +51,7 @@ pub(crate) async fn find_members(server: Arc<Server>) {
     }
 }
 
-/// A member that is down is no error: the node reports that.
+/// A member that is down is not an error here, because the node already reports it.
 async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), String> {
     let Ok(found) = discover(server, host).await else {
         return Ok(());

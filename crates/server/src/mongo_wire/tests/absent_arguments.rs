@@ -1,6 +1,6 @@
-//! Optional arguments that are null or undefined: drivers and object mappers send them for what
-//! nobody set. Every command of the table in `commands` is asked with each of its fields so, and
-//! must answer as it does without the field.
+//! Null and undefined optional arguments, which drivers and object mappers send for unset options.
+//! Each field of every registered command is sent with these values, and the result must be the
+//! same as without the field.
 
 use bson::{Bson, Document, doc};
 
@@ -8,8 +8,8 @@ use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::commands::{self, Command};
 use crate::request::ANY_COMMANDS;
 
-/// A request that the command answers, on a server with `test.c` and a view `test.v`. Commands that
-/// are not here answer `{name: 1}`, or fail alike whatever their arguments are.
+/// A valid request for the command, on a server with `test.c`. Commands that are not listed accept
+/// `{name: 1}`, or fail regardless of their arguments.
 fn request(command: &Command) -> Document {
     let mut request = match command.name {
         "find" | "count" | "insert" | "update" | "delete" | "findAndModify" | "distinct"
@@ -47,7 +47,7 @@ fn request(command: &Command) -> Document {
     request
 }
 
-/// 0 is success.
+/// The reply's error code; 0 for success.
 async fn code(client: &mut TestClient, request: &Document) -> i32 {
     let reply = client.command(request).await;
     reply.get_i32("code").unwrap_or(0)
@@ -63,8 +63,8 @@ async fn null_and_undefined_are_as_if_absent() {
         let Some(fields) = &command.fields else {
             continue;
         };
-        // There is one backup at a time, and the lead is handed over when another member is there:
-        // asking again tells nothing of the fields, and takes long.
+        // Only one backup can run at a time, and a leadership transfer needs another member.
+        // Repeating these commands is slow, and does not test their fields.
         if matches!(
             command.name,
             "cstoreBackup" | "cstoreTransferLeadership" | "replSetStepDown"
@@ -73,7 +73,7 @@ async fn null_and_undefined_are_as_if_absent() {
         }
         let request = request(command);
         let mut listed: Vec<&str> = fields.known.iter().chain(fields.refused).copied().collect();
-        // What every command may carry is read in one place.
+        // The generic arguments share one parser, so two commands cover them.
         if matches!(command.name, "find" | "insert") {
             listed.extend(ANY_COMMANDS.iter().filter(|name| **name != "$db"));
         }
@@ -103,7 +103,7 @@ async fn null_and_undefined_are_as_if_absent() {
     server.stop().await;
 }
 
-/// The options of single statements are no arguments of the command.
+/// Nested options are parsed separately from the command's own fields.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn statements_and_options_of_options_may_say_nothing_too() {
     let server = TestServer::start().await;

@@ -1,4 +1,4 @@
-//! What is told to people who look on, over the wire protocol and over HTTP.
+//! Cluster activity reports, over the wire protocol and over HTTP.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::diagnostics::activity;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Asks until an answer is as it should be.
+/// Polls `cstoreActivity` until the reply satisfies `is_so`.
 async fn activity_that(client: &mut TestClient, is_so: impl Fn(&Document) -> bool) -> Document {
     let asking = async {
         loop {
@@ -59,7 +59,7 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     assert_eq!(member.get_str("role").ok(), Some("leader"));
     assert_eq!(member.get_i64("connections").ok(), Some(1));
 
-    // Totals are compared with those of some seconds ago: there must be something new by then.
+    // Rates compare totals a few seconds apart, so the writes must continue.
     let insert = doc! {"insert": "c", "documents": [{"later": true}], "$db": "shop"};
     let is_busy = |reply: &Document| {
         let busiest = reply.get_array("collections").expect("the busiest");
@@ -82,7 +82,7 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     server.stop().await;
 }
 
-/// What was asked for in a slow command is nobody's business but the log's.
+/// The values in a slow command may appear only in the log.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_commands_are_told_without_values_and_only_with_the_token() {
     let settings = |settings: &mut crate::Settings| {
@@ -126,7 +126,7 @@ async fn slow_commands_are_told_without_values_and_only_with_the_token() {
     server.stop().await;
 }
 
-/// A watcher that waits for news is neither slow nor at work.
+/// Time spent waiting for change events does not count towards the slow operation threshold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_for_changes_is_no_work() {
     let server = TestServer::start_with(|settings| settings.slow_ms = 300).await;

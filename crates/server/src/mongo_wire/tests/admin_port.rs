@@ -1,6 +1,5 @@
-//! What operators ask over HTTP. `tests/metrics.txt` lists the names and kinds of all metrics:
-//! dashboards rely on them. Set `CSTORE_ACCEPT=1` to write the list down, and review the
-//! difference.
+//! The admin port. `tests/metrics.txt` lists the names and types of all metrics, because dashboards
+//! rely on them. Set `CSTORE_ACCEPT=1` to update the list, and review the diff.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,7 +15,7 @@ async fn get(address: &str, path: &str) -> String {
     get_with(address, path, "").await
 }
 
-/// The same with further lines in the request's head.
+/// Like `get`, with additional request headers.
 pub(super) async fn get_with(address: &str, path: &str, head: &str) -> String {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{head}\r\n");
@@ -28,8 +27,7 @@ pub(super) async fn get_with(address: &str, path: &str, head: &str) -> String {
     response
 }
 
-/// `NAME KIND` of each metric in its order. Every sample must belong to the metric that was
-/// described last.
+/// `NAME KIND` of each metric, in order. Every sample must belong to the preceding `# TYPE` line.
 fn described(metrics: &str) -> String {
     let mut list = String::new();
     let mut names = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Tailable cursors on capped collections, and conversion beside other writers.
+//! Tailable cursors on capped collections, and conversion with concurrent writers.
 
 use bson::{Document, doc};
 

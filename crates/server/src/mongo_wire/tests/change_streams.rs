@@ -1,5 +1,5 @@
-//! Change streams while others write: who waits gets what comes, who resumes gets exactly the rest, and
-//! nobody waits for them.
+//! Change streams with concurrent writers: a waiting stream receives new events, a resumed stream
+//! returns exactly the remaining ones, and streams block no other client.
 
 mod cluster_time;
 mod readers;
@@ -11,12 +11,12 @@ use bson::{Bson, Document, Timestamp, doc};
 
 use super::harness::{TestClient, TestServer};
 
-/// Longer than any test: a batch that waits so long is one that was not told of anything.
+/// Longer than any test, so a `getMore` that waits this long has missed a wakeup.
 const FOREVER_MS: i64 = 600_000;
-/// Anything here takes a moment; what takes this long is not coming.
+/// Timeout for operations that should finish immediately.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs a command, which has to work.
+/// Runs a command that must succeed.
 async fn run(client: &mut TestClient, mut command: Document) -> Document {
     if !command.contains_key("$db") {
         command.insert("$db", "test");
@@ -27,7 +27,7 @@ async fn run(client: &mut TestClient, mut command: Document) -> Document {
     reply
 }
 
-/// One batch, and from where its stream goes on.
+/// One batch, with its resume token.
 #[derive(Debug)]
 struct Batch {
     id: i64,
@@ -80,7 +80,7 @@ fn more(batch: &Batch, patience_ms: i64) -> Document {
     }
 }
 
-/// The numbers of the batches that are being waited for, once there are so many.
+/// Waits until `count` `getMore`s are running, and returns their operation ids.
 async fn waiting(client: &mut TestClient, count: usize) -> Vec<i32> {
     let asked = doc! { "currentOp": 1, "op": "getmore", "$db": "admin" };
     let asking = async {
@@ -107,7 +107,7 @@ async fn a_batch_that_waits_gets_what_another_client_writes() {
     assert!(stream.events.is_empty());
     watcher.send_command(&more(&stream, FOREVER_MS), 0).await;
     waiting(&mut writer, 1).await;
-    // What it does not ask for leaves it waiting.
+    // A write to another collection does not end the wait.
     run(
         &mut writer,
         doc! { "insert": "d", "documents": [{ "_id": 1 }] },
@@ -140,7 +140,7 @@ async fn an_empty_batch_has_a_newer_token() {
     let empty = Batch::of(&run(&mut client, more(&stream, 1)).await);
     assert!(empty.events.is_empty());
     assert!(empty.data() > stream.data(), "{stream:?} {empty:?}");
-    // One with events has the token of the last, whatever was written after that.
+    // A non-empty batch has the token of its last event, regardless of later writes.
     for collection in ["c", "d"] {
         let documents = vec![doc! { "_id": 2 }];
         run(
@@ -157,7 +157,7 @@ async fn an_empty_batch_has_a_newer_token() {
     server.stop().await;
 }
 
-/// Does something to one of two collections, once in a while to several documents at a time.
+/// Runs a random write on one of two collections, sometimes on several documents.
 async fn write_something(client: &mut TestClient, random: &mut u64, number: i32) {
     let mut below = |end: u64| platform::splitmix64(random) % end;
     let collection = ["a", "b"][below(2) as usize];
@@ -191,8 +191,7 @@ async fn write_something(client: &mut TestClient, random: &mut u64, number: i32)
     client.command(&command).await;
 }
 
-/// All that a stream tells by now, and the tokens that came with its batches: each with how many
-/// events came before it.
+/// Drains a stream. Returns its events, and each batch's token with the number of events before it.
 async fn told(
     client: &mut TestClient,
     command: Document,
@@ -201,7 +200,7 @@ async fn told(
     let mut batch = open(client, command).await;
     let (mut events, mut tokens) = (Vec::new(), Vec::<(usize, Document)>::new());
     loop {
-        // One that comes back empty has not seen all, if its token has moved.
+        // An empty batch is not the end if its token has advanced.
         let known = tokens.last().map(|(_, token)| token);
         let is_last = batch.events.is_empty() && known == Some(&batch.token);
         events.append(&mut batch.events);
@@ -223,7 +222,7 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
     let mut client = server.connect().await;
     for seed in 1..=2 {
         let mut random = seed;
-        // The first command makes the place where this history begins.
+        // The first write marks the start time of this history.
         let begun = run(
             &mut client,
             doc! { "insert": "a", "documents": [{ "_id": -(seed as i64) }] },
@@ -257,7 +256,7 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn those_who_wait_hold_up_nobody() {
-    // More than there is memory for, if each took what a batch may take.
+    // They would exceed the memory budget if each reserved a full batch.
     const WATCHERS: usize = 100;
     let server = TestServer::start().await;
     let mut client = server.connect().await;
@@ -276,7 +275,7 @@ async fn those_who_wait_hold_up_nobody() {
     let batch = found.get_document("cursor").expect("a cursor");
     assert_eq!(batch.get_array("firstBatch").expect("rows").len(), 3);
     assert_eq!(waiting(&mut client, WATCHERS).await.len(), WATCHERS);
-    // Each hears of what it waits for, though one of them never reads.
+    // Every watcher receives the event, although one of them never reads.
     run(
         &mut client,
         doc! { "insert": "c", "documents": [{ "_id": 1 }] },
@@ -345,7 +344,7 @@ async fn a_stream_ends_after_the_event_that_says_so() {
     let last = Batch::of(&run(&mut client, next).await);
     assert_eq!((last.id, last.events.len()), (0, 0));
     assert_eq!(Some(&last.token), invalidation.as_ref());
-    // Its token begins a new stream, and resumes none.
+    // The invalidate token works with `startAfter`, but not with `resumeAfter`.
     let options = doc! { "resumeAfter": &last.token };
     let refused = client.command(&watch("c", options, 10)).await;
     assert_eq!(refused.get_i32("code").ok(), Some(260), "{refused}");
@@ -420,7 +419,7 @@ async fn an_event_too_large_for_a_document_is_told_in_fragments() {
         "wallTime",
     ];
     assert_eq!(fields, expected);
-    // Each token tells exactly the rest, to those who ask for fragments.
+    // Each token resumes with exactly the remaining events, if the stream splits large events.
     for place in 0..events.len() {
         let token = events[place].get_document("_id").expect("a token");
         let resumed = command(doc! { "resumeAfter": token }, true);

@@ -1,4 +1,4 @@
-//! What is broken in one place ends one command.
+//! A fault fails only the command that encounters it.
 
 use std::pin::pin;
 
@@ -9,7 +9,7 @@ use state_machine::{Command, Namespace, Operation, Statement, WriteCommand, Writ
 use super::harness::TestServer;
 use crate::mongo_wire::dispatch;
 
-/// Earlier versions stored a field's name with a zero byte in it, where it came as a string.
+/// Earlier versions could store a field name with a null byte, if the name came from a string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_document_that_is_no_valid_bson_is_named_by_whoever_meets_it() {
     let server = TestServer::start().await;
@@ -64,7 +64,7 @@ async fn a_document_that_is_no_valid_bson_is_named_by_whoever_meets_it() {
     server.stop().await;
 }
 
-/// A key of the engine has two bytes for its length; a client's value is as long as a message.
+/// An engine key has a two-byte length, but a client's value can be as long as a message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_longer_than_any_key_are_searched_for() {
     let server = TestServer::start().await;
@@ -140,7 +140,7 @@ async fn values_longer_than_any_key_are_searched_for() {
             );
             assert!(!reply.contains_key("writeErrors"), "{reply}");
         }
-        // Too long a pattern is refused; what is not is searched for as a prefix.
+        // A pattern that is too long is rejected; a shorter one is searched as a prefix.
         let reply = client
             .command(&doc! { "count": "c", "query": { "v": { "$regex": regex } }, "$db": "test" })
             .await;
@@ -154,7 +154,7 @@ async fn values_longer_than_any_key_are_searched_for() {
     server.stop().await;
 }
 
-/// What takes long inside one document asks too whether anybody waits.
+/// A long evaluation within a single document also checks for interruption.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_time_limit_ends_one_long_evaluation() {
     let server = TestServer::start().await;
@@ -163,7 +163,7 @@ async fn a_time_limit_ends_one_long_evaluation() {
         .command(&doc! { "insert": "c", "documents": [{ "_id": 1, "a": 1 }], "$db": "test" })
         .await;
     let range = doc! { "$range": [0, 4_000] };
-    // Sixteen million rounds.
+    // Sixteen million iterations.
     let inner = doc! { "$sum": { "$map": { "input": &range, "as": "y", "in": { "$add": ["$$x", "$$y"] } } } };
     let long =
         doc! { "$gt": [{ "$sum": { "$map": { "input": range, "as": "x", "in": inner } } }, 0] };
@@ -204,7 +204,7 @@ async fn a_time_limit_ends_one_long_evaluation() {
     server.stop().await;
 }
 
-/// Work that panics is told of without what it worked on, and what it held is free again.
+/// A panic is logged without the command's data, and its memory is released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panic_ends_its_command_alone() {
     let server = TestServer::start().await;

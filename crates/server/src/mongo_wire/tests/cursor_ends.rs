@@ -1,10 +1,10 @@
-//! What becomes of an open cursor when the collection behind it changes.
+//! The behavior of an open cursor when its collection changes.
 
 use bson::{Bson, Document, doc};
 
 use super::harness::{TestClient, TestServer};
 
-/// Runs a command, which has to work.
+/// Runs a command that must succeed.
 async fn run(client: &mut TestClient, command: Document) -> Document {
     let reply = client.command(&command).await;
     assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{command}: {reply}");
@@ -32,7 +32,7 @@ async fn fill(client: &mut TestClient) {
     run(client, view).await;
 }
 
-/// The next batch: how many rows, or the code and the message.
+/// The number of rows in the next batch, or the error code and message.
 async fn next(client: &mut TestClient, cursor: &Document) -> Result<usize, (i32, String)> {
     let cursor = cursor.get_document("cursor").expect("a cursor");
     let id = cursor.get_i64("id").expect("an id");
@@ -72,8 +72,7 @@ async fn a_cursor_ends_with_what_it_reads() {
     let rename = || doc! { "renameCollection": "ends.c", "to": "ends.d", "$db": "admin" };
     let write = || doc! { "delete": "c", "deletes": [{ "q": {}, "limit": 0 }], "$db": "ends" };
 
-    // What is opened, what happens then, and how the next batch begins: rows, or words of the
-    // error.
+    // The query, the change, and the next batch's row count or part of its error message.
     let cases: Vec<(Document, Document, Result<usize, &str>)> = vec![
         (all(), drop(), Err("collection dropped")),
         (
@@ -93,7 +92,7 @@ async fn a_cursor_ends_with_what_it_reads() {
         (by_x(), drop(), Err("collection dropped")),
         (view(), drop(), Err("collection dropped")),
         (unwound(), drop(), Err("collection dropped")),
-        // All was read before the first row came.
+        // `$group` has read all input before it returns the first row.
         (grouped(), drop(), Ok(8)),
     ];
     for (open, change, expected) in cases {

@@ -1,5 +1,5 @@
-//! Everything that nests, as deep as a client can send it: a stack that overflows could not be
-//! caught. Each gets its answer or an error of MongoDB's, and the server goes on.
+//! Every nestable construct, as deep as a client can send it, because a stack overflow cannot be
+//! caught. Each must get a result or a MongoDB error, and the server must keep running.
 
 use bson::{Bson, Document, doc};
 
@@ -32,7 +32,7 @@ fn array(levels: usize) -> Bson {
     fold(levels, 1, |inner| vec![inner].into())
 }
 
-/// What is nested, and a command with so many levels of it.
+/// Each construct's name, and a function that builds a command with that nesting depth.
 const NESTED: &[(&str, Build)] = &[
     ("$and", |levels| {
         find(fold(levels / 2, doc! { "a": 1 }, |inner| {
@@ -159,7 +159,7 @@ const NESTED: &[(&str, Build)] = &[
     ),
 ];
 
-/// Deep without being nested: paths, and stages that each add some levels.
+/// Depth without a nested command: long paths, and stages that each add levels.
 const LONG: &[(&str, Build)] = &[
     ("path of $set", |levels| {
         update(doc! { "$set": { "a.".repeat(levels) + "a": 1 } })
@@ -222,8 +222,8 @@ const LONG: &[(&str, Build)] = &[
     }),
 ];
 
-/// The documents that the commands work on, as they were. `one` has one alone: stages that look
-/// into a collection for each document of another would take for ever else.
+/// Resets the test documents. `one` has a single document, because nested lookups would otherwise
+/// take exponential time.
 async fn sow(client: &mut TestClient) {
     let first = doc! { "_id": 1, "a": document(97), "n": 1, "s": "a", "y": [array(96), 2] };
     let second = doc! { "_id": 2, "a": array(98), "y": [] };
@@ -249,7 +249,7 @@ async fn run() {
         for (kind, build) in kinds {
             sow(&mut client).await;
             for levels in depths {
-                // A stack that overflows cannot say where.
+                // A stack overflow does not identify its case.
                 if traces {
                     eprintln!("{kind}, {levels} levels");
                 }

@@ -1,7 +1,6 @@
-//! Golden dialogues: `tests/dialogues/*.txt`. The first lines state the claim (`#`); a line `> {…}`
-//! is a command in extended JSON (database `test` unless it says otherwise), the line `< {…}` after
-//! it the reply without the fields that differ from run to run. Set `CSTORE_ACCEPT=1` to write the
-//! replies down, and review the difference.
+//! Golden dialogues: `tests/dialogues/*.txt`. The first lines state the claim (`#`). A line `> {…}`
+//! is a command in extended JSON (default database `test`), and the following `< {…}` is its reply
+//! without volatile fields. Set `CSTORE_ACCEPT=1` to update the replies, and review the diff.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -36,7 +35,7 @@ const VOLATILE: &[&str] = &[
     "estimatedBytesFreed",
 ];
 
-/// How long a command took; not a condition on it.
+/// Whether the field is a measured duration, rather than a filter on one.
 fn is_time(key: &str, value: &Bson) -> bool {
     key == "millis" && matches!(value, Bson::Int32(_) | Bson::Int64(_))
 }
@@ -55,7 +54,7 @@ fn strip(value: Bson) -> Bson {
                 .collect(),
         ),
         Bson::Array(values) => Bson::Array(values.into_iter().map(strip).collect()),
-        // A cursor that is open.
+        // The id of an open cursor.
         Bson::Int64(id) if id > i64::from(u32::MAX) => Bson::String("open".to_owned()),
         other => other,
     }
@@ -88,7 +87,7 @@ async fn play(client: &mut TestClient, script: &str) -> String {
     played
 }
 
-/// Plays a script on a server of its own. Returns how it went, if that is not as written.
+/// Runs a script on its own server. Returns the differences, if there are any.
 async fn differs(path: PathBuf) -> Option<String> {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
@@ -110,7 +109,7 @@ async fn differs(path: PathBuf) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dialogues_go_as_written() {
     let scripts = std::fs::read_dir(directory()).expect("the scripts");
-    // Each mostly waits for its disk.
+    // The scripts run concurrently, because each mostly waits for its disk.
     let playing: Vec<_> = scripts
         .map(|entry| tokio::spawn(differs(entry.expect("readable").path())))
         .collect();

@@ -1,4 +1,4 @@
-//! Clients that speak TLS, clients that do not, and clients that nobody vouches for.
+//! TLS clients, plaintext clients, and clients with untrusted certificates.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Files {
         }
     }
 
-    /// Encrypts what wants it, or refuses what does not.
+    /// Starts a server on which TLS is optional or required.
     async fn server(&self, is_required: bool) -> TestServer {
         let encryption = self.encryption(is_required);
         TestServer::start_with(|settings| settings.encryption = Some(encryption)).await
@@ -62,7 +62,7 @@ impl Files {
     }
 }
 
-/// Runs commands one after the other over one encrypted connection.
+/// Runs commands in order over one TLS connection.
 async fn converse(
     address: &str,
     client: ClientTls,

@@ -105,7 +105,7 @@ async fn a_slow_write_delays_only_writers_of_its_document_and_can_be_stopped() {
     server.stop().await;
 }
 
-/// Both arrays are read for each of their members, which exceeds the work limit of level 8.
+/// The nested loop over both arrays exceeds the work limit of feature level 8.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_update_may_join_two_arrays() {
     let server = TestServer::start().await;
@@ -133,7 +133,7 @@ async fn random_numbers_differ_between_writes_and_are_drawn_once_in_a_filter() {
     let mut client = server.connect().await;
     insert(&mut client, (0..2_400).map(|id| doc! {"_id": id})).await;
     let draw = || vec![doc! {"$set": {"r": {"$rand": {}}}}];
-    // The first takes several entries.
+    // The first update spans several log entries.
     client.command(&update(doc! {}, draw(), true)).await;
     for id in 0..50 {
         client

@@ -1,4 +1,4 @@
-//! Cursors whose batches follow by themselves or come too late, and writes whose connection breaks.
+//! Exhaust cursors, cursor time limits, and writes whose connection breaks.
 
 use bson::{Document, doc};
 use wire_protocol::frame::{EXHAUST_ALLOWED, MORE_TO_COME};

@@ -1,5 +1,4 @@
-//! Bytes that are not the protocol end in an error or a closed connection, and harm no other
-//! client.
+//! Malformed input gets an error or a closed connection, and affects no other client.
 
 use bson::{Document, doc};
 use wire_protocol::frame::{self, HEADER_BYTES, OP_MSG};
@@ -101,8 +100,8 @@ async fn documents_that_are_no_bson_are_refused_and_the_connection_lives() {
     server.stop().await;
 }
 
-/// `{insert: "deep", documents: [{a: {a: … }}], $db: "test"}` with documents this deep inside the
-/// stored one. Built as bytes: the library's own types would need a stack as deep.
+/// `{insert: "deep", documents: [{a: {a: … }}], $db: "test"}`, nested `levels` deep. Built as
+/// bytes, because the BSON library's types would recurse as deeply.
 fn deep_insert(levels: usize) -> Vec<u8> {
     let mut document = doc! {"a": 1}.to_vec().expect("a document");
     for _ in 0..levels {
@@ -188,8 +187,7 @@ async fn a_client_that_never_reads_holds_up_itself_alone() {
         .to_writer(&mut body)
         .expect("a document");
     frame::write_message(&mut command, 1, 0, 0, &body);
-    // 800 MiB of replies are asked for and none is read: the server stops reading instead of
-    // gathering them.
+    // The client requests 800 MiB and reads nothing; the server must stop reading, not buffer it.
     for _ in 0..100 {
         deaf.send(&command).await;
     }

@@ -1,4 +1,4 @@
-//! Starts a server on a temporary directory, and a client that sends what it is told.
+//! A test server in a temporary directory, and a raw wire protocol client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,22 +24,22 @@ use crate::settings::Settings;
 
 pub(super) struct TestServer {
     pub server: Arc<Server>,
-    /// What was said of slow operations.
+    /// All lines of the server log, including slow operations.
     pub slow_lines: Arc<Mutex<Vec<String>>>,
     pub address: String,
     _directory: TempDir,
 }
 
 impl TestServer {
-    /// A node that leads a cluster of one.
+    /// Starts a single-member cluster, and waits until its membership is settled.
     pub(super) async fn start() -> Self {
         Self::start_with(|_| {}).await
     }
 
-    /// The same with other settings.
+    /// Like `start`, with modified settings.
     pub(super) async fn start_with(change: impl FnOnce(&mut Settings)) -> Self {
         let started = Self::found_with(change).await;
-        // Once the founder's addresses are in the membership nothing changes by itself any more.
+        // Once the member's addresses are recorded, the membership no longer changes by itself.
         let node = started.server.node.clone();
         let quiet = tokio::task::spawn_blocking(move || {
             node.wait_until(Duration::from_secs(60), |status| {
@@ -51,7 +51,8 @@ impl TestServer {
         started
     }
 
-    /// The same in its first moments: it leads, and has not said yet what it can read.
+    /// Like `start`, but returns as soon as the member leads, before it announces its feature
+    /// level.
     pub(super) async fn found() -> Self {
         Self::found_with(|_| {}).await
     }
@@ -147,7 +148,7 @@ pub(super) struct TestClient {
 }
 
 impl TestClient {
-    /// Logs in to `admin` by SCRAM-SHA-256; the server's last answer.
+    /// Authenticates to `admin` with SCRAM-SHA-256, and returns the server's last reply.
     pub(super) async fn log_in(&mut self, user: &str, password: &str) -> Document {
         let payload = |text: String| Binary {
             subtype: BinarySubtype::Generic,
@@ -206,7 +207,7 @@ impl TestClient {
     }
 
     pub(super) async fn send(&mut self, bytes: &[u8]) {
-        // The server may have closed already; what it answered is still to be read.
+        // The server may have closed the connection, but its reply can still be read.
         let _ = self.stream.write_all(bytes).await;
     }
 
@@ -227,7 +228,7 @@ impl TestClient {
             .await
             .ok()?;
         if Header::parse(&message).is_err() {
-            // OP_REPLY: the document stands after 20 more bytes.
+            // OP_REPLY has 20 more bytes before the document.
             let document =
                 Document::from_reader(&message[HEADER_BYTES + 20..]).expect("sound BSON");
             return Some((0, document));

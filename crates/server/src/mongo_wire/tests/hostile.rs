@@ -1,5 +1,5 @@
-//! Requests that are well-formed and ask for too much: each gets an error of MongoDB's or its
-//! answer, and the server goes on.
+//! Well-formed but excessive requests: each gets a result or a MongoDB error, and the server keeps
+//! running.
 
 use bson::{Bson, Document, doc};
 
@@ -32,7 +32,7 @@ async fn what_asks_for_too_much_is_refused_or_answered() {
     let documents = doc! { "insert": "c", "documents": [{ "_id": 1, "s": long, "n": 1 }] };
     assert_eq!(code(&mut client, documents).await, 0);
 
-    // Patterns that take exponential time elsewhere.
+    // Patterns that take exponential time in a backtracking engine.
     for pattern in [
         "(a*)*b",
         "(a|a)*b",
@@ -45,7 +45,7 @@ async fn what_asks_for_too_much_is_refused_or_answered() {
             "{pattern}"
         );
     }
-    // Repetitions that would be a large program.
+    // Repetitions that would compile to a huge program.
     let large = doc! { "s": { "$regex": "((a{1,1000}){1,1000}){1,1000}" } };
     assert_eq!(code(&mut client, find(large)).await, 51091);
 
@@ -72,7 +72,7 @@ async fn what_asks_for_too_much_is_refused_or_answered() {
     let text = bomb(doc! { "$concat": ["$$value", "$$value"] });
     let project = doc! { "aggregate": "c", "pipeline": [{ "$project": { "x": text.clone() } }], "cursor": {} };
     assert_eq!(code(&mut client, project).await, 13548);
-    // Inside a write it is evaluated by every member, before the next command.
+    // The same limit applies inside a write.
     let update = doc! { "update": "c", "updates": [{ "q": { "_id": 1 }, "u": [{ "$set": { "x": text } }] }] };
     assert_eq!(code(&mut client, update).await, 13548);
     let range = doc! { "$range": [0, 100_000] };
@@ -200,7 +200,7 @@ async fn what_does_not_fit_in_memory_goes_to_disk_or_is_refused() {
     server.stop().await;
 }
 
-/// 16 MiB bound what is returned or stored, not what flows between stages.
+/// The 16 MiB limit applies to returned and stored documents, not to those between stages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn documents_may_be_large_on_their_way() {
     const DOCUMENTS: i32 = 20;

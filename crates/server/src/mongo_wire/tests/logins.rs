@@ -1,4 +1,4 @@
-//! Logins: what is refused, and what others cannot use.
+//! Authentication failures, revocation, and isolation between users.
 
 use bson::{Document, doc};
 

@@ -1,4 +1,4 @@
-//! A real one-node server behind a real socket: dialogues, and bytes that are not the protocol.
+//! Tests against a real single-member server over a real socket.
 
 mod absent_arguments;
 mod activity;
@@ -32,7 +32,7 @@ mod writes;
 mod wrong_uses;
 use node::{Membership, NodeId, NodeStatus, RoleName, Term};
 
-/// What a node of a cluster of one says.
+/// The node status of a single-member cluster.
 pub(crate) fn status(role: RoleName, term: u64, writable: bool) -> NodeStatus {
     NodeStatus {
         cluster_id: [0; 16],

@@ -1,4 +1,4 @@
-//! The handshake and the streaming `hello` that drivers follow fail-overs with.
+//! The handshake, and the streaming `hello` with which drivers detect failovers.
 
 use bson::{Bson, Document, doc};
 use wire_protocol::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP_QUERY};

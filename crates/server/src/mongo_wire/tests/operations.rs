@@ -1,4 +1,4 @@
-//! What runs is shown while it runs, and can be stopped.
+//! Running operations are reported by `currentOp`, and can be killed.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use database::ClientId;
 use super::harness::{TestClient, TestServer};
 use crate::limits::CLIENT_THREADS_MAX;
 
-/// Anything here takes a moment; what takes this long is not coming.
+/// Timeout for operations that should finish immediately.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A pipeline that is busy for much longer than a test.
@@ -38,7 +38,7 @@ async fn filled() -> (TestServer, TestClient) {
     (server, client)
 }
 
-/// The row of the pipeline, once it runs under its plan.
+/// The `currentOp` row of the pipeline, once it has a plan.
 async fn found(client: &mut TestClient) -> Document {
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
     asked_until(client, &asked, |rows| match rows.first() {
@@ -48,7 +48,7 @@ async fn found(client: &mut TestClient) -> Document {
     .await
 }
 
-/// Asks over and over until `look` finds what it looks for among the operations.
+/// Polls `currentOp` until `look` returns a value.
 async fn asked_until<T>(
     client: &mut TestClient,
     asked: &Document,
@@ -92,7 +92,7 @@ async fn a_running_command_is_shown_and_really_stops() {
     let stopped = tokio::time::timeout(PATIENCE, busy.reply());
     let reply = stopped.await.expect("it stops").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
-    // The connection goes on, and the number is nobody's now.
+    // The connection stays usable, and killing the stale id has no effect.
     client.command(&kill).await;
     let count = doc! {"count": "c", "query": {"_id": 1}, "$db": "test"};
     let reply = busy.command(&count).await;
@@ -174,7 +174,8 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
     server.stop().await;
 }
 
-/// A command of a newer format was refused there: "a member has 1: upgrade every member first".
+/// A command that needs a newer feature level must work before the first member announces its
+/// level.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_takes_every_command_from_its_first_moment_on() {
     let server = TestServer::found().await;
@@ -186,7 +187,7 @@ async fn a_cluster_takes_every_command_from_its_first_moment_on() {
     server.stop().await;
 }
 
-/// The same command as a part of a transaction of this session.
+/// Makes `command` a statement of this session's transaction.
 fn within(mut command: Document, session: u8, is_first: bool) -> Document {
     let id = bson::Uuid::from_bytes([session; 16]);
     command.extend(doc! {"lsid": {"id": id}, "txnNumber": 1_i64, "autocommit": false});
@@ -221,7 +222,7 @@ async fn a_killed_statement_takes_its_transaction_along() {
     let reply = killed(&mut client, &row, &mut busy).await;
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     assert!(!reply.contains_key("errorLabels"), "{reply}");
-    // What it held is free, and nothing of it is there.
+    // Its locks are released, and its writes are discarded.
     let reply = client.command(&insert).await;
     assert_eq!(reply.get_i32("n").ok(), Some(1), "{reply}");
     let commit = within(doc! {"commitTransaction": 1, "$db": "admin"}, 1, false);
@@ -248,7 +249,7 @@ async fn a_killed_statement_takes_its_transaction_along() {
     server.stop().await;
 }
 
-/// It would wait for as long as the transaction may stay open.
+/// Without the kill, the write would wait for the transaction's whole lifetime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_write_that_waits_for_a_transaction_can_be_killed() {
     let (server, mut client) = filled().await;
@@ -278,7 +279,8 @@ async fn a_write_that_waits_for_a_transaction_can_be_killed() {
     server.stop().await;
 }
 
-/// Each insert is held up for a moment; a kill that comes too late finds nothing to stop.
+/// A fail point delays each insert. A kill that arrives too late has no effect, so the test
+/// retries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn nobody_is_told_to_run_a_killed_transaction_again() {
     let (server, mut client) = filled().await;

@@ -1,4 +1,5 @@
-//! Whose sessions a user sees and kills under `--auth`. The expected results are MongoDB 8.0's.
+//! The sessions that a user can list and kill under `--auth`. The expected results are MongoDB
+//! 8.0's.
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, Document, Uuid, doc};

@@ -1,11 +1,11 @@
-//! What the log of slow operations tells, and what it leaves alone.
+//! The contents and the threshold of the slow operation log.
 
 use bson::{Bson, Document, doc};
 
 use super::harness::{TestClient, TestServer};
 
 impl TestServer {
-    /// The one line that was written since this was asked last.
+    /// The only line that was logged since the last call.
     fn slow_line(&self) -> Document {
         let lines = std::mem::take(&mut *self.slow_lines.lock());
         assert_eq!(lines.len(), 1, "{lines:?}");
@@ -191,7 +191,7 @@ async fn a_long_command_is_cut_and_a_failure_has_its_code() {
     server.stop().await;
 }
 
-/// Two statements are held up for a moment each.
+/// A fail point delays two of its statements.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_was_open_for_long_is_told_when_it_ends() {
     let (server, mut client) = talkative().await;

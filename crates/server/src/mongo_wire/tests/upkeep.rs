@@ -1,4 +1,4 @@
-//! What operators' tools read and do: counts that are true, a lock that lets a member be copied.
+//! Operational commands: statistics for monitoring tools, the `fsync` lock, and `compact`.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use bson::{Document, doc};
 
 use super::harness::{TestClient, TestServer};
 
-/// Anything here takes a moment; what takes this long is not coming.
+/// Timeout for operations that should finish immediately.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn run(client: &mut TestClient, command: Document) -> Document {
@@ -21,7 +21,7 @@ async fn status(client: &mut TestClient, more: Document) -> Document {
     run(client, asked).await
 }
 
-/// What stands at a path of a document.
+/// The value at a path in a document.
 fn at<'a>(document: &'a Document, path: &[&str]) -> &'a bson::Bson {
     let (last, parents) = path.split_last().expect("a path");
     let parent = parents.iter().fold(document, |document, name| {
@@ -36,7 +36,7 @@ fn number(document: &Document, path: &[&str]) -> i64 {
     int.unwrap_or_else(|| panic!("{path:?}: {value}"))
 }
 
-/// `mongostat` ends with an error where one of these is missing.
+/// `mongostat` fails if one of these fields is missing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_status_has_what_mongostat_reads() {
     let server = TestServer::start().await;
@@ -113,7 +113,7 @@ async fn sections_are_switched_off_and_on_by_name() {
     server.stop().await;
 }
 
-/// As MongoDB counts the same commands.
+/// The expected counts are MongoDB's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn top_tells_apart_what_commands_did_with_a_collection() {
     let server = TestServer::start().await;
@@ -186,7 +186,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
     let count = doc! {"count": "c", "$db": "test"};
     let before = run(&mut client, count.clone()).await;
     assert_eq!(number(&before, &["n"]), 0);
-    // One that is killed has written nothing.
+    // A write that is killed while it waits has no effect.
     let mut killed = server.connect().await;
     let mut other = insert.clone();
     other.insert("comment", "killed");
@@ -220,7 +220,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
     server.stop().await;
 }
 
-/// A driver that is closed says so while its change stream still waits.
+/// A closing driver ends its sessions while its change stream is still waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
     let server = TestServer::start().await;
@@ -256,7 +256,7 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
     server.stop().await;
 }
 
-/// Such commands do not say when they were planned.
+/// Catalog commands carry no planning time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_event_tells_the_time() {
     let server = TestServer::start().await;
@@ -308,7 +308,7 @@ async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended
             doc! {"killCursors": "c", "cursors": [cursor], "$db": "test"},
         )
         .await;
-        // A member to which nobody writes gives old versions up by itself.
+        // Keep writing, because an idle member releases old versions by itself.
         loop {
             run(&mut client, insert.clone()).await;
             tokio::time::sleep(Duration::from_millis(100)).await;

@@ -1,5 +1,4 @@
-//! Writes from the wire's side: how large a reply gets, what is counted, which time documents get,
-//! who learns of a new primary.
+//! Writes over the wire protocol: reply sizes, counters, generated timestamps and leader changes.
 
 use bson::{Bson, Document, RawDocumentBuf, Timestamp, doc};
 use node::{MembershipChange, NodeId, RoleName};
@@ -34,7 +33,7 @@ fn code(reply: &Document) -> i32 {
     code.unwrap_or(0)
 }
 
-/// Every duplicate repeats its key three times.
+/// Every duplicate key error repeats its key three times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_errors_fit_one_reply() {
     let server = TestServer::start().await;
@@ -145,8 +144,7 @@ async fn empty_timestamps_become_the_time_where_mongodb_does_that() {
     server.stop().await;
 }
 
-/// A client that reads no reply learns only from the closed connection that it has to look for the
-/// primary.
+/// A client that reads no reply can detect the change of primary only from the closed connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connection() {
     let server = TestServer::start().await;

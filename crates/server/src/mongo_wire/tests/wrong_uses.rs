@@ -1,10 +1,8 @@
-//! Documented wrong uses of each command and the code that MongoDB 8.0 answers them with:
-//! `tests/wrong_uses.txt`.
+//! Documented misuses of each command, with MongoDB 8.0's error codes: `tests/wrong_uses.txt`.
 //!
-//! A line is a code and a command in extended JSON (database `test` unless it says otherwise); 0 is
-//! success, the code of a write's first error counts as the command's. `#` begins a comment. A code
-//! in brackets stands for a feature that is not here: the command is refused by that feature's
-//! name, which follows in quotes.
+//! A line is a code and a command in extended JSON (default database `test`). 0 is success, and a
+//! write's first error counts as the command's. `#` begins a comment. A code in brackets marks an
+//! unsupported feature: the error must name the feature, which follows in quotes.
 
 use std::path::Path;
 
@@ -59,7 +57,7 @@ async fn wrong_uses_have_mongodbs_codes() {
     server.stop().await;
 }
 
-/// A message of this body; after it each sequence, of one empty document.
+/// A message with this body, followed by the named sequences of one empty document each.
 fn message(body: &Document, sequences: &[&str]) -> Vec<u8> {
     let body = RawDocumentBuf::try_from(body).expect("a document");
     let mut message = Vec::new();
@@ -85,7 +83,7 @@ async fn send_with_sequences(
     client.reply().await.expect("a reply")
 }
 
-/// One of two would have been ignored.
+/// Otherwise one of the duplicates would be ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_stands_twice_in_a_message_is_refused() {
     let server = TestServer::start().await;

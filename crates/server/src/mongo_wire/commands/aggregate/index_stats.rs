@@ -1,4 +1,4 @@
-//! `$indexStats`: how often this member used each index of a collection.
+//! `$indexStats`: this member's usage counts for each index of a collection.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
@@ -10,7 +10,7 @@ use state_machine::IndexEntry;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 
-/// A row for each index, those that are being built too; none for a collection that does not exist.
+/// A row for each index, including those being built; none if the collection does not exist.
 pub(super) async fn rows(
     invocation: &Invocation<'_>,
     options: RawBsonRef<'_>,

@@ -16,7 +16,7 @@ use crate::security::{Need, actions};
 const STAGE: &str = "$listLocalSessions";
 const USERS: &str = "$listLocalSessions.users";
 
-/// Asking for the sessions of other users takes a privilege. [`rows`] reports invalid options.
+/// Listing other users' sessions requires a privilege. [`rows`] reports invalid options.
 pub(super) fn need(invocation: &Invocation<'_>, options: RawBsonRef<'_>) -> Need {
     let Some(options) = options.as_document() else {
         return Need::LOGIN;
@@ -46,7 +46,7 @@ pub(super) fn rows(
     if !users.is_empty() && !own.is_some_and(|own| users.contains(&own)) {
         return Ok(Vec::new());
     }
-    // By the name that the client gave it.
+    // Report the client's session id, not the internal one.
     let given = invocation.request.document("lsid")?;
     let id = given.and_then(|lsid| lsid.get_binary("id").ok());
     let Some(Ok(id)) = id.map(|id| <[u8; 16]>::try_from(id.bytes)) else {

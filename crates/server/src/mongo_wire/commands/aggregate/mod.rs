@@ -337,7 +337,7 @@ async fn described(
     Ok((snapshot, namespace))
 }
 
-/// Code 40602.
+/// The error for a stage that must be first in its pipeline.
 fn not_first(stage: &str) -> Failure {
     Failure::new(
         Code::Location(40602),
@@ -385,8 +385,8 @@ fn parse(
         }
         RawBsonRef::String(_) => request.collection()?,
         _ if makes_documents => NO_COLLECTION,
-        // A pipeline without a collection begins with a stage that makes documents; those are
-        // `sources`'.
+        // Without a collection, the first stage must generate documents; `sources` handles the
+        // other such stages.
         _ => {
             // As in MongoDB, a malformed stage is reported first and a misplaced one last.
             let stages: RawArrayBuf = stages.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! `$planCacheStats`: which plans this member remembers for the queries of a collection.
+//! `$planCacheStats`: this member's cached plans for a collection.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;

@@ -1,5 +1,4 @@
-//! Pipelines whose first stage makes its own documents: about the server, or about a collection as
-//! a whole.
+//! Pipelines whose first stage generates documents about the server or a collection.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};

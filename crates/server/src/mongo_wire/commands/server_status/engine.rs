@@ -1,4 +1,4 @@
-//! The storage engine.
+//! The storage engine sections of `serverStatus`.
 
 use node::MemoryBudget;
 
@@ -11,9 +11,8 @@ pub(super) fn write_engine(_: &Source<'_>, fields: &mut DocumentWriter) {
     fields.bool("persistent", true);
 }
 
-/// What has a counterpart here of the numbers that tools read of WiredTiger. Its cache holds what
-/// the block cache and the memtables do here; dirty is what stands in memtables alone; a checkpoint
-/// is a flush.
+/// The `wiredTiger` statistics that have a counterpart here, for tools that read them. The cache is
+/// the block cache plus the memtables, dirty bytes are the memtables, and a checkpoint is a flush.
 pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWriter) {
     let (engine, log) = (&source.metrics.engine, &source.metrics.log);
     let limits = source.server.settings.memory.parts();
@@ -38,7 +37,7 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
     fields.i64("log sync operations", number(log.syncs));
     fields.i64("log bytes written", number(log.written_bytes));
     fields.close();
-    // There are no tickets: as many work at once as there are clients.
+    // There are no tickets: every active client counts as holding one.
     let active = source.active;
     let (_, queued) = source.server.database.queue.lengths();
     fields.open_document("concurrentTransactions");

@@ -1,7 +1,8 @@
-//! `serverStatus`: what this process counts, in sections that can be switched off and on by name.
+//! `serverStatus`: the statistics of this process, in sections that can be enabled or disabled by
+//! name.
 //!
-//! Sections and fields have MongoDB's names, for the tools that look for them. Where a number counts
-//! something else here, the section's function says what.
+//! Sections and fields have MongoDB's names, for the tools that read them. Where a value means
+//! something else here, the section's function documents it.
 
 mod engine;
 mod operations;
@@ -32,12 +33,12 @@ pub(super) static COMMAND: Command = Command::lenient(
     run,
 );
 
-/// What a section is written from.
+/// The inputs of the sections.
 struct Source<'a> {
     server: &'a Server,
     metrics: Metrics,
     active: ActiveCommands,
-    /// Times of commands with their classes.
+    /// Whether `opLatencies` includes histograms.
     histograms: bool,
 }
 
@@ -82,7 +83,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Everything that is told unless a client says otherwise.
+/// Writes all default sections.
 pub(super) fn write_all(server: &Server, fields: &mut DocumentWriter) -> Result<(), Failure> {
     write(server, fields, false, |_| Ok(true))
 }
@@ -142,7 +143,7 @@ fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
     write_count(fields, "internalViews", count(true, true));
 }
 
-/// Whether the client has switched a section on or off, if he names it.
+/// Whether the request enables or disables a section; `None` if it does not name it.
 fn is_on(request: &Request<'_>, section: &str) -> Result<Option<bool>, Failure> {
     Ok(request.field(section)?.map(|value| match value {
         RawBsonRef::Boolean(false) | RawBsonRef::Null | RawBsonRef::Undefined => false,

@@ -1,10 +1,10 @@
-//! Clients and what they do.
+//! The connection and operation sections of `serverStatus`.
 
 use super::{Counters, DocumentWriter, Source, number, read};
 use crate::diagnostics::transaction_totals;
 use crate::mongo_wire::commands::count::write_count;
 
-/// Failed commands, and those that a fault of the program has ended.
+/// `regular` counts commands that panicked, and `user` the other failed commands.
 pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counters = &source.server.diagnostics.counters;
     let faults = read(&counters.faults);
@@ -29,7 +29,7 @@ pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter
     write_count(fields, "active", active as u64);
 }
 
-/// Writes are slowed down while flushes or compactions of this member are behind.
+/// Writes are throttled while this member's flushes or compactions are behind.
 pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     fields.bool("enabled", true);
@@ -40,8 +40,8 @@ pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWrite
     );
 }
 
-/// There is no lock that all commands take but that of `fsync`: queued is who waits for it, for a
-/// transaction, for the engine or for a leader.
+/// The only global lock is that of `fsync`. A command counts as queued while it waits for that
+/// lock, a transaction, the engine or a leader.
 pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let active = source.active;
@@ -92,8 +92,7 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     }
 }
 
-/// By MongoDB's names; what it has beyond these concerns prepared transactions, which only sharded
-/// clusters know.
+/// Omits MongoDB's fields for prepared transactions, which only sharded clusters have.
 pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWriter) {
     let totals = transaction_totals(&source.server.diagnostics);
     for (name, value) in [

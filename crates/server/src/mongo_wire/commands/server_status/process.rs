@@ -1,4 +1,4 @@
-//! What the process takes of the machine.
+//! The process resource usage sections of `serverStatus`.
 
 use platform::{process_memory, process_usage};
 

@@ -1,4 +1,4 @@
-//! The member's place in its cluster.
+//! The replication and election sections of `serverStatus`.
 
 use database::topology::Kind;
 use node::REPLICATION_MICROS_BOUNDS;
@@ -20,7 +20,7 @@ pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) 
     fields.i64("numStepDownsCausedByHigherTerm", number(counts.deposed));
 }
 
-/// What was changed here by entries of the log that came from the leader.
+/// The changes applied from log entries that were received from the leader.
 pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counts = source.metrics.replicated;
     for (name, count) in [
@@ -42,7 +42,7 @@ pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
         fields.string("setName", &server.settings.replica_set);
     }
     fields.bool("isWritablePrimary", view.is_primary());
-    // Its older name, which `mongostat` looks for.
+    // The legacy name, which `mongostat` reads.
     fields.bool("ismaster", view.is_primary());
     fields.bool("secondary", view.kind == Kind::Secondary);
     if view.is_member() {

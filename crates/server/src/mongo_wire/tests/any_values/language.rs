@@ -1,5 +1,5 @@
-//! Filters, updates, expressions and pipelines of every registered name, most of their arguments
-//! plausible and some anything.
+//! Generates filters, updates, expressions and pipelines for every registered operator, with mostly
+//! plausible and some arbitrary arguments.
 
 use bson::{Bson, DateTime, Document, doc};
 use query_language::Vocabulary;
@@ -122,7 +122,7 @@ const NAMED: &[(&str, &[&str])] = &[
     ("$expMovingAvg", &["input", "N", "alpha"]),
 ];
 
-/// Functions of `$setWindowFields` that are no accumulators.
+/// Functions of `$setWindowFields` that are not accumulators.
 const WINDOW_FUNCTIONS: &[&str] = &[
     "$rank",
     "$denseRank",
@@ -142,7 +142,7 @@ const PATHS: &[&str] = &[
     "l.99999", "s",
 ];
 
-/// Makes them.
+/// The generator.
 pub(super) struct Language<'r> {
     pub random: &'r mut Random,
     pub values: &'r [Bson],
@@ -161,7 +161,7 @@ impl Language<'_> {
         self.random.one_of(PATHS)
     }
 
-    /// What usually stands under a name, in an argument or a command.
+    /// A plausible value for the field `name` of an argument or a command.
     pub(super) fn likely(&mut self, name: &str, depth: usize) -> Bson {
         match name {
             "boundaries" => vec![0, 2, 5, 100].into(),
@@ -397,7 +397,7 @@ impl Language<'_> {
             .collect()
     }
 
-    /// What a document may hold, and what it may not.
+    /// A document to insert, which may be invalid.
     pub(super) fn stored(&mut self) -> Document {
         match self.random.percent(10) {
             true => doc! { "a": nested(98 + self.random.below(4), false) },

@@ -1,10 +1,10 @@
-//! Whatever a client sends, it gets a well-formed reply, no internal error, and the server goes on;
-//! where a command failed, the data are as they were.
+//! Any request must get a well-formed reply without an internal error, and the server must keep
+//! running. A failed command must leave the data unchanged.
 //!
-//! Commands of the registry come with values of every type in each of their fields; filters,
-//! updates, expressions and stages with values of every type as arguments of every registered name.
-//! A seed decides them: `ANY_VALUES=<first>..<end>` runs other rounds than the usual ones, one of
-//! them alone too, as a finding names it. `ANY_VALUES_TRACE=1` tells each before it is sent.
+//! Registered commands are sent with values of every type in each field, and so are the arguments
+//! of every registered operator and stage. Each round is seeded by its number:
+//! `ANY_VALUES=<first>..<end>` selects other rounds, or the single round of a finding.
+//! `ANY_VALUES_TRACE=1` prints each command before it is sent.
 
 mod language;
 mod values;
@@ -20,20 +20,20 @@ use self::values::Random;
 use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::commands::{COMMANDS, Command};
 
-/// Rounds of an ordinary run.
+/// The default rounds.
 const ROUNDS: std::ops::Range<u64> = 0..4_000;
-/// A reply that takes longer is a finding: each command says that it has a tenth of it.
+/// A slower reply is a finding. Commands get a tenth of this as their `maxTimeMS`.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// Commands that do to the server what the test needs left alone.
+/// Commands that would disrupt the test.
 const LEFT_OUT: &[&str] = &[
-    // They take the lead away.
+    // They give up leadership.
     "replSetStepDown",
     "replSetFreeze",
     "cstoreTransferLeadership",
-    // It makes others wait.
+    // It blocks other commands.
     "fsync",
-    // It makes others fail.
+    // It fails other commands.
     "configureFailPoint",
 ];
 
@@ -54,7 +54,7 @@ const OPTIONS: &[&str] = &[
     "startTransaction",
 ];
 
-/// A command that works, as far as one does without knowing more.
+/// A plausible request for the command `name`.
 fn usual(name: &str, language: &mut Language<'_>) -> Document {
     let mut command = doc! { name: "c" };
     let more = match name {
@@ -142,7 +142,7 @@ fn command(round: u64, values: &[Bson], commands: &[&Command]) -> Document {
             _ if language.random.percent(30) => name,
             _ => language.random.one_of(OPTIONS),
         };
-        // Names of databases and collections that nothing else uses would only add up.
+        // Random database and collection names would only accumulate.
         let value = match language.random.percent(25) {
             true => language.likely(field, 0),
             false => language.anything(),
@@ -168,12 +168,12 @@ async fn sow(client: &mut TestClient) {
             doc! { "_id": id, "a": id, "b": "text", "l": [id, 5, "x"], "o": { "x": id }, "s": "axbxc", "d": date }
         })
         .collect();
-    // What is there already stays.
+    // Existing documents are kept.
     let insert = doc! { "insert": "c", "documents": documents, "ordered": false, "$db": "test" };
     client.command(&insert).await;
 }
 
-/// What every collection holds.
+/// A hash of each non-empty collection.
 fn contents(server: &TestServer) -> BTreeMap<String, u64> {
     let snapshot = server.server.node.reader().snapshot();
     let mut contents = BTreeMap::new();
@@ -211,7 +211,7 @@ fn errors_of(reply: &Document) -> Vec<&Document> {
     errors
 }
 
-/// What is wrong with a reply by itself.
+/// Describes the defect if a reply is malformed or has an internal error.
 fn fault(reply: &Document) -> Option<String> {
     let ok = reply
         .get_f64("ok")
@@ -335,7 +335,7 @@ fn any_value_anywhere_gets_a_reply_and_harms_nothing() {
         .enable_all()
         .build()
         .expect("a runtime");
-    // The client's side decodes replies as deep as the server sends them.
+    // The client needs the large stack too, to decode deeply nested replies.
     let running = runtime.spawn(run());
     runtime.block_on(running).expect("no findings");
 }

@@ -1,10 +1,10 @@
-//! Values of every BSON type, with those that lie at the edge of something.
+//! Values of every BSON type, including boundary values.
 
 use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
 use bson::{Binary, Bson, DateTime, Decimal128, JavaScriptCodeWithScope, Regex, Timestamp, doc};
 
-/// Numbers that a seed decides.
+/// A seeded random number generator.
 pub(super) struct Random(u64);
 
 impl Random {
@@ -21,7 +21,7 @@ impl Random {
         (self.next() % end as u64) as usize
     }
 
-    /// True so many times of a hundred.
+    /// True with a probability of `part` percent.
     pub(super) fn percent(&mut self, part: usize) -> bool {
         self.below(100) < part
     }
@@ -31,7 +31,7 @@ impl Random {
     }
 }
 
-/// `levels` containers in one another.
+/// A value nested `levels` deep.
 pub(super) fn nested(levels: usize, is_array: bool) -> Bson {
     (0..levels).fold(Bson::Int32(1), |inner, _| match is_array {
         true => Bson::Array(vec![inner]),
@@ -49,7 +49,7 @@ fn binary(subtype: BinarySubtype, bytes: usize) -> Bson {
     Binary { subtype, bytes }.into()
 }
 
-/// All of them.
+/// All test values.
 pub(super) fn all() -> Vec<Bson> {
     let mut values: Vec<Bson> = Vec::new();
     let doubles = [

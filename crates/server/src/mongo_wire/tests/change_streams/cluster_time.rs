@@ -1,4 +1,5 @@
-//! Cluster times in replies, events, tokens and the oplog agree, and each finds its place again.
+//! Cluster times in replies, events, tokens and the oplog agree, and each maps back to its
+//! position.
 
 use bson::Binary;
 use bson::spec::BinarySubtype;

@@ -1,4 +1,4 @@
-//! Commands that meet a lock.
+//! Commands that wait for a transaction's lock.
 
 use super::*;
 
@@ -8,7 +8,7 @@ async fn locking(server: &TestServer, database: &str, id: i32) -> Actor {
     holder
 }
 
-/// One of the documents is locked at every moment, as beside a set of transaction loops.
+/// Some document is locked at every moment, as with continuously running transactions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_of_many_documents_never_needs_them_all_unlocked() {
     let server = TestServer::start().await;

@@ -1,11 +1,11 @@
-//! What every accumulator does.
+//! The interface of accumulators.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
 
 /// The running value of one accumulator in one group.
 pub(crate) trait Accumulator: Send {
-    /// Takes the value of the next document; `None` is "missing".
+    /// Adds the value of the next document; `None` is a missing value.
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError>;
 
     /// [`Accumulator::add`] for each, with one virtual call.
@@ -13,13 +13,13 @@ pub(crate) trait Accumulator: Send {
         values.iter().try_for_each(|value| self.add(*value))
     }
 
-    /// [`Accumulator::add`] with the document's place in the order the accumulator asked for.
+    /// [`Accumulator::add`] with the document's `sortBy` key.
     fn add_at(&mut self, key: Vec<u8>, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         drop(key);
         self.add(value)
     }
 
-    /// The result so far, where telling it is cheap.
+    /// The current result, if it is cheap to compute.
     fn so_far(&self) -> Option<RawBson> {
         None
     }
@@ -27,11 +27,11 @@ pub(crate) trait Accumulator: Send {
     /// The result.
     fn finish(self: Box<Self>) -> RawBson;
 
-    /// Memory held, itself included.
+    /// Memory usage, including the accumulator itself.
     fn bytes(&self) -> usize;
 }
 
-/// Bytes of a value that an accumulator keeps.
+/// The memory usage of a retained value.
 pub(super) fn value_bytes(value: RawBsonRef<'_>) -> usize {
     let content = match value {
         RawBsonRef::String(text) | RawBsonRef::Symbol(text) | RawBsonRef::JavaScriptCode(text) => {

@@ -1,4 +1,4 @@
-//! `$addToSet`: the distinct values, in ascending order so that every replica gives the same.
+//! `$addToSet`: the distinct values, sorted so that every replica returns the same array.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ pub(super) fn start() -> Box<dyn Accumulator> {
 impl Accumulator for MergeObjects {
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         let added = self.0.add(value.unwrap_or(RawBsonRef::Null));
-        // The accumulator has another code than the expression.
+        // The accumulator and the expression have different error codes.
         added.map_err(|error| DocumentError::location(5_911_200, error.message))
     }
 

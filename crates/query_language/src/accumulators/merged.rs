@@ -1,4 +1,4 @@
-//! Objects put together, a later one's fields in place of an earlier one's.
+//! Merges objects; a later field overwrites an earlier one of the same name.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::raw::{self, DocumentWriter};
@@ -6,12 +6,12 @@ use document::{DocumentError, display};
 
 use crate::field_list::FieldList;
 
-/// Fields in the order they came first, each with its latest value.
+/// Fields in order of first occurrence, each with its latest value.
 #[derive(Debug, Default)]
 pub(crate) struct MergedObject {
-    /// With the bytes of each field.
+    /// Each value with the size of its field in bytes.
     fields: FieldList<(RawBson, usize)>,
-    /// Those of all fields.
+    /// The total size of the fields.
     pub bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! `$min` and `$max` in the order of all values; null and missing do not take part.
+//! `$min` and `$max` in BSON order, ignoring null and missing values.
 
 use std::cmp::Ordering;
 

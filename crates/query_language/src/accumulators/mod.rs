@@ -24,10 +24,10 @@ pub(crate) use percentile::{check_percentile_method, percentiles};
 pub(crate) use some_of::Which;
 pub(crate) use stretch::{Stretch, StretchKind};
 
-/// An accumulator without parameters, and how it compares values.
+/// Creates a parameterless accumulator that compares values in the given order.
 type Start = fn(&ValueOrder) -> Box<dyn Accumulator>;
 
-/// What an accumulator takes.
+/// The form of an accumulator's argument.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Kind {
     /// One expression.
@@ -42,7 +42,7 @@ pub(crate) enum Kind {
     TopN(Which),
     Percentile,
     Median,
-    /// Known, and not offered.
+    /// Recognized but unsupported, with the reason.
     Refused(&'static str),
 }
 
@@ -62,7 +62,7 @@ impl Kind {
     }
 }
 
-/// Every accumulator that exists, and those that are refused by name.
+/// All accumulators, including those that are rejected with an explicit error.
 pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     (
         "$accumulator",
@@ -92,7 +92,7 @@ pub(crate) const REGISTRY: &[(&str, Kind)] = &[
     ("$topN", Kind::TopN(Which::Least)),
 ];
 
-/// The names of all of them.
+/// The names of all accumulators.
 pub(crate) fn accumulator_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }
@@ -121,7 +121,7 @@ pub(crate) fn deviation_of_sample() -> Box<dyn Accumulator> {
     deviation::start_sample()
 }
 
-/// The list of the asked percentiles.
+/// Returns an array with one value per requested percentile.
 pub(crate) fn percentile(asked: Vec<f64>) -> Box<dyn Accumulator> {
     percentile::start(asked, false)
 }

@@ -13,7 +13,7 @@ struct Percentile {
     values: Vec<f64>,
 }
 
-/// `single` gives the one value instead of a list.
+/// With `single`, the result is a scalar instead of an array.
 pub(super) fn start(asked: Vec<f64>, single: bool) -> Box<dyn Accumulator> {
     Box::new(Percentile {
         asked,
@@ -22,7 +22,7 @@ pub(super) fn start(asked: Vec<f64>, single: bool) -> Box<dyn Accumulator> {
     })
 }
 
-/// `method` has one value so far.
+/// Only one `method` is supported.
 pub(crate) fn check_percentile_method(method: RawBsonRef<'_>) -> Result<(), DocumentError> {
     match method {
         RawBsonRef::String("approximate") => Ok(()),
@@ -32,7 +32,7 @@ pub(crate) fn check_percentile_method(method: RawBsonRef<'_>) -> Result<(), Docu
     }
 }
 
-/// The list `p`.
+/// Parses the option `p`.
 pub(crate) fn percentiles(listed: RawBsonRef<'_>) -> Result<Vec<f64>, DocumentError> {
     let refused = |found: RawBsonRef<'_>| {
         DocumentError::location(

@@ -1,5 +1,4 @@
-//! A bounded number of values: the first, the last, the least or the greatest, by themselves or by
-//! a sort.
+//! Accumulators that keep the first, last, least or greatest N values, by value or by `sortBy`.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
@@ -15,7 +14,7 @@ pub(crate) enum Which {
     Last,
     /// In the order of the key; the least first.
     Least,
-    /// The greatest: by themselves the greatest first, by a sort in its order.
+    /// The greatest values: descending if ordered by value, in sort order under `sortBy`.
     Greatest,
 }
 
@@ -43,10 +42,10 @@ pub(super) fn start(order: &ValueOrder, which: Which, n: usize) -> Box<dyn Accum
     })
 }
 
-/// `{n, sortBy, output}`, or without `n` for the one value.
+/// `{n, sortBy, output}`, or `{sortBy, output}` for a single value.
 pub(super) fn start_sorted(which: Which, n: usize, single: bool) -> Box<dyn Accumulator> {
     Box::new(SomeOf {
-        // The keys come with the values.
+        // Unused: the caller supplies the sort keys.
         order: ValueOrder::default(),
         which,
         n,
@@ -89,7 +88,7 @@ impl Accumulator for SomeOf {
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         let value = match (self.which, value) {
             (Which::First | Which::Last, value) => value.unwrap_or(RawBsonRef::Null),
-            // The least and greatest are of what is there.
+            // `$minN` and `$maxN` ignore null and missing values.
             (_, None | Some(RawBsonRef::Null | RawBsonRef::Undefined)) => return Ok(()),
             (_, Some(value)) => value,
         };

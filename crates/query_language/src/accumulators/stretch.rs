@@ -1,6 +1,5 @@
-//! What an accumulator knows of a stretch of documents, such that two neighbouring stretches make
-//! one: a window that moves along many documents is put together from stretches instead of being
-//! read again for each.
+//! Mergeable partial aggregates over ranges ("stretches") of documents. A sliding window is
+//! computed by merging adjacent ranges instead of rescanning its documents.
 
 use std::cmp::Ordering;
 
@@ -11,7 +10,7 @@ use document::value_order::ValueOrder;
 
 use super::total::Total;
 
-/// Which of them an accumulator is told by.
+/// The kind of partial aggregate that an accumulator uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StretchKind {
     Sum,
@@ -25,7 +24,7 @@ pub(crate) enum StretchKind {
     },
 }
 
-/// A stretch of one document or more.
+/// The partial aggregate of a non-empty range of documents.
 #[derive(Debug, Clone)]
 pub(crate) enum Stretch {
     Sum(Total),
@@ -36,7 +35,7 @@ pub(crate) enum Stretch {
     Deviation { sample: bool, moments: Moments },
 }
 
-/// Count, mean and sum of the squares of the distances from it.
+/// Count, mean and sum of squared deviations from the mean.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Moments {
     count: u64,
@@ -69,7 +68,7 @@ impl Moments {
 }
 
 impl StretchKind {
-    /// The stretch of one document with this value; `None` is "missing".
+    /// The partial aggregate of one document; `None` is a missing value.
     pub fn of(self, value: Option<RawBsonRef<'_>>) -> Stretch {
         let number = value.and_then(Numeric::of);
         let mut total = Total::new();
@@ -100,7 +99,7 @@ impl StretchKind {
 }
 
 impl Stretch {
-    /// This stretch and the one behind it.
+    /// Merges this range with the one that follows it.
     pub fn joined(&self, later: &Stretch, order: &ValueOrder) -> Stretch {
         match (self, later) {
             (Stretch::Sum(left), Stretch::Sum(right)) => Stretch::Sum(left.joined(right)),
@@ -129,9 +128,9 @@ impl Stretch {
         }
     }
 
-    /// The result for a window that documents can leave. MongoDB then returns the narrowest integer
-    /// for a sum, an integer 0 for the deviation of one number, and null instead of a NaN
-    /// deviation. A decimal NaN loses its sign.
+    /// The result for a sliding window. MongoDB then returns the narrowest integer for a sum, an
+    /// integer 0 for the deviation of one number, and null instead of a NaN deviation. A decimal
+    /// NaN loses its sign.
     pub fn sliding_value(self) -> RawBson {
         match self {
             Stretch::Sum(total) => match total.sum() {
@@ -152,7 +151,7 @@ impl Stretch {
         }
     }
 
-    /// What the accumulator gives for it.
+    /// The accumulator's result for the range.
     pub fn value(self) -> RawBson {
         match self {
             Stretch::Sum(total) => total.value(),

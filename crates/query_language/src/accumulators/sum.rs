@@ -1,4 +1,4 @@
-//! `$sum` and `$count`: other values than numbers count as nothing.
+//! `$sum` and `$count`; non-numeric values are ignored.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;

@@ -1,16 +1,17 @@
 //! A running sum of numbers of all types, with MongoDB's promotion.
 //!
-//! Integers add up exactly; doubles with a compensation term, so that rounding errors do not pile
-//! up; decimals as decimals. The widest type seen decides the type of the result; integers that
-//! leave int64 become a double. Integers join the compensated sum in their order of arrival, which
-//! reproduces MongoDB's last bits. Before the third edition they joined it at the end.
+//! Integers add up exactly; doubles with a compensation term, so that rounding errors do not
+//! accumulate; decimals as decimals. The widest type seen decides the type of the result; integers
+//! that overflow int64 become a double. Integers join the compensated sum in their order of
+//! arrival, which reproduces MongoDB's last bits. Before the third edition they joined it at the
+//! end.
 
 use bson::raw::RawBson;
 use document::Edition;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 
-/// Digits that a sum of doubles keeps when it joins decimals.
+/// Significant digits of a sum of doubles when it is converted to a decimal.
 const SUM_DIGITS: usize = 34;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,7 +80,7 @@ impl Total {
         self.widest = self.widest.max(width);
     }
 
-    /// The sum of what was added to this and to another.
+    /// Merges two running sums.
     pub fn joined(&self, other: &Total) -> Total {
         let mut doubles = self.doubles;
         if other.doubles.used {
@@ -116,7 +117,7 @@ impl Total {
         self.sum().to_bson(self.edition)
     }
 
-    /// The sum over `count`: a decimal if one took part, else a double.
+    /// The sum divided by `count`: a decimal if any input was a decimal, otherwise a double.
     pub fn average(&self, count: u64) -> RawBson {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         match self.widest {
@@ -141,7 +142,7 @@ impl Total {
             return self.doubles.sum;
         }
         let mut sum = self.doubles;
-        // In two halves that a double holds exactly, as far as 106 bits go.
+        // Split into two doubles, which is exact up to 106 bits.
         let high = self.integers as f64;
         sum.add(high);
         sum.add((self.integers - high as i128) as f64);
@@ -175,8 +176,7 @@ fn double_to_decimal(double: f64) -> Decimal {
     decimal::round_to(nearest, places.unwrap_or(0), decimal::Rounding::HalfEven)
 }
 
-/// Exact up to 34 digits, which 2^64 additions of int64 do not exceed by much; beyond, through
-/// halves.
+/// Converts in two halves. Exact up to 34 digits, which 2^64 int64 additions do not exceed by much.
 fn integer_to_decimal(integer: i128) -> Decimal {
     const HALF: i128 = 1_000_000_000_000_000_000;
     let high = Decimal::from_integer((integer / HALF) as i64);
@@ -185,7 +185,7 @@ fn integer_to_decimal(integer: i128) -> Decimal {
     decimal::add(decimal::multiply(high, scale), low)
 }
 
-/// Sum of doubles together with what rounding lost (Knuth's two-sum).
+/// A sum of doubles and its rounding error (Knuth's two-sum).
 #[derive(Debug, Clone, Copy, Default)]
 struct CompensatedSum {
     sum: f64,
@@ -218,7 +218,7 @@ impl CompensatedSum {
         if self.sum.is_finite() {
             self.sum + self.carry
         } else {
-            // The carry of infinities is NaN and says nothing.
+            // The carry of an infinite sum is NaN.
             self.sum
         }
     }

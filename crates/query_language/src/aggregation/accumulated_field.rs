@@ -1,4 +1,4 @@
-//! One output field of `$group`: which accumulator, over what.
+//! An output field of `$group`: an accumulator and its arguments.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ pub(crate) struct AccumulatedField {
     argument: Expression,
     /// `n`, evaluated over the key of the group.
     n: Option<Expression>,
-    /// The order of `$top` and its kin.
+    /// The `sortBy` of `$top`, `$bottom`, `$topN` and `$bottomN`.
     sort: Option<SortSpec>,
     percentiles: Vec<f64>,
     /// How values are compared.
@@ -95,12 +95,12 @@ impl AccumulatedField {
         Ok(n)
     }
 
-    /// What the accumulator is handed the value of.
+    /// The expression whose value is accumulated.
     pub fn argument(&self) -> &Expression {
         &self.argument
     }
 
-    /// Hands the document to an accumulator.
+    /// Evaluates the argument on the document, accumulates it, and checks the memory limit.
     pub fn feed(
         &self,
         document: &RawDocument,
@@ -111,7 +111,7 @@ impl AccumulatedField {
         check_memory(self.name, accumulator.bytes(), self.bytes_max)
     }
 
-    /// The same, with the argument's value for the document.
+    /// Accumulates an already evaluated argument.
     pub fn add(
         &self,
         value: Option<RawBsonRef<'_>>,
@@ -161,7 +161,7 @@ impl AccumulatedField {
         &self.order
     }
 
-    /// How its result can be put together from those of parts; `None` if it cannot.
+    /// The kind of its partial aggregates; `None` if they cannot be merged.
     pub fn stretches(&self) -> Option<StretchKind> {
         Some(match self.name {
             "$sum" | "$count" => StretchKind::Sum,
@@ -176,13 +176,13 @@ impl AccumulatedField {
         })
     }
 
-    /// False only if its accumulators always take the same memory.
+    /// False only if the accumulator uses constant memory.
     pub fn grows(&self) -> bool {
         const FIXED: [&str; 5] = ["$avg", "$count", "$stdDevPop", "$stdDevSamp", "$sum"];
         !FIXED.contains(&self.name)
     }
 
-    /// As for an expression: the fields of a document that it looks at.
+    /// Adds the top-level fields that it reads. False if it may read any field.
     pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         let sorted = self.sort.iter().flat_map(|sort| sort.fields());
         fields.extend(sorted.filter_map(|field| field.path.split('.').next().map(str::to_owned)));

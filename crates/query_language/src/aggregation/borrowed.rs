@@ -1,5 +1,4 @@
-//! Documents that are lent to a stage one at a time, for stages that look at some of their fields
-//! and keep none: nobody need copy them.
+//! Lends documents one at a time to stages that read only some fields, which avoids copies.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawDocument;
@@ -9,9 +8,9 @@ use super::column_demand::Followers;
 use crate::context::DocumentStream;
 use crate::projection::TopLevelFields;
 
-/// Whoever lends documents.
+/// A source of borrowed documents.
 pub trait LendDocuments: Send {
-    /// The next document, lent until the next call. After an error there is nothing more.
+    /// The next document, valid until the next call. An error ends the stream.
     fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>>;
 
     /// Takes the next documents as columns, for the stage whose [`super::ColumnDemand`] the lender
@@ -20,21 +19,21 @@ pub trait LendDocuments: Send {
         None
     }
 
-    /// The next document to keep; it may be one with just the fields `needed`.
+    /// The next document as an owned copy, which may contain only the `needed` fields.
     fn give(
         &mut self,
         needed: Option<&TopLevelFields>,
     ) -> Option<Result<RawDocumentBuf, DocumentError>>;
 }
 
-/// Documents on loan, and which of their fields are looked at.
+/// A stream of borrowed documents, and the fields that the pipeline reads.
 pub struct BorrowedDocuments {
     documents: Box<dyn LendDocuments>,
     needed: Option<TopLevelFields>,
 }
 
 impl BorrowedDocuments {
-    /// Documents of which only the fields `needed` are looked at; `None` if that may be anything.
+    /// `needed` lists the fields that the pipeline reads; `None` if it may read any.
     pub fn new(
         documents: Box<dyn LendDocuments>,
         needed: Option<TopLevelFields>,
@@ -42,7 +41,7 @@ impl BorrowedDocuments {
         BorrowedDocuments { documents, needed }
     }
 
-    /// The next one.
+    /// The next document.
     pub(super) fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>> {
         self.documents.lend()
     }
@@ -51,12 +50,12 @@ impl BorrowedDocuments {
         self.documents.followers()
     }
 
-    /// What to keep of them.
+    /// The fields to retain when a document is copied.
     pub(super) fn keeping(&self) -> FieldSelection {
         FieldSelection(self.needed.clone())
     }
 
-    /// The documents to keep.
+    /// Converts to a stream of owned documents.
     pub(super) fn into_stream(self) -> DocumentStream {
         let BorrowedDocuments {
             mut documents,
@@ -73,7 +72,7 @@ impl From<DocumentStream> for BorrowedDocuments {
     }
 }
 
-/// Which fields a copy has.
+/// The fields to include in a copy.
 #[derive(Default)]
 pub(super) struct FieldSelection(Option<TopLevelFields>);
 

@@ -26,16 +26,16 @@ pub struct ColumnDemand {
     pub inputs: Vec<String>,
 }
 
-/// The documents after the one that was lent last, as far as they are in the same group.
+/// The documents that follow the last lent one and belong to the same group.
 pub struct Followers<'a> {
-    /// How many there are.
+    /// The number of documents.
     pub count: usize,
     /// Their values in each of [`ColumnDemand::inputs`].
     pub columns: Vec<&'a [Option<RawBsonRef<'static>>]>,
 }
 
 impl ColumnDemand {
-    /// The last millisecond of the period that holds this one.
+    /// The last millisecond of the period that contains `time_ms`.
     pub fn end_of_period(&self, time_ms: i64) -> i64 {
         self.period.as_ref().map_or(i64::MAX, |(_, length)| {
             let passed =
@@ -44,7 +44,7 @@ impl ColumnDemand {
         })
     }
 
-    /// For a key that was written like this; parsing has bounded its nesting.
+    /// The demand of an unparsed group key. Parsing has already bounded its nesting.
     pub(super) fn of_key(key: RawBsonRef<'_>) -> Option<ColumnDemand> {
         let mut demand = ColumnDemand::default();
         demand.add(key).map(|()| demand)

@@ -1,5 +1,5 @@
-//! Which top-level fields of its input a pipeline depends on. The other fields can be dropped when
-//! a document is read, so that no stage copies, sorts or spills them.
+//! Dependency analysis: the top-level input fields that a pipeline reads. The other fields can be
+//! dropped when a document is read, so that no stage copies, sorts or spills them.
 //!
 //! Dropping them changes no result and suppresses no error of an expression: a computed field
 //! counts even if no later stage reads it.

@@ -1,4 +1,4 @@
-//! Which leading stages are a find, after filters were moved forward.
+//! Extracts the leading stages that can run as a find, after predicate pushdown.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,25 +15,24 @@ use super::stage::{CountShape, Stage};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
 
-/// What a planner can do in place of the first stages: filter, then sort, then skip, then limit.
+/// The leading stages as a query for the planner: filter, then sort, skip and limit.
 #[derive(Debug)]
 pub struct LeadingFind {
     /// All leading `$match` stages.
     pub filter: Filter,
-    /// The same as a document.
+    /// The filter as a document.
     pub filter_document: RawDocumentBuf,
     /// The leading `$sort`.
     pub sort: Option<SortSpec>,
-    /// Documents to leave out.
+    /// The number of documents to skip.
     pub skip: u64,
-    /// Documents to give at most, after `skip`; `Some(0)` gives none.
+    /// The maximum number of documents after `skip`; `Some(0)` returns none.
     pub limit: Option<u64>,
-    /// What follows only counts: the documents themselves need not be read. The result is one
-    /// document with this field (none at all when the count is zero), then the rest of the pipeline
-    /// runs on it.
+    /// Set if the next stage only counts, so the documents need not be fetched. The result is one
+    /// document with this field (none if the count is zero), which the rest of the pipeline reads.
     pub count: Option<CountShape>,
-    /// The top-level fields that the rest of the pipeline looks at: documents with nothing else do
-    /// as well. `None` if that may be anything.
+    /// The top-level fields that the rest of the pipeline reads; other fields may be omitted.
+    /// `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
     /// Set if the rest begins with a `$group` that needs only the ends of each group.
     pub group_ends: Option<GroupEnds>,
@@ -44,8 +43,8 @@ pub struct LeadingFind {
 }
 
 impl Pipeline {
-    /// Takes the leading stages that a planner can do better, after filters were moved before the
-    /// stages that they do not depend on; the rest is to be run on what it finds.
+    /// Pushes filters down, then splits off the leading stages that the planner can execute. The
+    /// returned pipeline runs on the planner's output.
     pub fn split_leading(&self) -> Result<(LeadingFind, Pipeline), DocumentError> {
         split(self)
     }
@@ -62,8 +61,8 @@ impl Pipeline {
     }
 }
 
-/// Takes leading `$match`, `$sort`, `$skip` and `$limit` stages, as far as one find can stand for
-/// them, and a count behind them.
+/// Takes the leading `$match`, `$sort`, `$skip` and `$limit` stages that one find can replace, and
+/// a count that follows them.
 fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> {
     let mut placed = pushdown::reorder(&pipeline.stages, &pipeline.written, &pipeline.context)?;
     let mut filters: Vec<&RawDocumentBuf> = Vec::new();

@@ -1,10 +1,10 @@
-//! What the reader of a collection needs to know of a leading `$sample`.
+//! Describes a leading `$sample` to the collection scan.
 
 use std::sync::Arc;
 
 use crate::context::RandomSequence;
 
-/// A `$sample` stage. Its result stays fair if its input is itself a fair sample of at least
+/// A `$sample` stage. Its result stays uniform if its input is itself a uniform sample of at least
 /// `size` documents.
 #[derive(Debug, Clone)]
 pub struct LeadingSample {

@@ -4,7 +4,8 @@
 //! A pipeline is parsed whole before it runs. Stages come from the registry in `stages`,
 //! accumulators of `$group` from the one in `accumulators`. Stages either stream, or spill to disk
 //! above [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX) if the context provides spill
-//! space and fail if it does not. Nothing depends on a clock, on chance or on the order of hashing.
+//! space and fail if it does not. Nothing depends on a clock, on unseeded randomness or on hash
+//! order.
 
 mod accumulated_field;
 mod borrowed;

@@ -30,7 +30,8 @@ enum Node {
 impl Pipeline {
     /// The `$match` conditions that can run before all other stages.
     pub fn partial_filter(&self) -> PartialFilter {
-        // A condition that does not parse stays unknown, so a busy pool must not be the reason.
+        // A condition that fails to parse stays unknown, so memory pressure must not fail the
+        // parse.
         PartialFilter(outside_operation(|| match self.split_leading() {
             Ok((leading, _)) => Node::of_filter(&leading.filter_document, &self.context),
             Err(_) => Node::Unknown,

@@ -28,7 +28,7 @@ const PER_DOCUMENT: &[&str] = &[
 pub struct PerDocumentSplit {
     /// At least one stage. Its output for a concatenation of inputs is that of their outputs.
     pub leading: Pipeline,
-    /// The top-level fields that `rest` looks at; `None` if that may be anything.
+    /// The top-level fields that `rest` reads; `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
     /// Reads all of its input before it returns a document.
     pub rest: Pipeline,

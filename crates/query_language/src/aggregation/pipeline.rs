@@ -14,24 +14,23 @@ use super::stage::{Stage, geo_near_not_first, rows_wanted, stoppable};
 use super::{carried_scores, stages};
 use crate::context::{Context, DocumentStream, NearSource, TextScores};
 
-/// Stages of one pipeline at most, those before and around it included where it stands in another:
-/// each pulls from the one before it, so a row may come through as many calls inside one another.
+/// The maximum number of stages, including the preceding stages of enclosing pipelines. Each stage
+/// pulls from its predecessor, so this limits the call depth.
 pub const STAGES_MAX: usize = 1_000;
-/// Levels that stages may add to documents before these are measured.
+/// The nesting levels that stages may add before a depth check is inserted.
 const NESTING_UNMEASURED_MAX: usize = 100;
 
 /// A parsed pipeline. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Pipeline {
     pub(super) stages: Vec<Arc<Stage>>,
-    /// Which stage of the array it was parsed from each of them is; `None` for a filter that was
-    /// moved, and for internal stages.
+    /// Each stage's index in the original array; `None` for a moved filter or an internal stage.
     pub(super) written: Vec<Option<usize>>,
     pub(super) context: Context,
 }
 
 impl Pipeline {
-    /// Parses the `pipeline` array; what its expressions may know is in `context`.
+    /// Parses the `pipeline` array; `context` is the environment of its expressions.
     pub fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, DocumentError> {
         let context = context.clone().with_scores(TextScores::None);
         crate::resources::parsing(|| Pipeline::parse_facet(stages, &context))
@@ -138,14 +137,14 @@ impl Pipeline {
         matches!(first, Some(Stage::Match { filter, .. }) if filter.text().is_some())
     }
 
-    /// Whether the first stage makes the documents: nothing need be read.
+    /// Whether the first stage generates the documents, so no collection is read.
     pub fn makes_documents(&self) -> bool {
         self.stages
             .first()
             .is_some_and(|stage| stage.makes_documents())
     }
 
-    /// The stages as they run; `written` is the array they were parsed from.
+    /// The stages in execution order; `written` is the array they were parsed from.
     pub fn shown(&self, written: &RawArray) -> Vec<RawDocumentBuf> {
         let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
         let shown = self.stages.iter().zip(&self.written);
@@ -161,13 +160,12 @@ impl Pipeline {
         shown.collect()
     }
 
-    /// Runs the stages over `input`, pulling as the result is pulled. After an error there is
-    /// nothing more.
+    /// Runs the stages lazily over `input`. An error ends the stream.
     pub fn run(&self, input: DocumentStream) -> DocumentStream {
         self.output(self.run_from(0, input))
     }
 
-    /// The same over documents that are lent: the first stage decides whether they are copied.
+    /// Like `run`, over borrowed documents: the first stage decides whether to copy them.
     pub fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let Some((first, next)) = self.step(0) else {
             return self.output(input.into_stream());
@@ -209,7 +207,7 @@ impl Pipeline {
         pushed
     }
 
-    /// Runs the stages from one on.
+    /// Runs the stages starting at `position`.
     fn run_from(&self, mut position: usize, input: DocumentStream) -> DocumentStream {
         let mut stream = input;
         while let Some((stage, next)) = self.step(position) {

@@ -21,7 +21,7 @@ pub(super) type Run = Box<dyn Fn(DocumentStream) -> DocumentStream>;
 /// Receives the output of a pushed pipeline.
 pub(super) type Emit<'e> = dyn FnMut(&RawDocument) -> Result<(), DocumentError> + 'e;
 
-/// See the module documentation.
+/// An execution of a pipeline whose input is pushed.
 #[derive(Default)]
 pub(super) struct PushedPipeline {
     streaming: Vec<Streaming>,

@@ -40,7 +40,7 @@ struct Enclosing {
 pub(super) struct Pull(Option<Enclosing>);
 
 impl Pull {
-    /// For a pipeline of so many `stages`. Fails if it is nested too deep.
+    /// Starts a pull of a pipeline with `stages` stages. Fails if it is nested too deep.
     pub(super) fn begin(stages: usize) -> Result<Pull, DocumentError> {
         let marker = 0_u8;
         let here = std::ptr::from_ref(&marker).addr();

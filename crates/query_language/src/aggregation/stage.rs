@@ -1,4 +1,4 @@
-//! What every stage of a pipeline is, and what most of them are made with.
+//! The interface of pipeline stages, and stream combinators for implementing them.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::sort::SortSpec;
 /// `{$group: {_id: <constant>, field: {$sum: 1}}}` of the drivers' `count_documents`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CountShape {
-    /// Value of `_id` in the result: `None` for `$count`, which gives none.
+    /// The `_id` of the result; `None` for `$count`, which has no `_id`.
     pub id: Option<Bson>,
     /// Name of the counter.
     pub field: String,
 }
 
-/// A parsed stage. Those a find can stand for are open to view.
+/// A parsed stage. Stages that a find can replace have their own variants.
 #[derive(Debug)]
 pub(super) enum Stage {
     Match {
@@ -41,7 +41,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// What the stages behind this one may know.
+    /// The context for the stages after this one.
     pub fn context_behind(
         &self,
         context: Context,
@@ -78,7 +78,7 @@ impl Stage {
     }
 }
 
-/// MongoDB's answer to a search in what are no documents of a collection any more.
+/// MongoDB's error for `$text` on anything but the documents of a collection.
 pub(super) fn text_not_first() -> DocumentError {
     DocumentError::location(
         17313,
@@ -99,12 +99,12 @@ pub(super) trait RunStage: Debug + Send + Sync {
     /// The stage's output over `input`.
     fn run(&self, input: DocumentStream) -> DocumentStream;
 
-    /// The same over documents that are lent.
+    /// Like `run`, over borrowed documents.
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         self.run(input.into_stream())
     }
 
-    /// How the stage only counts its input, if that is all it does.
+    /// The shape of the result, if the stage only counts its input.
     fn count_shape(&self) -> Option<CountShape> {
         None
     }
@@ -130,19 +130,18 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// Where in its input the same value stands as in its output at `path`, arrays on the way and
-    /// missing values included: any condition holds there for the documents whose results it holds
-    /// for here. `None` where that is not sure.
+    /// The input path that has the same value as the output `path`, including intermediate arrays
+    /// and missing values, so any condition is equivalent on both. `None` if that is not certain.
     fn origin(&self, _path: &str) -> Option<String> {
         None
     }
 
-    /// Whether it leaves the value at `path` as it is, in documents that have one.
+    /// Whether the stage preserves the value at `path` in documents that have one.
     fn keeps_existing(&self, path: &str) -> bool {
         self.origin(path).is_some_and(|origin| origin == path)
     }
 
-    /// Whether it gives one document for each.
+    /// Whether the stage returns exactly one document per input document.
     fn gives_one_for_each(&self) -> bool {
         false
     }
@@ -188,7 +187,7 @@ pub(super) trait RunStage: Debug + Send + Sync {
     }
 }
 
-/// A blocking stage that is handed its input one document at a time.
+/// A blocking stage whose input is pushed one document at a time.
 pub(super) trait Sink {
     /// Takes the next document.
     fn push(&mut self, document: &RawDocument) -> Result<(), DocumentError>;
@@ -197,7 +196,7 @@ pub(super) trait Sink {
     fn finish(self: Box<Self>) -> Result<DocumentStream, DocumentError>;
 }
 
-/// A stage that makes any number of documents of each.
+/// Maps each document to any number of documents.
 pub(super) fn flat_map(
     input: DocumentStream,
     function: impl Fn(RawDocumentBuf) -> Result<DocumentStream, DocumentError> + Send + 'static,
@@ -208,7 +207,7 @@ pub(super) fn flat_map(
     }))
 }
 
-/// A stage that makes one document of each.
+/// Maps each document to one document.
 pub(super) fn map(
     input: DocumentStream,
     mut function: impl FnMut(RawDocumentBuf) -> Result<RawDocumentBuf, DocumentError> + Send + 'static,
@@ -216,7 +215,7 @@ pub(super) fn map(
     Box::new(input.map(move |document| function(document?)))
 }
 
-/// A stage that sees all input before it gives the first document.
+/// Consumes all input before returning the first document.
 pub(super) fn blocking<I, T>(
     input: I,
     consume: impl FnOnce(I) -> Result<T, DocumentError> + Send + 'static,
@@ -241,11 +240,10 @@ where
 
 pub(super) type Items<T> = Box<dyn Iterator<Item = Result<T, DocumentError>> + Send>;
 
-/// Documents between two questions whether to stop.
+/// The number of items between cancellation checks.
 const STOP_INTERVAL: u32 = 128;
 
-/// The same, asked every few items whether anybody still waits: a stage may make many documents of
-/// one.
+/// Adds periodic cancellation checks, since a stage may produce many documents from one input.
 pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> Items<T> {
     let Some(stop) = context.stop().cloned() else {
         return items;
@@ -254,7 +252,7 @@ pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> I
     Box::new(std::iter::from_fn(move || {
         given = given.wrapping_add(1);
         if given.is_multiple_of(STOP_INTERVAL) && stop.is_given() {
-            // The caller, who knows why, says it in its own words.
+            // The caller knows the reason and replaces this error.
             return Some(Err(DocumentError::bad_value(
                 "the operation was interrupted",
             )));
@@ -263,7 +261,7 @@ pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> I
     }))
 }
 
-/// How many rows the stages that follow will pull at most, where they say so at once.
+/// The maximum number of rows that the following stages pull, if a `$limit` determines it.
 pub(super) fn rows_wanted(following: &[Arc<Stage>]) -> Option<usize> {
     let mut skipped = 0u64;
     for stage in following {

@@ -1,12 +1,10 @@
-//! Moves the conditions of `$match` stages forward, before stages that do not change what they look
-//! at, so that a find with an index can stand for them, and fewer documents go through the stages
-//! between.
+//! Predicate pushdown: moves `$match` conditions before stages that do not modify the fields they
+//! read, so that an index can serve them and the intermediate stages process fewer documents.
 //!
-//! A condition moves only where it is sure to hold for the same documents: each stage tells for a
-//! path of its output at which path of its input the same stands
-//! ([`RunStage::origin`](super::stage::RunStage::origin)). What stands still keeps its order. A
-//! stage that fails over a document which the condition leaves out does not get to see it any more,
-//! as in MongoDB.
+//! A condition moves only if it provably matches the same documents: each stage maps a path of its
+//! output to the equivalent path of its input
+//! ([`RunStage::origin`](super::stage::RunStage::origin)). Other stages keep their order. As in
+//! MongoDB, a stage no longer fails on a document that a moved condition filters out.
 
 mod slices;
 #[cfg(test)]
@@ -26,7 +24,7 @@ use crate::context::Context;
 use crate::expression::Expression;
 use crate::filter::Filter;
 
-/// A stage, and which of those that were written it is; `None` for a filter that was moved.
+/// A stage and its index in the original pipeline; `None` for a moved filter.
 pub(super) type PlacedStage = (Arc<Stage>, Option<usize>);
 
 /// One condition of a filter, as a document of one field.
@@ -39,15 +37,14 @@ struct Condition {
 /// What a condition depends on.
 #[derive(Debug, Clone)]
 enum Dependence {
-    /// Values at paths; they may as well stand elsewhere.
+    /// The values at these paths, which can be renamed.
     Paths(BTreeSet<String>),
-    /// `$expr`: the values of these fields. It may fail, and so sees no document that it did not
-    /// see before.
+    /// `$expr` on these fields. It can fail, so moving it must not expose it to more documents.
     Fields(BTreeSet<String>),
     Anything,
 }
 
-/// The stages with every condition, and then every [slice](slices), as far forward as it goes.
+/// Moves every condition, and then every [slice](slices), as early as possible.
 pub(super) fn reorder(
     stages: &[Arc<Stage>],
     written: &[Option<usize>],
@@ -89,19 +86,19 @@ pub(super) fn add_needs(
     }
 }
 
-/// Whether there is anything but filters and orders, which a find takes over as they are.
+/// Whether any stage may transform documents; a find takes over filters and sorts unchanged.
 fn changes_before(placed: &[PlacedStage]) -> bool {
     let mut stages = placed.iter().map(|(stage, _)| stage.as_ref());
     stages.any(|stage| matches!(stage, Stage::Other(_)))
 }
 
-/// Where the condition goes among the stages, and how it reads there.
+/// The earliest position for the condition, and the condition rewritten for that position.
 fn destination(condition: Condition, placed: &[PlacedStage]) -> (usize, Condition) {
     let mut best = (placed.len(), condition.clone());
     let mut moving = condition;
     for (position, (stage, _)) in placed.iter().enumerate().rev() {
         match stage.as_ref() {
-            // What fails is not to see what another filter leaves out.
+            // A fallible condition must not see documents that another filter rejects.
             Stage::Match { .. } if matches!(moving.looks_at, Dependence::Paths(_)) => continue,
             Stage::Sort(_) => {}
             Stage::Other(_) => match moving.before(stage) {
@@ -115,7 +112,7 @@ fn destination(condition: Condition, placed: &[PlacedStage]) -> (usize, Conditio
     best
 }
 
-/// Puts the conditions where they go, those for one place together.
+/// Inserts the conditions at their positions, as one `$match` per position.
 fn insert(
     placed: &mut Vec<PlacedStage>,
     mut moves: Vec<(usize, Condition)>,
@@ -135,7 +132,7 @@ fn insert(
     Ok(())
 }
 
-/// One filter of several conditions: as it would be written, if no field comes twice.
+/// Combines conditions into one filter, using `$and` only if a field name repeats.
 fn filter_of<'c>(conditions: impl Iterator<Item = &'c Condition>) -> RawDocumentBuf {
     let documents: Vec<&RawDocumentBuf> = conditions.map(|condition| &condition.document).collect();
     let all = || documents.iter().flat_map(|document| elements(document));
@@ -167,7 +164,7 @@ pub(super) fn conjunction(filters: &[&RawDocumentBuf]) -> RawDocumentBuf {
     }
 }
 
-/// The conditions that all have to hold.
+/// Splits a filter into its conjuncts.
 fn conditions(filter: &RawDocument, context: &Context) -> Vec<Condition> {
     let mut found = Vec::new();
     for element in elements(filter) {
@@ -225,12 +222,12 @@ fn looks_at(filter: &RawDocument, context: &Context) -> Dependence {
     }
 }
 
-/// `$ref`, `$id` and `$db` are fields of references.
+/// `$ref`, `$id` and `$db` are DBRef fields.
 fn is_operator(name: &str) -> bool {
     name.starts_with('$') && !matches!(name.split('.').next(), Some("$ref" | "$id" | "$db"))
 }
 
-/// Whether it differs from one time to the next, or with what was searched for.
+/// Whether the value contains `$rand` or `$meta`.
 fn is_drawn_or_scored(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Document(document) => elements(document).any(|element| {
@@ -242,7 +239,7 @@ fn is_drawn_or_scored(value: RawBsonRef<'_>) -> bool {
 }
 
 impl Condition {
-    /// The condition on the input of the stage that says the same as this one on its output.
+    /// The equivalent condition on the stage's input, if there is one.
     fn before(&self, stage: &Stage) -> Option<Condition> {
         let Stage::Other(stage) = stage else {
             return None;
@@ -270,7 +267,7 @@ impl Condition {
     }
 }
 
-/// The same conditions on other paths.
+/// Writes the filter with each path replaced by its `origin`.
 fn rename(
     filter: &RawDocument,
     origin: &dyn Fn(&str) -> Option<String>,

@@ -1,5 +1,5 @@
-//! Moves `$skip`, `$limit` and a limited `$sort` before stages that give one document for each, so
-//! that those stages run only on the documents that remain, and an index can provide the order.
+//! Moves `$skip`, `$limit` and a limited `$sort` before one-to-one stages, so that those stages run
+//! only on the documents that remain, and an index can provide the order.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::PlacedStage;
 use crate::aggregation::stage::{RunStage, Stage, rows_wanted};
 use crate::sort::SortSpec;
 
-/// Moves each of them as far forward as it goes.
+/// Moves each such stage as early as possible.
 pub(super) fn move_forward(placed: &mut [PlacedStage]) {
     let stages: Vec<Arc<Stage>> = placed.iter().map(|(stage, _)| Arc::clone(stage)).collect();
     for (position, stage) in stages.iter().enumerate() {

@@ -1,4 +1,4 @@
-//! `$addFields` and its other name `$set`.
+//! `$addFields` and its alias `$set`.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn parse_named(
     })))
 }
 
-/// A nested object that is no expression adds to the document at its path.
+/// A nested object that is not an expression adds fields to the subdocument at its path.
 fn insert_all(
     specification: &RawDocument,
     prefix: &str,

@@ -96,7 +96,7 @@ fn constant(
     )
 }
 
-/// A path or an operator.
+/// Checks that `groupBy` is a field path or an operator expression.
 pub(super) fn check_expression(stage: &str, group_by: RawBsonRef<'_>) -> Result<(), DocumentError> {
     let is_expression = match group_by {
         RawBsonRef::String(path) => path.starts_with('$'),
@@ -168,7 +168,7 @@ fn check_boundaries(
     Ok(())
 }
 
-/// The output fields, or a count.
+/// Appends the `output` fields, by default a count.
 pub(super) fn append_output(out: &mut DocumentWriter, output: Option<&RawDocument>) {
     match output {
         Some(output) => {

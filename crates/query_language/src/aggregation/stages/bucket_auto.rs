@@ -34,7 +34,7 @@ struct Inner {
     group_by: Expression,
     buckets: usize,
     fields: Vec<(String, AccumulatedField)>,
-    /// What boundaries are rounded to.
+    /// The series that boundaries are rounded to.
     granularity: Option<Granularity>,
     order: ValueOrder,
     resources: QueryResources,
@@ -96,15 +96,15 @@ impl RunStage for BucketAuto {
     }
 }
 
-/// The buckets, made as they are pulled.
+/// A lazy iterator over the buckets.
 struct Buckets {
     inner: Arc<Inner>,
-    /// By what is grouped by.
+    /// Sorted by the `groupBy` value.
     rows: Peekable<KeyedStream>,
-    /// Documents of a bucket, before those that equal its last one.
+    /// Documents per bucket, not counting ties with its last value.
     size: usize,
     made: usize,
-    /// Where the last bucket ended.
+    /// The upper bound of the previous bucket.
     end: Option<RawBson>,
 }
 
@@ -158,7 +158,7 @@ impl Buckets {
             let end = granularity.above(greatest.as_raw_bson_ref());
             (inner.order.key(end.as_raw_bson_ref()), end)
         });
-        // Those that lie in it too, now that it ends here.
+        // Also take ties, and values below the rounded upper bound.
         let belongs = |next: &Result<KeyedDocument, DocumentError>| match (next, &rounded) {
             (Ok(next), Some((end, _))) => next.key < *end,
             (Ok(next), None) => next.key == last.key,
@@ -178,7 +178,7 @@ impl Buckets {
             (Some(granularity), Some((_, end))) => {
                 let min = self.end.take();
                 let min = min.unwrap_or_else(|| granularity.below(least.as_raw_bson_ref()));
-                // Zero is no end of a bucket that holds it.
+                // The upper bound is exclusive, so it cannot be zero if the bucket holds zero.
                 let max = match next {
                     Some(next) if is_zero(&end) => granularity.below(next.as_raw_bson_ref()),
                     _ => end,
@@ -186,7 +186,7 @@ impl Buckets {
                 self.end = Some(max.clone());
                 (min, max)
             }
-            // Where the next one begins; the last one ends with its greatest value.
+            // The upper bound is the next bucket's first value, or the last bucket's maximum.
             _ => (least, next.unwrap_or(greatest)),
         };
         let mut out = DocumentWriter::with_capacity(64);

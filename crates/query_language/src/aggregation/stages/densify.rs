@@ -1,4 +1,4 @@
-//! `$densify`: documents for the steps of a field's range that are missing. The input is sorted
+//! `$densify`: generates documents for the missing steps in a field's range. The input is sorted
 //! first, on disk where it does not fit in memory.
 
 use std::cmp::Ordering;
@@ -23,7 +23,7 @@ use crate::field_path::check_path;
 use crate::resources::QueryResources;
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
 
-/// Documents one stage makes at most.
+/// The maximum number of documents that one stage generates.
 const GENERATED_MAX: usize = 500_000;
 
 #[derive(Debug)]
@@ -36,11 +36,11 @@ struct Inner {
     field: Path,
     partition_by: Vec<Path>,
     step: f64,
-    /// The step as it was given, which decides the type of numbers.
+    /// The step in its original type, which determines the type of generated numbers.
     exact_step: RawBson,
     unit: Option<TimeUnit>,
     bounds: Bounds,
-    /// How partitions are told apart.
+    /// Compares partition values.
     order: ValueOrder,
     resources: QueryResources,
 }
@@ -201,15 +201,15 @@ impl RunStage for Densify {
     }
 }
 
-/// Marks documents without a value in the field: they come before all others.
+/// The sort key of documents without a value in the field; they sort first.
 const WITHOUT_VALUE: u8 = 0;
 
-/// The documents and those that are made between them, as they are pulled.
+/// A lazy iterator over the input documents and the generated ones.
 struct DenseRows {
     inner: Arc<Inner>,
-    /// By partition, then by the value.
+    /// Sorted by partition, then by value.
     rows: Peekable<KeyedStream>,
-    /// The least and the greatest value of all.
+    /// The minimum and maximum value over all partitions.
     ends: Option<(RawBson, RawBson)>,
     current: Option<Steps>,
     generated: usize,
@@ -217,14 +217,14 @@ struct DenseRows {
     is_empty: bool,
 }
 
-/// Where in a partition the steps are.
+/// The position within a partition.
 struct Steps {
-    /// What the keys of the partition begin with.
+    /// The sort key prefix of the partition.
     partition: Vec<u8>,
     id: Vec<Option<RawBson>>,
     /// The current step; `None` after an overflow.
     current: Option<RawBson>,
-    /// The last step; where the bounds are those of the partition, its last document says.
+    /// The upper bound; `None` if the partition's last document determines it.
     high: Option<RawBson>,
     /// Whether there is a document at the current step.
     is_present: bool,
@@ -284,7 +284,7 @@ impl DenseRows {
                 Some(Ok(first)) if first.key[..] != [WITHOUT_VALUE] => first,
                 Some(_) => return Ok(self.rows.next().transpose()?.map(|row| row.document)),
                 None if self.is_empty && self.inner.partition_by.is_empty() => {
-                    // Given bounds are filled though nothing is there.
+                    // Explicit bounds are filled even if there is no input.
                     self.is_empty = false;
                     let Bounds::Between(low, high) = &self.inner.bounds else {
                         return Ok(None);
@@ -333,7 +333,7 @@ impl Steps {
     }
 }
 
-/// A document of a partition.
+/// An input document or a generated one.
 enum Row {
     There(RawDocumentBuf),
     Made(RawDocumentBuf),
@@ -358,13 +358,13 @@ impl Inner {
         (!matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)).then_some(value)
     }
 
-    /// The values that a document's partition is known by.
+    /// The values of the document's partition fields.
     fn id(&self, document: &RawDocument) -> Vec<Option<RawBson>> {
         let value = |path: &Path| path.get(document).map(raw::owned);
         self.partition_by.iter().map(value).collect()
     }
 
-    /// What the keys of a document's partition begin with.
+    /// The sort key prefix of the document's partition.
     fn partition(&self, document: &RawDocument) -> Vec<u8> {
         let mut key = Vec::new();
         for path in &self.partition_by {
@@ -377,9 +377,8 @@ impl Inner {
         key
     }
 
-    /// The next document of a partition: those that are there, and one for each step that none of
-    /// them has, from the lowest bound to the highest, which itself is left out where the bounds
-    /// are given.
+    /// The next document of a partition: an input document, or one generated for a missing step
+    /// between the bounds. An explicit upper bound is exclusive.
     fn step(
         &self,
         steps: &mut Steps,
@@ -400,7 +399,7 @@ impl Inner {
                 (Ok(row), Some(step)) => self
                     .value(&row.document)
                     .is_some_and(|value| order::compare(value, step.as_raw_bson_ref()).is_le()),
-                // Behind the last step all are taken.
+                // After the last step, all remaining documents pass through.
                 _ => true,
             };
             if let Some(row) = rows.next_if(is_reached) {

@@ -1,4 +1,4 @@
-//! `$fill`: values for null and missing fields, as other stages that do the same.
+//! `$fill`: fills null and missing fields by expanding into `$setWindowFields` and `$addFields`.
 
 use bson::RawArrayBuf;
 use bson::raw::{RawBsonRef, RawDocument};

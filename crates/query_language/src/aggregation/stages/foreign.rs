@@ -23,7 +23,7 @@ use crate::expression::{Expression, Value};
 use crate::field_path::check_path;
 use crate::resources::MEMORY_BYTES_MAX;
 
-/// Refuses stages that write where documents are read for another stage.
+/// Rejects `$out` and `$merge` in a sub-pipeline.
 fn check_reads(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), DocumentError> {
     for inner in stages {
         let name = match inner {
@@ -50,7 +50,7 @@ struct Lookup {
     pipeline: RawArrayBuf,
     /// The join condition in `pipeline`, if `fields` has none.
     correlation: Option<Correlation>,
-    /// On the foreign field of either.
+    /// The index on the foreign field of `fields` or `correlation`.
     index: Option<JoinIndex>,
     cache: JoinCache,
 }
@@ -131,7 +131,7 @@ pub(super) fn parse_lookup(
     let stages = stages.unwrap_or_default();
     check_reads(&stages, "$lookup", 51047)?;
     let pipeline = raw::array_of(stages);
-    // What is wrong with it is said at once, not with the first document.
+    // Report errors in the sub-pipeline at parse time, not on the first document.
     let names = variables
         .iter()
         .map(|(name, _)| (name.clone(), RawBson::Null));
@@ -195,7 +195,7 @@ impl Matcher for Lookup {
 }
 
 impl Arguments<'_> {
-    /// The same bytes for arguments that are identical, not merely equal.
+    /// The cache key. Arguments share a key only if they are identical, not merely equal.
     fn key(&self) -> RawDocumentBuf {
         let mut key = DocumentWriter::with_capacity(64);
         for value in &self.local {
@@ -295,7 +295,7 @@ impl Lookup {
         self.context.random_numbers().map(|numbers| numbers.drawn())
     }
 
-    /// The same matches, which are offered to the cache if all of them are pulled.
+    /// Wraps `matches` to offer them to the cache once they are fully consumed.
     fn recording(
         self: Arc<Self>,
         mut matches: DocumentStream,

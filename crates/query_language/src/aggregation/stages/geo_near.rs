@@ -64,7 +64,7 @@ struct Output {
     location: Option<Path>,
 }
 
-/// The stage behind its search.
+/// The part of the stage that runs after the search.
 #[derive(Debug, Clone)]
 struct AddDistance {
     near: Arc<Near>,
@@ -237,7 +237,7 @@ impl Output {
         })
     }
 
-    /// Whether the fields leave what stands at `key` as it is.
+    /// Whether the output fields leave the value at `key` unchanged.
     fn preserves(&self, key: &Path) -> bool {
         let mut paths = std::iter::once(&self.distance).chain(&self.location);
         // Top-level names decide, because an array on the way to an output field is replaced.

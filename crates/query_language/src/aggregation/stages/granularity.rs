@@ -1,14 +1,14 @@
-//! `granularity` of `$bucketAuto`: series of numbers that boundaries are taken from.
+//! The `granularity` of `$bucketAuto`: preferred number series for bucket boundaries.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::order::{self, Decimal};
 use document::{DocumentError, display, raw};
 
-/// Which numbers boundaries may be, besides zero.
+/// The allowed boundaries, besides zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Granularity {
-    /// Every so many of these numbers, times any power of ten.
+    /// Every n-th number of the series, times any power of ten.
     Series(&'static [u16], usize),
     PowersOfTwo,
 }
@@ -18,13 +18,13 @@ const R20: &[u16] = &[
     100, 112, 125, 140, 160, 180, 200, 224, 250, 280, 315, 355, 400, 450, 500, 560, 630, 710, 800,
     900,
 ];
-/// Without 335, as MongoDB has it.
+/// Omits 335, as MongoDB does.
 const R40: &[u16] = &[
     100, 106, 112, 118, 125, 132, 140, 150, 160, 170, 180, 190, 200, 212, 224, 236, 250, 265, 280,
     300, 315, 355, 375, 400, 425, 450, 475, 500, 530, 560, 600, 630, 670, 710, 750, 800, 850, 900,
     950,
 ];
-/// Those that `R40` does not have.
+/// Only the numbers that are not in `R40`.
 const R80: &[u16] = &[
     103, 109, 115, 122, 128, 136, 145, 155, 165, 175, 185, 195, 206, 218, 230, 243, 258, 272, 290,
     307, 325, 345, 365, 387, 412, 437, 462, 487, 515, 545, 575, 615, 650, 690, 730, 775, 825, 875,
@@ -81,7 +81,7 @@ impl Granularity {
         })
     }
 
-    /// Refuses values that have no place between such boundaries.
+    /// Rejects non-numeric, NaN and negative values.
     pub fn check(value: RawBsonRef<'_>) -> Result<(), DocumentError> {
         const ONLY: &str =
             "$bucketAuto can specify a 'granularity' with numeric boundaries only, but found";
@@ -99,7 +99,7 @@ impl Granularity {
         }
     }
 
-    /// The least boundary above a number; zero and infinity are their own.
+    /// The least boundary above a number; zero and infinity are returned unchanged.
     pub fn above(self, value: RawBsonRef<'_>) -> RawBson {
         self.beside(value, |number, members| {
             members
@@ -109,7 +109,7 @@ impl Granularity {
         })
     }
 
-    /// The greatest boundary below a number; zero and infinity are their own.
+    /// The greatest boundary below a number; zero and infinity are returned unchanged.
     pub fn below(self, value: RawBsonRef<'_>) -> RawBson {
         self.beside(value, |number, members| {
             let mut below = members.iter().copied().rev();
@@ -117,7 +117,7 @@ impl Granularity {
         })
     }
 
-    /// What `choose` finds among the boundaries around a number.
+    /// Applies `choose` to the boundaries near a number.
     fn beside(
         self,
         value: RawBsonRef<'_>,
@@ -159,7 +159,7 @@ fn is_below(left: Numeric, right: Numeric) -> bool {
     order::compare(left.as_raw_bson_ref(), right.as_raw_bson_ref()).is_lt()
 }
 
-/// A decimal for a decimal, a double for other numbers.
+/// `value` as a decimal if `number` is one, otherwise as a double.
 fn like(value: i64, number: Numeric) -> Numeric {
     match number {
         Numeric::Decimal(_) => Numeric::Decimal(Decimal::from_integer(value)),
@@ -167,7 +167,7 @@ fn like(value: i64, number: Numeric) -> Numeric {
     }
 }
 
-/// A power of an integer.
+/// `base` to the power of `exponent`.
 fn scale(base: i64, exponent: i32, number: Numeric) -> Numeric {
     let base = like(base, number);
     (0..exponent.unsigned_abs()).fold(like(1, number), |power, _| match exponent {
@@ -176,7 +176,7 @@ fn scale(base: i64, exponent: i32, number: Numeric) -> Numeric {
     })
 }
 
-/// As `$pow` gives it: an integer where it is one and fits.
+/// Typed like the result of `$pow`: an integer if it is integral and fits.
 fn power_of_two(exponent: i32, number: Numeric) -> Numeric {
     match (number, exponent) {
         (Numeric::Decimal(_), _) | (_, ..0) | (_, 63..) => scale(2, exponent, number),

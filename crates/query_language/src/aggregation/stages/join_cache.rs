@@ -1,4 +1,4 @@
-//! Remembers the matches of a `$lookup` by the values that they depend on, so that a repeated local
+//! Caches the matches of a `$lookup` by the values that they depend on, so that a repeated local
 //! value, or a sub-pipeline without variables, is searched for once.
 //!
 //! The cache takes only memory that the pool can spare and evicts nothing. If it fills up without
@@ -13,14 +13,14 @@ use crate::context::DocumentStream;
 use crate::key_table::KeyTable;
 use crate::resources::{MemoryShare, QueryResources};
 
-/// The size of one stage's cache at most.
+/// The maximum size of one stage's cache.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The memory of an entry besides its key and its matches.
 const ENTRY_BYTES: usize = 64;
-/// A full cache is kept if it has had a hit for every so many entries.
+/// A full cache is kept only if it has fewer than this many entries per hit.
 const ENTRIES_PER_HIT_MAX: usize = 16;
 
-/// See the module documentation. `None` once it has given up.
+/// The cache of one stage; `None` once it has disabled itself.
 #[derive(Debug)]
 pub(super) struct JoinCache(Mutex<Option<Entries>>);
 
@@ -33,7 +33,7 @@ struct Entries {
     share: MemoryShare,
 }
 
-/// The answer of the cache.
+/// The result of a cache lookup.
 pub(super) enum Cached {
     Hit(Arc<RawArrayBuf>),
     /// The caller should offer the matches.

@@ -44,7 +44,7 @@ use crate::context::{Context, DocumentStream};
 
 type ParseStage = fn(RawBsonRef<'_>, &Context) -> Result<Stage, DocumentError>;
 
-/// Every stage that exists.
+/// All stages.
 const REGISTRY: &[(&str, ParseStage)] = &[
     ("$addFields", add_fields::parse),
     ("$bucket", bucket::parse),
@@ -75,7 +75,7 @@ const REGISTRY: &[(&str, ParseStage)] = &[
     ("$unwind", unwind::parse),
 ];
 
-/// The names of all of them.
+/// The names of all stages.
 pub(crate) fn stage_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }
@@ -100,11 +100,10 @@ pub(super) fn parse(
     parse(field.value(), context)
 }
 
-/// What a document between two stages may take: memory for one that is taken apart again by the
-/// next stage.
+/// The size limit of an intermediate document, which a later stage may shrink again.
 const BETWEEN_BYTES_MAX: usize = crate::assignments::OUTPUT_BYTES_MAX;
 
-/// Runs one stage; the stages behind it pull `rows_wanted` rows at most.
+/// Runs one stage; the stages after it pull at most `rows_wanted` rows.
 pub(super) fn run(
     stage: &Arc<Stage>,
     input: DocumentStream,
@@ -125,7 +124,7 @@ pub(super) fn run(
     }
 }
 
-/// Runs a stage on documents that are lent to it.
+/// Runs a stage on borrowed documents.
 pub(super) fn run_borrowed(
     stage: &Arc<Stage>,
     input: BorrowedDocuments,
@@ -138,8 +137,8 @@ pub(super) fn run_borrowed(
     }
 }
 
-/// Refuses documents that no stage could take. What is returned or stored is bounded by less, by
-/// those who do it; under the rules of the first edition every stage was.
+/// Rejects oversized intermediate documents. Callers that return or store documents enforce a lower
+/// limit, which the first edition applies to every stage.
 fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     let bytes_max = match context.edition() {
         Edition::First => DOCUMENT_BYTES_MAX,

@@ -1,6 +1,6 @@
-//! No client's stage: it stands behind stages that together can nest values deeper than anything
-//! should. A stage adds as many levels as it is nested itself, and a pipeline has up to a thousand;
-//! whatever walks over a document goes as deep as that.
+//! An internal stage that checks nesting depth, inserted after stages that together could nest
+//! values too deeply. Each stage can add as many levels as its specification has, a pipeline has up
+//! to a thousand stages, and document traversals recurse once per level.
 
 use bson::RawDocument;
 use document::{DocumentError, raw};
@@ -13,13 +13,13 @@ use crate::expression::check_depth;
 /// The nesting that a document may have when it leaves a sub-pipeline. Dotted paths add levels that
 /// the parser does not count, and without this limit those of all sub-pipelines would add up.
 const OUTPUT_LEVELS_MAX: usize = 2_000;
-/// A level takes a type, the end of a name, a length and a terminator.
+/// A level takes a type byte, a name terminator, a length and a document terminator.
 const LEVEL_BYTES_MIN: usize = 7;
 
 #[derive(Debug)]
 struct Nesting;
 
-/// Refuses documents that are nested too deep.
+/// A stage that rejects documents nested too deeply.
 pub(crate) fn limit() -> Stage {
     Stage::Other(Box::new(Nesting))
 }

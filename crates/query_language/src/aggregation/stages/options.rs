@@ -1,5 +1,4 @@
-//! Options of stages: an object whose fields are taken one by one, so that what is left over is
-//! unknown.
+//! Parses the options object of a stage. Fields are consumed one by one; any left over are unknown.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
@@ -66,7 +65,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The same, where another type has an error of its own.
+    /// Like `text`, with a specific error code for a wrong type.
     pub fn text_or(&mut self, name: &str, code: i32) -> Result<Option<&'a str>, DocumentError> {
         self.text(name)
             .map_err(|error| DocumentError::location(code, error.message))
@@ -81,8 +80,7 @@ impl<'a> Options<'a> {
             .map_err(|error| DocumentError::location(code, error.message))
     }
 
-    /// A whole number, not negative; the errors for what is no number, is negative, is no whole
-    /// number.
+    /// A non-negative integer. The codes are for non-numeric, negative and fractional values.
     pub fn count_or(
         &mut self,
         name: &str,
@@ -133,7 +131,7 @@ impl<'a> Options<'a> {
         ))
     }
 
-    /// Refuses what nobody took.
+    /// Rejects any option that was not consumed.
     pub fn finish(self, code: i32) -> Result<(), DocumentError> {
         match self.fields.iter().find(|(_, value)| value.is_some()) {
             None => Ok(()),

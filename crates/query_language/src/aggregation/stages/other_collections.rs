@@ -1,4 +1,4 @@
-//! Reading other collections: where they are, and the condition that asks them for some values.
+//! Access to foreign collections, and the equality filter that joins run on them.
 
 use std::sync::Arc;
 
@@ -68,7 +68,8 @@ fn collections(context: &Context, stage: &str) -> Result<Arc<dyn Collections>, D
     })
 }
 
-/// The condition that `field` equals one of the values, none of them taken for a pattern.
+/// Writes a filter for `field` equal to any of `values`; regular expressions are compared
+/// literally.
 pub(super) fn write_any_of(out: &mut DocumentWriter, field: &str, values: &[RawBsonRef<'_>]) {
     let value_or_null = |value: RawBsonRef<'_>| match value {
         RawBsonRef::Undefined => RawBson::Null,

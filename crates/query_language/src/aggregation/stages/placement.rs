@@ -1,5 +1,5 @@
-//! Where stages may stand. Some stages are run by the server, not by a [`Pipeline`], and only at
-//! the start or end of a command's own pipeline; anywhere else they get MongoDB's error.
+//! Restrictions on stage positions. Some stages are run by the server, not by a [`Pipeline`], and
+//! only at the start or end of a command's own pipeline; anywhere else they get MongoDB's error.
 //!
 //! [`Pipeline`]: crate::aggregation::Pipeline
 
@@ -49,7 +49,7 @@ pub fn needs_database(name: &str) -> DocumentError {
     )
 }
 
-/// Checks a stage that stands directly in `$facet`.
+/// Checks a top-level stage of a `$facet` pipeline.
 pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError> {
     let Some(stage) = stage.as_document() else {
         let message = "elements of arrays in $facet spec must be non-empty objects";

@@ -1,4 +1,4 @@
-//! `$redact`: keeps, prunes or looks into every embedded document, as an expression over it says.
+//! `$redact`: keeps, prunes or descends into each embedded document, as an expression decides.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ struct Redact {
     expression: Arc<Expression>,
 }
 
-/// What the variables hold; the expression gives one of them back.
+/// The system variables; the expression must return one of them.
 const DECISIONS: [&str; 3] = ["DESCEND", "PRUNE", "KEEP"];
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
@@ -44,7 +44,7 @@ impl RunStage for Redact {
     }
 }
 
-/// What is left of `current`; `None` when it is pruned.
+/// The redacted `current`; `None` if it is pruned.
 fn redacted(
     expression: &Expression,
     root: &RawDocument,

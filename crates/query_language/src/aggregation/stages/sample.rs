@@ -1,4 +1,4 @@
-//! `$sample`: some documents at random, in random order.
+//! `$sample`: a random sample of the documents, in random order.
 
 use std::sync::Arc;
 
@@ -67,7 +67,7 @@ impl RunStage for Sample {
     fn run_borrowed(&self, input: BorrowedDocuments) -> DocumentStream {
         let (size, draws) = (self.size, Arc::clone(&self.draws));
         let resources = self.resources.clone();
-        // The documents with the lowest of as many random keys are a fair choice in a fair order.
+        // The documents with the lowest random keys are a uniform sample in random order.
         blocking(input, move |mut input| {
             let mut sorter = DocumentSorter::new(Some(size), &resources);
             let keeping = input.keeping();

@@ -1,4 +1,4 @@
-//! What a group's expressions look at: plain top-level fields are found in one pass over the
+//! The inputs of a group's expressions. Plain top-level fields are extracted in one pass over the
 //! document.
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -10,23 +10,23 @@ use crate::aggregation::accumulated_field::AccumulatedField;
 use crate::aggregation::column_demand::{ColumnDemand, Followers};
 use crate::expression::{Evaluation, Expression, Value};
 
-/// Fields that are found in one pass; expressions that look at others find them on their own.
+/// The maximum number of fields extracted in one pass; other expressions are evaluated normally.
 const FOUND_MAX: usize = 8;
 
 /// The values of fields of one document, in the order of their names.
 pub(super) type FieldValues<'d> = [Option<RawBsonRef<'d>>; FOUND_MAX];
 
-/// The names of fields to be found.
+/// The names of the fields to extract.
 #[derive(Debug, Default)]
 pub(super) struct Names(Vec<String>);
 
 impl Names {
-    /// The first field of each name; none where the document is damaged before it.
+    /// The first field of each name; `None` if the document is malformed before it.
     pub fn find<'d>(&self, document: &'d RawDocument) -> FieldValues<'d> {
         raw::first_values(document, &self.0)
     }
 
-    /// Where the value of an expression is found, if it is that of a field.
+    /// The slot of the expression's value, if the expression is a top-level field path.
     fn place(&mut self, expression: &Expression) -> Option<usize> {
         let [name] = expression.as_path()? else {
             return None;
@@ -40,13 +40,12 @@ impl Names {
     }
 }
 
-/// An expression, and where its value is found.
+/// An expression, and its slot among the extracted fields.
 #[derive(Debug)]
 pub(super) struct Input {
     pub expression: Expression,
     place: Option<usize>,
-    /// The value where a document of one field would have none: `{a: "$a"}` is `{a: null}` without
-    /// `a`.
+    /// The value of a single-field object whose field is missing: `{a: "$a"}` yields `{a: null}`.
     without_field: Option<RawBson>,
 }
 
@@ -65,7 +64,7 @@ impl Input {
         }
     }
 
-    /// The value for `document`, in which the fields were found.
+    /// The value for `document`, whose extracted fields are `found`.
     pub fn of<'a>(&'a self, document: &'a RawDocument, found: &FieldValues<'a>) -> Evaluation<'a> {
         if let Some(place) = self.place {
             return Ok(found[place].map(Value::Borrowed));
@@ -89,14 +88,13 @@ pub(super) struct Field {
     grows: bool,
 }
 
-/// Where the value of an accumulator's argument is from.
+/// The source of an accumulator's argument.
 #[derive(Debug)]
 enum Argument {
-    /// It was found in the document.
+    /// An extracted field.
     Found(usize),
-    /// It is the same for every document.
     Constant(RawBson),
-    /// It must be evaluated.
+    /// Evaluated for each document.
     Expression,
 }
 
@@ -146,7 +144,7 @@ impl Field {
         (keeps_one || sums).then_some(())
     }
 
-    /// Hands the followers of a document to its accumulator, after [`Field::add_to`] gave `demand`.
+    /// Accumulates the followers of a document, after [`Field::add_to`] built `demand`.
     pub fn feed_followers(
         &self,
         followers: &Followers<'_>,
@@ -162,12 +160,12 @@ impl Field {
                 let value = Some(value.as_raw_bson_ref());
                 (0..followers.count).try_for_each(|_| accumulator.add(value))
             }
-            // The accumulator keeps one value, and has had this one.
+            // The accumulator keeps one value, and has already seen this one.
             Argument::Expression => Ok(()),
         }
     }
 
-    /// Hands a document to an accumulator; by how many bytes that grew.
+    /// Accumulates a document and returns the change in memory usage.
     pub fn feed(
         &self,
         document: &RawDocument,
@@ -201,7 +199,7 @@ impl Field {
     }
 }
 
-/// What an accumulator held before and after; it may shrink.
+/// An accumulator's memory usage before and after an update; it may shrink.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Growth {
     before: usize,
@@ -209,7 +207,7 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// `bytes`, with it.
+    /// Applies the change to `bytes`.
     pub fn added_to(self, bytes: usize) -> usize {
         bytes + self.after - self.before
     }

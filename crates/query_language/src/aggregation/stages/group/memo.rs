@@ -1,22 +1,22 @@
-//! Which group a key of late belongs to: spares encoding the key and looking it up in order.
+//! A direct-mapped cache from recent keys to their groups, which saves encoding and looking up the
+//! key.
 //!
-//! Only a shortcut. A key that is found here has the type and the bytes of one that was looked up
-//! before, and so the same group; what is forgotten is looked up again. Which keys share a place,
-//! and so drive each other out, shows in nothing but time.
+//! A hit has the same type and bytes as an earlier key, and therefore the same group. An evicted
+//! key is looked up again, so collisions affect only performance.
 
 use bson::raw::RawBsonRef;
 
-/// Places; a power of two.
+/// The number of slots; a power of two.
 const PLACES: usize = 512;
 const _: () = assert!(PLACES.is_power_of_two());
-/// Longer keys are not kept.
+/// Longer keys are not cached.
 const KEY_BYTES_MAX: usize = 30;
-/// An odd number whose bits are in no order: 2^64 over the golden ratio.
+/// The multiplier for Fibonacci hashing: 2^64 divided by the golden ratio.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The groups of some keys.
+/// Maps recent keys to their groups.
 pub(super) struct Memo {
-    /// Empty until the first key is kept.
+    /// Empty until the first insertion.
     places: Vec<Option<MemoEntry>>,
 }
 
@@ -31,12 +31,12 @@ struct MemoEntry {
 pub(super) struct Key {
     kind: u8,
     length: u8,
-    /// Zeros behind its length.
+    /// Zero-padded.
     bytes: [u8; KEY_BYTES_MAX],
 }
 
 impl Key {
-    /// `None` for keys that are not kept: long ones, and those of types that are seldom grouped by.
+    /// `None` for keys that are not cached: long ones, and types that are rarely group keys.
     pub fn of(value: RawBsonRef<'_>) -> Option<Key> {
         let kind = value.element_type() as u8;
         match value {
@@ -78,13 +78,13 @@ impl Memo {
         Memo { places: Vec::new() }
     }
 
-    /// The group that was kept for this key.
+    /// The cached group of this key.
     pub fn group(&self, key: &Key) -> Option<usize> {
         let kept = self.places.get(key.place())?.as_ref()?;
         (kept.key == *key).then_some(kept.group as usize)
     }
 
-    /// Keeps the group of a key.
+    /// Caches the group of a key.
     pub fn keep(&mut self, key: Key, group: usize) {
         let Ok(group) = u32::try_from(group) else {
             return;

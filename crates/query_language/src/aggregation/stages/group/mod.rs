@@ -1,12 +1,12 @@
 //! `$group`: one document per distinct key, with accumulators over the documents of the group.
 //!
-//! Keys are equal when their values are (`1` and `1.0` are one group); the first one seen is given.
-//! Groups come in the order of their keys.
+//! Keys are equal when their values are (`1` and `1.0` are one group); the first one seen is
+//! returned. Groups are returned in key order.
 //!
-//! What does not fit in memory waits on disk, where there is space: groups that are begun go on
-//! growing for a while, the documents of others are put away by their key. Both are then given
-//! together, in the order of the keys. A single group has to fit in memory in the end, so one that holds
-//! most of the memory is never spilled: it waits if the pool is full, and fails above the limit.
+//! When memory is full the stage spills, if it has spill space: open groups may still grow a
+//! little, and the documents of other groups go to an external sort by key. The output merges both
+//! in key order. A single group has to fit in memory in the end, so one that holds most of the
+//! memory is never spilled: it waits if the pool is full, and fails above the limit.
 
 mod fields;
 mod memo;
@@ -46,7 +46,7 @@ pub(super) struct Group {
 struct Inner {
     id: Input,
     fields: Vec<Field>,
-    /// What they look at.
+    /// The top-level fields that `id` and `fields` read.
     names: Names,
     /// Set if it can take columns.
     demand: Option<ColumnDemand>,
@@ -100,7 +100,7 @@ impl Group {
         Group::read(None, specification, context)
     }
 
-    /// Groups by an expression that is no part of the specification.
+    /// Groups by `id`, which is given separately from the output fields.
     pub fn parse_by(
         id: Expression,
         output: &RawDocument,
@@ -282,7 +282,7 @@ impl Sink for Collector {
         let entry = if let Some(entry) = entry {
             entry
         } else if let Some(away) = &mut self.away {
-            // From its first document here on, all of a group come here.
+            // Once a document of a group is spilled, all its later documents are too.
             return away.push(held.key.clone(), self.keeping.copy(document));
         } else {
             let entry = inner.begin(id)?;
@@ -335,7 +335,7 @@ impl Inner {
         })
     }
 
-    /// Adds a document, in which fields were found, to its group; `bytes`, with what that takes.
+    /// Adds a document to its group, and returns `bytes` adjusted by the group's growth.
     fn feed(
         &self,
         entry: &mut Entry,
@@ -367,13 +367,13 @@ fn too_much() -> DocumentError {
     )
 }
 
-/// Groups that are begun.
+/// The groups in memory.
 struct OpenGroups {
-    /// Where the entry of a key stands.
+    /// Maps a key to its index in `entries`.
     places: KeyTable,
     entries: Vec<Entry>,
     memo: Memo,
-    /// The place of the entry that was found or inserted last.
+    /// The index of the entry that was last found or inserted.
     last: usize,
     /// The key that was looked up last, unless its group was found.
     key: Vec<u8>,
@@ -408,7 +408,7 @@ impl OpenGroups {
         Some(&mut self.entries[place])
     }
 
-    /// Makes the key of this `_id`, without looking for its group.
+    /// Encodes the key of this `_id` without looking it up.
     fn encode(&mut self, id: RawBsonRef<'_>, order: &ValueOrder) {
         self.key.clear();
         order.encode(id, &mut self.key);
@@ -421,7 +421,7 @@ impl OpenGroups {
         self.entries.last_mut().expect("just pushed")
     }
 
-    /// In the order of their keys.
+    /// The groups in key order.
     fn into_ordered(self) -> OrderedGroups {
         let mut entries: Vec<Option<Entry>> = self.entries.into_iter().map(Some).collect();
         let places = self.places;
@@ -435,19 +435,18 @@ impl OpenGroups {
 /// Keys and entries.
 type OrderedGroups = Box<dyn Iterator<Item = (Vec<u8>, Entry)> + Send>;
 
-/// Groups in the order of their keys: those in memory, and those whose documents, some or all, were
-/// put away.
+/// Merges the groups in memory with the fully or partly spilled groups, in key order.
 struct Groups {
     inner: Arc<Inner>,
     held: Peekable<OrderedGroups>,
     away: Option<KeyedStream>,
-    /// The next document that was put away.
+    /// The next spilled document.
     next_away: Option<KeyedDocument>,
-    /// What one group may hold.
+    /// The memory limit of one group.
     bytes_max: usize,
-    /// Given back at the end.
+    /// Released on drop.
     _share: MemoryShare,
-    /// What spilled documents have added to the current group.
+    /// The memory that spilled documents have added to the current group.
     restored: MemoryShare,
 }
 
@@ -518,7 +517,7 @@ impl Iterator for Groups {
     }
 }
 
-/// A rough measure, on the high side.
+/// A rough overestimate.
 fn entry_bytes(entry: &Entry) -> usize {
     let accumulators: usize = entry.accumulators.iter().map(|a| a.bytes()).sum();
     size_of::<Entry>() + 64 + accumulators

@@ -105,7 +105,7 @@ pub fn aggregate_of(
     Ok(FindCursor::of_pipeline(rows))
 }
 
-/// Whether this is a pipeline that could run over `namespace`.
+/// Validates `pipeline` for `namespace` without running it.
 pub fn check_pipeline(
     state: &dyn ReadableState,
     namespace: &Namespace,
@@ -123,7 +123,7 @@ pub fn check_pipeline(
     Ok(())
 }
 
-/// A pipeline taken apart.
+/// A pipeline split into its leading find and the remaining stages.
 pub(crate) struct ParsedPipeline {
     pub find: ParsedFind,
     pub count: Option<CountShape>,
@@ -184,7 +184,8 @@ impl ParsedPipeline {
     }
 }
 
-/// The request over the collection behind a view, the view's stages first.
+/// Rewrites a request on a view to read the underlying collection, with the view's stages
+/// prepended.
 pub(crate) fn behind_view(
     state: &dyn ReadableState,
     mut request: AggregateRequest,
@@ -193,7 +194,7 @@ pub(crate) fn behind_view(
         for stage in &request.pipeline {
             pipeline.push(stage.map_err(DocumentError::from)?);
         }
-        // A view compares as it says itself, whatever the collection behind it says.
+        // A view uses its own collation, not that of the underlying collection.
         request.context = in_collation_of(state, &request.namespace, request.context);
         let view = state.catalog().collection(&request.namespace);
         // Another collation would change which documents the view's own stages select.
@@ -209,7 +210,7 @@ pub(crate) fn behind_view(
     Ok(request)
 }
 
-/// The request, its stages able to read other collections.
+/// Gives the request's stages access to other collections.
 pub(crate) fn with_collections(
     state: &dyn ReadableState,
     mut request: AggregateRequest,
@@ -239,7 +240,7 @@ fn has_geo_near(pipeline: &RawArray) -> bool {
     stages.any(|stage| raw::field(stage, "$geoNear").is_some())
 }
 
-/// The document of a count.
+/// The result document of a count.
 fn counted(shape: &CountShape, count: u64) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
     if let Some(id) = &shape.id {
@@ -319,7 +320,7 @@ impl Collections for OtherCollections {
         pipeline: &RawArray,
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
-        // A pipeline that makes its documents reads nothing of this one.
+        // A pipeline that generates its documents never reads this namespace.
         let request = self.request(collection.unwrap_or("$cmd.aggregate"), pipeline, context);
         let input_failure = Arc::clone(&self.input_failure);
         let rows = aggregate(&*self.state, request);
@@ -349,7 +350,7 @@ struct RowLender {
 }
 
 impl RowLender {
-    /// The stand-in for what stopped the rows, which is kept at the side.
+    /// Stores the input error and returns a placeholder to pass through the stages.
     fn failed(&self, error: QueryError) -> DocumentError {
         *self.input_failure.lock() = Some(error);
         DocumentError::bad_value("the input of the pipeline failed")

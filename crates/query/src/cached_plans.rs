@@ -1,4 +1,4 @@
-//! The plan cache and the index filters of a collection, as commands show and change them.
+//! Lists and modifies the plan cache and the index filters of a collection.
 
 use bson::raw::cstr;
 use bson::{Document, RawArrayBuf, RawDocumentBuf, doc, rawdoc};
@@ -11,9 +11,8 @@ use crate::planner::index_filters::{AllowedIndexes, IndexFilters};
 use crate::planner::plan_cache::{CachedPlan, PlanCache};
 use crate::request::{FindRequest, QueryError};
 
-/// What this member remembers of the plans for a collection's queries, in the shape of MongoDB's
-/// `$planCacheStats` as far as it can be told without a clock or a host. `None` if there is no such
-/// collection.
+/// This member's cached plans for a collection, in the format of MongoDB's `$planCacheStats`
+/// without the time and host fields. `None` if the collection does not exist.
 pub fn cached_plans(
     state: &dyn ReadableState,
     namespace: &Namespace,
@@ -26,7 +25,7 @@ pub fn cached_plans(
     rows.collect::<Result<_, _>>().map(Some)
 }
 
-/// Forgets the plans for queries of the shape of `like`, or all.
+/// Removes the cached plans for the query shape of `like`, or all plans.
 pub fn forget_plans(
     state: &dyn ReadableState,
     namespace: &Namespace,

@@ -22,7 +22,7 @@ use crate::row::Row;
 use crate::scan::Scan;
 use crate::scan::step::{ScanCounts, ScanStep};
 
-/// A scan whose filter the time range and the meta value decide.
+/// A scan whose filter depends only on the time range and the meta value.
 pub(crate) struct ColumnPlan {
     scan: SeriesScan,
     demand: ColumnDemand,
@@ -113,7 +113,6 @@ impl ColumnPlan {
 }
 
 impl ColumnRows {
-    /// The next document.
     pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
         loop {
             if let Some(block) = &mut self.block
@@ -154,7 +153,7 @@ impl ColumnRows {
         Some(Followers { count, columns })
     }
 
-    /// How many documents match, and what was examined for that.
+    /// Returns the number of matches and the scan statistics.
     pub fn count(mut self) -> Result<(u64, ScanCounts), QueryError> {
         while self.next_row()?.is_some() {
             self.block = None;
@@ -182,7 +181,7 @@ impl ColumnRows {
         let rows = block.rest.len() as u64;
         self.scan.pass_offered_columns();
         self.scan.counts.documents += rows;
-        // One row answers for all.
+        // The filter has the same result for all of these rows.
         if rows > 0
             && self.filter.try_matches(&block.document(
                 block.rest.start,

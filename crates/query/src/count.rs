@@ -55,8 +55,8 @@ impl CountRequest {
     }
 }
 
-/// How many rows the find would give, looking at documents only where the plan has to, and what was
-/// looked at.
+/// Counts the rows of the find, fetching documents only if the plan requires it. Also returns the
+/// scan statistics.
 pub(crate) fn count_matches(
     planned: PlannedFind,
     state: &dyn ReadableState,

@@ -1,4 +1,4 @@
-//! The rows of a read, pulled one by one.
+//! The pull-based cursor over the rows of a read.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::scan::row_transform::RowTransform;
 use crate::scan::sorting;
 use crate::scan::step::ScanCounts;
 
-/// Gives the rows of one read. Keeps the state that it reads from readable while it lives. After
-/// an error it gives nothing more.
+/// Iterates over the rows of one read, and pins its state until it is dropped. An error ends the
+/// iteration.
 pub struct FindCursor {
     rows: Option<Rows>,
 }
@@ -116,7 +116,7 @@ pub(crate) struct FindRows {
     scan: Scan,
     order: Order,
     skip: u64,
-    /// Rows still to give.
+    /// Rows left until the limit.
     remaining: Option<u64>,
     shaping: RowTransform,
     /// The fields that a sort has to keep; `None` for all.
@@ -128,7 +128,7 @@ pub(crate) struct FindRows {
 
 enum Order {
     AsScanned,
-    /// To be sorted when the first row is asked for.
+    /// Sorted when the first row is requested.
     Unsorted(SortSpec, QueryResources),
     Sorted(SortedDocuments),
 }
@@ -155,7 +155,8 @@ impl FindRows {
         }
     }
 
-    /// Lets workers filter, and also project or discard what the sort would, within `resources`.
+    /// Lets workers filter, and also project or discard rows beyond a sort's limit, within
+    /// `resources`.
     pub fn with_workers(mut self, resources: Option<QueryResources>) -> FindRows {
         let Some(resources) = resources else {
             return self;
@@ -175,8 +176,8 @@ impl FindRows {
         self
     }
 
-    /// Replaces what workers make of the documents of a find without a projection, unless they have
-    /// to be sorted.
+    /// Replaces the workers' preparation of documents, for a find without a projection. Has no
+    /// effect if the rows must be sorted.
     pub fn prepare_with(&mut self, preparation: impl FnOnce() -> Preparation) {
         if let (Order::AsScanned, Some(resources)) = (&self.order, &self.resources) {
             self.scan.allow_workers(preparation, resources);
@@ -188,18 +189,18 @@ impl FindRows {
         self.skip == 0 && self.remaining.is_none()
     }
 
-    /// The same for a reader that looks only at the fields `needed`.
+    /// Declares that the consumer reads only the fields in `needed`.
     pub fn needing(mut self, needed: Option<TopLevelFields>) -> FindRows {
         self.needed = needed;
         self
     }
 
-    /// What has been looked at so far.
+    /// The scan statistics so far.
     pub fn counts(&self) -> ScanCounts {
         self.scan.counts
     }
 
-    /// Whether the sort did not fit in memory.
+    /// Whether a sort spilled to disk.
     pub fn has_used_disk(&self) -> bool {
         self.used_disk || self.scan.has_used_disk()
     }
@@ -221,7 +222,6 @@ impl FindRows {
         }
     }
 
-    /// The next row.
     pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
         if self.remaining == Some(0) {
             return Ok(None);

@@ -1,6 +1,5 @@
-//! `distinct`: from the documents, or from an index that begins with the path, looking at one entry
-//! for each value. Where the entry leaves in doubt what the value is (a key does not tell numbers
-//! of different types apart) its document is read.
+//! `distinct`: reads the documents, or one entry per value of an index that begins with the path.
+//! If a key is ambiguous (keys do not distinguish numeric types), its document is fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -26,8 +25,9 @@ use crate::row::Row;
 use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;
 
-/// The different values at a path, in their order. Members of an array count one by
-/// one; a missing field is no value, unless a hinted index has it as null. Refused when the values outgrow one document.
+/// The distinct values at a path, sorted. Array elements count individually; a missing field yields
+/// no value, unless a hinted index stores it as null. Fails if the values exceed the document size
+/// limit.
 pub fn distinct(
     state: &dyn ReadableState,
     request: DistinctRequest,
@@ -61,7 +61,7 @@ pub fn distinct_of(
     Ok(values.in_order())
 }
 
-/// The values, and what was looked at for them; `scan` if one that skips is possible.
+/// Returns the values and the scan statistics. `scan` is set if a distinct scan is possible.
 pub(crate) fn distinct_values(
     state: &dyn ReadableState,
     planned: PlannedFind,
@@ -118,7 +118,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
     planned.find.hint.is_some() && index.kind.is_ordered() && !index.sparse && is_covered
 }
 
-/// A scan of an index that looks at one entry for each value.
+/// An index scan that examines one entry per value.
 pub(crate) struct DistinctScan(pub(crate) IndexScan);
 
 impl DistinctScan {
@@ -161,7 +161,7 @@ fn position_of(index: &IndexEntry, path: &Path) -> Option<usize> {
     index.fields.iter().position(|(field, _)| field == path)
 }
 
-/// Entries of one value that are passed over one by one before the scan seeks behind all of them.
+/// Duplicate entries that the scan steps over before it seeks past their value.
 const PASSED_OVER_MAX: u32 = 16;
 
 struct SkippingScan<'a> {
@@ -194,7 +194,7 @@ impl SkippingScan<'_> {
         Ok(())
     }
 
-    /// Reads on from a key; where to seek to when the entries of one value are many.
+    /// Scans from a key. Returns the key to seek to if one value has many entries.
     fn run_from(
         &mut self,
         scan: &IndexScan,
@@ -216,7 +216,7 @@ impl SkippingScan<'_> {
                 return Err(QueryError::Interrupted(reason));
             }
             let fields = key.get(keyspace::PREFIX_BYTES..).unwrap_or_default();
-            // Of a long value, only the document has the end.
+            // A long key is stored truncated, so only the document has the full value.
             let stored = &fields[..fields.len().min(KEY_BYTES_MAX)];
             let mut before = scan.index.fields[..position].iter();
             let start = before.try_fold(0, |start, (_, direction)| {
@@ -260,7 +260,7 @@ impl SkippingScan<'_> {
     }
 }
 
-/// The value that an encoded field of an index stands for, if it tells.
+/// Decodes an index field, if its encoding determines the value exactly.
 fn whole_value(
     index: &IndexEntry,
     path: &Path,
@@ -285,13 +285,13 @@ impl DistinctRequest {
     }
 }
 
-/// The different values found.
+/// The distinct values found so far.
 pub(crate) struct Values {
-    /// Where they stand in `found`, by their encoding: numerically equal values are the same.
+    /// Positions in `found` by key encoding, under which numerically equal values are identical.
     positions: BTreeMap<Vec<u8>, usize>,
     /// The encoding of the last value, kept for its buffer.
     key: Vec<u8>,
-    /// In the order in which they were first met.
+    /// In order of first occurrence.
     found: RawArrayBuf,
     collation: Option<Collation>,
     missing_is_null: bool,
@@ -308,7 +308,7 @@ impl Values {
         }
     }
 
-    /// The values as they sort.
+    /// The values in sort order.
     fn in_order(self) -> RawArrayBuf {
         let found: Vec<RawBsonRef<'_>> = self.found.into_iter().map_while(Result::ok).collect();
         let positions = self.positions.into_values();
@@ -326,7 +326,6 @@ impl Values {
         }
     }
 
-    /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.positions.len()
     }

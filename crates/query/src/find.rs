@@ -32,7 +32,7 @@ use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
 /// An index scan with a lower limit is not worth preparing for workers.
 const SERIAL_ROWS_MAX: u64 = 1_000;
 
-/// A find whose parts are understood.
+/// A parsed find request.
 pub(crate) struct ParsedFind {
     pub namespace: Namespace,
     pub filter: Filter,
@@ -41,7 +41,7 @@ pub(crate) struct ParsedFind {
     pub skip: u64,
     pub limit: Option<u64>,
     pub projection: Option<Projection>,
-    /// As it was given; empty if none was.
+    /// The projection as requested; empty if there is none.
     pub projection_document: RawDocumentBuf,
     pub hint: Option<Hint>,
     pub min: Option<RawDocumentBuf>,
@@ -51,8 +51,7 @@ pub(crate) struct ParsedFind {
     pub is_in_batches: bool,
     pub is_of_write: bool,
     pub collation: Option<Collation>,
-    /// The top-level fields that are asked for, where no projection says it; `None` if that may be
-    /// anything.
+    /// The top-level fields that are needed if there is no projection; `None` for all.
     pub needed: Option<BTreeSet<String>>,
     /// Set if the reader needs only the ends of each group of rows.
     pub group_ends: Option<GroupEnds>,
@@ -109,7 +108,7 @@ impl ParsedFind {
         })
     }
 
-    /// The top-level fields that rows are made of; `None` if that may be anything.
+    /// The top-level fields needed to build rows; `None` for all.
     fn needed_fields(&self) -> Option<BTreeSet<String>> {
         if self.shape.return_key || self.shape.show_record_id {
             return None;
@@ -123,13 +122,13 @@ impl ParsedFind {
         }
     }
 
-    /// The same find, of whose rows only these top-level fields are read.
+    /// Declares that only these top-level fields of the rows are read.
     pub fn needing(mut self, fields: impl IntoIterator<Item = String>) -> ParsedFind {
         self.needed = Some(fields.into_iter().collect());
         self
     }
 
-    /// The same find, of whose rows only the different values at `path` matter.
+    /// Declares that only the distinct values at `path` are needed.
     pub fn for_distinct(self, path: &Path) -> ParsedFind {
         let group_ends = Some(GroupEnds {
             keys: vec![path.as_str().to_owned()],
@@ -139,7 +138,6 @@ impl ParsedFind {
         ParsedFind { group_ends, ..self }.needing(path.components().next().map(str::to_owned))
     }
 
-    /// What it is without its values.
     pub fn shape(&self) -> QueryShape<'_> {
         QueryShape {
             filter: &self.filter_document,
@@ -153,7 +151,7 @@ impl ParsedFind {
         self.plan_with(state, true)
     }
 
-    /// The plan that is found without asking what was found before.
+    /// Plans without using the plan cache.
     pub fn plan_afresh(self, state: &dyn ReadableState) -> Result<PlannedFind, QueryError> {
         self.plan_with(state, false)
     }
@@ -263,12 +261,12 @@ impl PlannedFind {
         .naming_measurements(names_measurements)
     }
 
-    /// All of the find: matches sorted, skipped, limited and projected.
+    /// The complete find: matches sorted, skipped, limited and projected.
     pub fn rows(mut self, state: &dyn ReadableState) -> FindRows {
         let sort = self.find.sort.clone().filter(|_| self.plan.must_sort);
         let (skip, limit) = (self.find.skip, self.find.limit);
         let selects_entries = self.selects_entries();
-        // Rows that have nothing else need not be projected.
+        // Covered rows with only the requested fields need no projection.
         let is_all = |covering: &Covering| covering.is_all();
         let projected = self.plan.covering.as_ref().is_some_and(is_all);
         let projection = self.find.projection.take().filter(|_| !projected);
@@ -311,8 +309,7 @@ impl PlannedFind {
     }
 }
 
-/// The context of a request on a collection, whose own collation holds where the request names
-/// none.
+/// Applies the collection's default collation unless the request specifies one.
 pub(crate) fn in_collation_of(
     state: &dyn ReadableState,
     namespace: &Namespace,
@@ -325,7 +322,7 @@ pub(crate) fn in_collation_of(
     context.with_collation(collection.and_then(|found| found.collation.clone()))
 }
 
-/// The context of a request on a collection, whose text index is the one that is searched.
+/// Adds the rules of the collection's text index to the context.
 pub(crate) fn in_text_of(
     state: &dyn ReadableState,
     namespace: &Namespace,

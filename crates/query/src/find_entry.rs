@@ -7,8 +7,8 @@ use crate::cursor::FindCursor;
 use crate::find::parse_find;
 use crate::request::{FindRequest, QueryError};
 
-/// Starts a find. A missing collection is an empty one. Errors of the request come at once, errors
-/// of the data with the rows.
+/// Starts a find. A missing collection reads as empty. An invalid request fails immediately; errors
+/// that depend on the data are returned by the cursor.
 pub fn find(state: &dyn ReadableState, request: FindRequest) -> Result<FindCursor, QueryError> {
     if state.catalog().is_view(&request.namespace) {
         request.check_on_view()?;

@@ -203,7 +203,7 @@ pub(crate) struct GroupRows {
     counts: ScanCounts,
 }
 
-/// An entry, and its row if that matches.
+/// The result of examining one index entry.
 enum Visit {
     Match(Row),
     Mismatch,
@@ -211,7 +211,7 @@ enum Visit {
 }
 
 impl GroupRows {
-    /// What has been examined so far.
+    /// The scan statistics so far.
     pub fn counts(&self) -> ScanCounts {
         let mut counts = self.counts;
         if let Some(more) = self.all_rows.as_ref().map(FindRows::counts) {
@@ -266,7 +266,7 @@ impl GroupRows {
         Ok(None)
     }
 
-    /// Moves past the rest of a run, and says how.
+    /// Skips the rest of a run, by stepping or by seeking.
     fn skip_run(&mut self, prefix: &[u8], planned: &PlannedFind) -> Result<Skipped, QueryError> {
         if self.direct_seeks > 0 {
             self.direct_seeks -= 1;
@@ -388,7 +388,7 @@ fn is_null(field: &[u8], direction: Direction) -> bool {
     field.starts_with(&null)
 }
 
-/// How the rest of a run was passed.
+/// How the rest of a run was skipped.
 enum Skipped {
     /// Entry by entry; this was the last one.
     Stepped(Option<(Slice, Slice)>),

@@ -1,5 +1,5 @@
-//! How a time limit or a kill reaches running work, and how the work says how it goes, without this
-//! crate knowing a clock or a client.
+//! Delivers time limits and kills to a running operation and reports its progress, so that this
+//! crate depends on neither clocks nor clients.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -13,25 +13,24 @@ use crate::workers::Workers;
 pub enum InterruptReason {
     /// The operation's `maxTimeMS` has passed.
     TimeLimit,
-    /// The operation or its cursor was killed, or its client went away.
+    /// The operation or its cursor was killed, or its client disconnected.
     Killed,
 }
 
-/// Whoever runs an operation. Everything here is called from the thread that works on it, one call
-/// at a time, and often: it has to be cheap. Its [`Workers`] may also call [`Owner::reason`].
+/// The caller that runs an operation. The methods are called frequently and one at a time from the
+/// operation's thread, so they must be cheap. Its [`Workers`] may also call [`Owner::reason`].
 pub trait Owner: Send + Sync {
-    /// Must it stop? Asked every few documents.
+    /// The reason to stop, if any. Polled every few documents.
     fn reason(&self) -> Option<InterruptReason>;
 
-    /// A plan was chosen. Said once for each search: a pipeline that reads other collections makes
-    /// many, and its own is the first.
+    /// Reports the chosen plan, once per search. A pipeline that reads other collections reports
+    /// many plans, its own first.
     fn planned(&self, _plan: &dyn Fn() -> PlanSummary) {}
 
-    /// What the operation's rows come from, said when the first are about to be read; `None` when
-    /// all were.
+    /// Reports the source of the rows before the first is read, and `None` after the last.
     fn reads_from(&self, _source: Option<ReadSource>) {}
 
-    /// So many more index entries and documents were looked at.
+    /// Reports additional index entries and documents examined.
     fn examined(&self, _keys: u64, _documents: u64) {}
 
     /// The operation has opened a scan, which the owner may suspend between two rows. A pipeline
@@ -52,15 +51,15 @@ pub trait Suspend: Send + Sync {
     fn suspend(&self) -> usize;
 }
 
-/// What an operation knows of its owner. The default has none: nothing stops it.
+/// An operation's handle to its owner. The default has no owner and is never interrupted.
 #[derive(Clone, Default)]
 pub struct Interrupt {
     owner: Option<Arc<dyn Owner>>,
-    /// Reads another collection for a stage of the operation.
+    /// Set if a pipeline stage is reading another collection.
     is_for_stage: bool,
 }
 
-/// An owner that only has a reason to stop.
+/// An owner that only checks for interruption.
 struct Check<F>(F);
 
 impl<F: Fn() -> Option<InterruptReason> + Send + Sync> Owner for Check<F> {
@@ -69,7 +68,7 @@ impl<F: Fn() -> Option<InterruptReason> + Send + Sync> Owner for Check<F> {
     }
 }
 
-/// An owner whose operation is one of several searches, which are counted together.
+/// An owner that adds the work of several searches to a shared counter.
 struct CountingOwner {
     owner: Interrupt,
     examined: Arc<AtomicU64>,
@@ -95,7 +94,7 @@ impl Owner for CountingOwner {
 }
 
 impl Interrupt {
-    /// Adds the index entries and documents that are looked at to `examined` besides.
+    /// Also adds the number of examined index entries and documents to `examined`.
     pub(crate) fn counted_in(self, examined: Arc<AtomicU64>) -> Self {
         let owner = self;
         Interrupt::of(Arc::new(CountingOwner { owner, examined }))
@@ -106,13 +105,13 @@ impl Interrupt {
         Interrupt::default()
     }
 
-    /// Stops the work as soon as `check` gives a reason. The closure may consult state that changes
-    /// between batches, such as the deadline of the current getMore.
+    /// Stops the work as soon as `check` returns a reason. The closure may consult state that
+    /// changes between batches, such as the deadline of the current getMore.
     pub fn new(check: impl Fn() -> Option<InterruptReason> + Send + Sync + 'static) -> Self {
         Interrupt::of(Arc::new(Check(check)))
     }
 
-    /// Stops the work when its owner says so, and tells the owner how it goes.
+    /// Polls `owner` for interruption and reports progress to it.
     pub fn of(owner: Arc<impl Owner + 'static>) -> Self {
         Interrupt {
             owner: Some(owner),
@@ -120,7 +119,7 @@ impl Interrupt {
         }
     }
 
-    /// The same for what a stage reads of other collections.
+    /// The handle for a stage's reads of other collections.
     pub(crate) fn for_stage(&self) -> Self {
         Interrupt {
             owner: self.owner.clone(),
@@ -151,7 +150,7 @@ impl Interrupt {
         }
     }
 
-    /// A stage may open many scans and leave them unfinished, so those have none.
+    /// A stage may open many scans and leave them unfinished, so its scans get no workers.
     pub(crate) fn workers(&self) -> Option<Arc<dyn Workers>> {
         self.owner
             .as_ref()

@@ -1,27 +1,25 @@
-//! What one member reads and plans for itself: find, count, distinct, aggregate and explain, and
-//! how writes become commands that name their documents ([`mod@write`]).
+//! Local planning and execution of find, count, distinct, aggregate and explain, and the planning
+//! of writes into commands that identify their documents ([`mod@write`]).
 //!
-//! Everything reads through a [`ReadableState`], and sees exactly that state; nothing here knows
-//! who keeps it. Rows come out of pull iterators: only long collection scans read ahead, on idle
-//! cores ([`Workers`]), and otherwise only sorting and grouping stages hold more than one row. A
-//! missing collection reads as an empty one.
+//! All reads go through a [`ReadableState`] and see exactly that state, regardless of its origin.
+//! Rows come from pull iterators: only long collection scans read ahead, on idle cores
+//! ([`Workers`]), and otherwise only sorting and grouping stages hold more than one row. A missing
+//! collection reads as an empty one.
 //!
-//! - `planner` chooses how the documents of a find are reached: by `_id`, by indexes, or by all of
-//!   the collection.
-//! - `scan` runs what was chosen, one key or document at a time.
-//! - [`explain()`] shows both in MongoDB's shape.
+//! - `planner` chooses the access path of a find: `_id` lookup, index scans or collection scan.
+//! - `scan` executes the plan, one key or document at a time.
+//! - [`explain()`] reports both in MongoDB's format.
 //!
 //! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
 //! document. Where they are exact, the index keys alone decide what matches, and are also used to
 //! count, to skip and to make rows (`planner::covering`). An entry of a text index also proves that
 //! its document has the term.
 //!
-//! What a member learns from its queries (plans that were good, how often an index was used) it
-//! keeps with the entries of the catalog ([`state_machine::catalog::Attachment`]), in memory,
-//! bounded, and apart from the replicated state.
+//! The plan cache and index usage statistics are attached to catalog entries
+//! ([`state_machine::catalog::Attachment`]). They are in memory, bounded and not replicated.
 //!
-//! No clock in here: time limits and kills come in as an [`Interrupt`] that is asked before every
-//! step. Through it the owner of a read also hears of the plan and of what was looked at.
+//! This crate reads no clock: time limits and kills arrive through an [`Interrupt`] that is polled
+//! before every step. It also reports the plan and the scan statistics to the owner of the read.
 #![forbid(unsafe_code)]
 
 mod aggregate;

@@ -79,7 +79,6 @@ impl PipelineInput {
         }
     }
 
-    /// The next document.
     pub fn next_input(&mut self) -> Result<Option<Row>, QueryError> {
         match self {
             PipelineInput::Find(rows) => rows.next_input(),

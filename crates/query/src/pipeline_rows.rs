@@ -1,4 +1,4 @@
-//! The rows that a pipeline gives.
+//! The output rows of a pipeline.
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use crate::interrupt::Interrupt;
 use crate::request::QueryError;
 use crate::row::Row;
 
-/// What ended the reading of documents, if it was not the documents.
+/// Holds the error that ended a pipeline's input, which stages cannot propagate themselves.
 pub(crate) type InputFailure = Arc<Mutex<Option<QueryError>>>;
 
-/// The error for a stage; what is no error of documents is kept at the side.
+/// Converts an error for a stage. Anything but a document error is stored in `input_failure` and
+/// replaced by a placeholder.
 pub(crate) fn stand_in(input_failure: &InputFailure, error: QueryError) -> DocumentError {
     match error {
         QueryError::Command(state_machine::CommandError::Document(error)) => error,
@@ -24,8 +25,8 @@ pub(crate) fn stand_in(input_failure: &InputFailure, error: QueryError) -> Docum
     }
 }
 
-/// The rows of a pipeline. Stages know only errors of documents; what stopped their input is kept
-/// at the side and given instead of the stand-in that went through the stages.
+/// The rows of a pipeline. Stages propagate only document errors, so an input error is stored
+/// separately and returned in place of the placeholder that passed through the stages.
 pub(crate) struct PipelineRows {
     stream: DocumentStream,
     input_failure: InputFailure,

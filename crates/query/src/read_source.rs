@@ -1,6 +1,5 @@
-//! What a read that goes on in batches stands on: its collection, and the indexes it scans. The
-//! state under it would stay readable, but MongoDB's cursors end when one of them goes, and
-//! applications rely on being told.
+//! The collection and indexes that a cursor reads. Its snapshot would stay readable after they are
+//! dropped, but MongoDB kills such cursors, and applications rely on the error.
 
 use std::sync::Arc;
 
@@ -14,7 +13,7 @@ pub struct ReadSource {
 }
 
 impl ReadSource {
-    /// A collection and those of its indexes that are scanned, each of which may come up again.
+    /// `scanned` may contain duplicates.
     pub(crate) fn new<'i>(
         collection: &Arc<CollectionEntry>,
         scanned: impl Iterator<Item = &'i Arc<IndexEntry>>,
@@ -40,7 +39,7 @@ impl ReadSource {
         self.indexes.iter().any(is_gone)
     }
 
-    /// What of it is gone by now, in MongoDB's words.
+    /// MongoDB's error message if the collection was dropped or renamed, or an index was dropped.
     pub fn loss(&self, now: &Catalog) -> Option<String> {
         let (name, uuid) = (&self.collection.namespace, self.collection.uuid);
         let uuid = bson::Uuid::from_bytes(uuid);

@@ -1,6 +1,6 @@
-//! Which finds MongoDB 8.0 answers on its "express" path, past all planning: `explain` shows them
-//! by that name, with less about the index. Here they take the same way as all others; what is
-//! chosen is the same.
+//! Identifies the finds that MongoDB 8.0 runs on its "express" path, which bypasses planning.
+//! `explain` reports them under that name, with fewer index details. Here they go through the
+//! normal planner, which chooses the same index.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use state_machine::catalog::{IndexEntry, describe};
 use crate::find::{ParsedFind, PlannedFind};
 use crate::planner::plan::{Access, IndexScan};
 
-/// The one stage of such a find; `None` if it is none.
+/// The single stage of an express find; `None` for other finds.
 pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
     let (key, name) = match index(planned)? {
         ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
@@ -22,13 +22,13 @@ pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
     )
 }
 
-/// What such a find looks into.
+/// The index that an express find uses.
 pub(crate) enum ExpressIndex<'a> {
     Id,
     Other(&'a Arc<IndexEntry>),
 }
 
-/// The index of such a find; `None` if it is none.
+/// The index of an express find; `None` for other finds.
 pub(crate) fn index(planned: &PlannedFind) -> Option<ExpressIndex<'_>> {
     let find = &planned.find;
     let is_one_condition = find.filter.conjunct_count() == 1;
@@ -54,8 +54,8 @@ pub(crate) fn index(planned: &PlannedFind) -> Option<ExpressIndex<'_>> {
     }
 }
 
-/// Whether one value of the index's first field is asked for, and one document at most has it or is
-/// wanted.
+/// Whether the filter is an equality on the index's first field, and uniqueness or the limit allows
+/// at most one result.
 fn is_equality(find: &ParsedFind, scan: &IndexScan) -> bool {
     let index = &scan.index;
     let is_found_once = index.unique && index.fields.len() == 1;

@@ -1,5 +1,5 @@
-//! `explain`, in the shape of MongoDB's `queryPlanner`, `executionStats` and `allPlansExecution`.
-//! The caller adds what only it knows: the command, the server, and how long it took.
+//! `explain`, in the format of MongoDB's `queryPlanner`, `executionStats` and `allPlansExecution`.
+//! The caller adds the command, the server information and the execution time.
 
 pub(crate) mod express;
 mod shortcut;
@@ -27,7 +27,7 @@ use stages::{ParentStage, count, index_stage, rejected_plans, to_document, winni
 use trial::{try_all, try_winner};
 use write::explain_write;
 
-/// The plan of a read, and, when asked for, what running it touches.
+/// The plan of a read and, if requested, its execution statistics.
 pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Document, QueryError> {
     let verbosity = request.verbosity;
     match over_views(state, request.explained)? {
@@ -60,7 +60,7 @@ pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Doc
     }
 }
 
-/// `writing` is a last stage that writes the results: it is shown, and does nothing.
+/// `writing` is a final `$out` or `$merge` stage, which is shown but not run.
 fn explain_aggregate(
     state: &dyn ReadableState,
     aggregate: AggregateRequest,
@@ -141,7 +141,7 @@ fn explain_planned(
     let counts_entries = above == ParentStage::Count && planned.plan.covers_filter;
     let express = express::stage(&planned).filter(|_| above == ParentStage::Nothing);
     if express.is_some() {
-        // Nothing else is looked at on that path.
+        // The express path considers no other plans.
         planned.plan.rejected.clear();
     }
     let winning_plan = match express {
@@ -190,8 +190,7 @@ fn explain_distinct(
                 let trial = || try_winner(state, &planned, &winning_plan, ParentStage::Nothing);
                 Some(try_all(state, &planned, ParentStage::Nothing, trial)?)
             }
-            // One entry for each value is no plan for the find: there is nothing to compare it
-            // with.
+            // A distinct scan returns fewer rows than the find's plans, so they are not comparable.
             (Verbosity::AllPlansExecution, Some(_)) => Some(Vec::new()),
             _ => None,
         };
@@ -238,7 +237,7 @@ fn execute_count(
     })
 }
 
-/// What was chosen, and what would have done, too.
+/// The `queryPlanner` section: the winning plan and the rejected plans.
 fn query_planner(
     planned: &PlannedFind,
     winning_plan: &Document,
@@ -251,7 +250,7 @@ fn query_planner(
         "indexFilterSet": allowed.is_some(),
         "parsedQuery": to_document(&planned.find.filter_document)?,
     };
-    // Without a collection, or for one `_id`, nothing is ever chosen.
+    // There is no plan selection for a missing collection or an `_id` lookup.
     if planned.collection.is_some() && !matches!(planned.plan.access, Access::Id(_)) {
         let shape = planned.find.shape().encode();
         let shape_hash = query_shape::hash(&shape);
@@ -265,7 +264,7 @@ fn query_planner(
     Ok(doc! { "explainVersion": "1", "queryPlanner": planner })
 }
 
-/// What running a plan came to.
+/// The statistics of one execution of a plan.
 struct ExecutionStats {
     pub returned: u64,
     pub counted: Option<u64>,
@@ -289,7 +288,7 @@ impl ExecutionStats {
         statistics
     }
 
-    /// What stands above the stages.
+    /// The top-level fields of `executionStats`.
     pub fn totals(&self, returned: u64) -> Document {
         doc! {
             "executionSuccess": true,
@@ -299,7 +298,7 @@ impl ExecutionStats {
         }
     }
 
-    /// Writes into each stage what is known of its part in the work.
+    /// Adds the available execution statistics to each stage.
     pub fn fill(&self, stage: &mut Document) {
         let (keys, documents) = (self.counts.keys, self.counts.documents);
         let name = stage.get_str("stage").unwrap_or_default().to_owned();

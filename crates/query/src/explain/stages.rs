@@ -16,11 +16,11 @@ use crate::planner::plan::{Access, IndexScan, UnionScan};
 use crate::request::{QueryError, ScanDirection};
 use state_machine::catalog::path_prefixes;
 
-/// What stands above the find in the tree of stages.
+/// The parent of the find in the stage tree.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum ParentStage {
     Nothing,
-    /// Counts; needs no documents where the plan covers the filter.
+    /// A count, which fetches no documents if the plan covers the filter.
     Count,
 }
 
@@ -33,7 +33,7 @@ impl ParentStage {
     }
 }
 
-/// An int where it fits, as MongoDB has it.
+/// An int32 if the number fits, as in MongoDB.
 pub(super) fn count(number: u64) -> Bson {
     match i32::try_from(number) {
         Ok(number) => Bson::Int32(number),
@@ -41,7 +41,7 @@ pub(super) fn count(number: u64) -> Bson {
     }
 }
 
-/// The plans that would have done, too.
+/// The stage trees of the rejected plans.
 pub(super) fn rejected_plans(
     planned: &PlannedFind,
     above: ParentStage,
@@ -56,7 +56,7 @@ pub(super) fn rejected_plans(
     trees.collect()
 }
 
-/// The tree of stages of a find; without its documents when only entries are counted.
+/// The stage tree of a find; it has no fetch stage if only index entries are counted.
 pub(super) fn winning_plan(
     planned: &PlannedFind,
     counts_entries: bool,
@@ -101,8 +101,8 @@ fn sort_pattern(find: &ParsedFind) -> Document {
         .collect()
 }
 
-/// Sorting, skipping, projecting and limiting, as far as `find` asks for it; `covered` says that
-/// rows are made of entries.
+/// Adds the sort, skip, projection and limit stages that `find` requires. `covered` is set if rows
+/// are built from index entries.
 fn stages_above(find: &ParsedFind, must_sort: bool, covered: bool, stage: Document) -> Document {
     let selected = sorted_and_skipped(find, must_sort, stage);
     projected_and_limited(find, must_sort, covered, selected)
@@ -226,7 +226,7 @@ fn access_stage(
     })
 }
 
-/// The stage of MongoDB that tests the documents of a search.
+/// MongoDB's `TEXT_MATCH` stage, which tests the documents of a text search.
 fn text_stage(scan: &IndexScan, search: &TextSearch, fetch: Document) -> Document {
     let query = search.query();
     let terms = |terms: &BTreeSet<String>| terms.iter().cloned().collect::<Vec<String>>();
@@ -257,7 +257,7 @@ fn union_stage(find: &ParsedFind, scan: &UnionScan) -> Result<Document, QueryErr
     Ok(stage)
 }
 
-/// One key of the index on `_id`.
+/// A point lookup in the `_id` index.
 fn id_stage(id: &RawBson) -> Document {
     let bounds = describe_bounds(Some(&[Interval::point(id.clone())]), false);
     doc! {
@@ -279,7 +279,7 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
     let index = &scan.index;
     let mut bounds = Document::new();
     for (position, (path, field_direction)) in index.fields.iter().enumerate() {
-        // What the ranges do not take into account is not a bound of the scan.
+        // Omit intervals that neither the key ranges nor the key check enforce.
         let intervals = scan
             .bounds
             .get(position)
@@ -314,7 +314,7 @@ pub(super) fn index_stage(scan: &IndexScan, name: &str) -> Result<Document, Quer
     Ok(stage)
 }
 
-/// Intervals as text, in the order in which the scan meets them.
+/// Formats intervals in scan order.
 fn describe_bounds(intervals: Option<&[Interval]>, backward: bool) -> Vec<String> {
     let Some(intervals) = intervals else {
         return vec![
@@ -344,8 +344,8 @@ fn describe_bounds(intervals: Option<&[Interval]>, backward: bool) -> Vec<String
     }
 }
 
-/// The bracket and the value of one end of an interval; `brackets` for an end that is included and
-/// one that is not.
+/// The bracket and the value of one interval endpoint. `included` and `excluded` are the brackets
+/// to choose from.
 fn describe_end(
     bound: &Bound<RawBson>,
     unbounded: &str,

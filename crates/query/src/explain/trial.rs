@@ -1,5 +1,5 @@
-//! Tries plans for `explain` with `allPlansExecution`: each for a bounded number of works, as far
-//! as its first rows. What comes of it is shown only; how plans are chosen is the planner's.
+//! Trial runs for `explain` with `allPlansExecution`: each plan runs until its first rows, for a
+//! bounded number of works. The results are only reported and do not affect plan selection.
 
 use bson::{Bson, Document, doc};
 use state_machine::ReadableState;
@@ -13,24 +13,23 @@ use crate::request::QueryError;
 use crate::scan::Scan;
 use crate::scan::step::{ScanCounts, ScanStep};
 
-/// Keys and documents one plan may look at.
+/// Maximum keys and documents that one plan examines.
 const WORKS_MAX: u64 = 10_000;
-/// Rows after which a plan has shown what it can do.
+/// A trial ends after this many rows.
 const RESULTS_MAX: u64 = 101;
 
-/// What trying a plan came to.
+/// The result of a trial run.
 #[derive(Debug, Clone, Copy, Default)]
 struct Trial {
     counts: ScanCounts,
     returned: u64,
     works: u64,
-    /// Whether it had no more rows.
+    /// Whether the plan reached EOF.
     ended: bool,
 }
 
 impl Trial {
-    /// Runs the find over `access`. Rows that would have to be sorted come only when all were
-    /// found.
+    /// Runs the find over `access`. A blocking sort returns rows only after the scan has finished.
     fn run(
         state: &dyn ReadableState,
         planned: &PlannedFind,
@@ -56,7 +55,7 @@ impl Trial {
         let mut trial = Trial::default();
         while trial.works < WORKS_MAX {
             if !must_sort && given(scan.counts.matched) == wanted {
-                // A limit ends the rows, the end of the trial does not.
+                // Reaching the limit is EOF; reaching the end of the trial is not.
                 trial.ended = find.limit == Some(wanted);
                 break;
             }
@@ -78,7 +77,7 @@ impl Trial {
         Ok(trial)
     }
 
-    /// The same under a stage that counts: it gives no rows.
+    /// Adjusts the result for a parent count stage, which returns no rows.
     fn below(self, above: ParentStage) -> Trial {
         match above {
             ParentStage::Count => Trial {
@@ -89,7 +88,7 @@ impl Trial {
         }
     }
 
-    /// Counts over the winning access, which covers the filter: no documents are looked at.
+    /// Counts over the winning access, which covers the filter, so no documents are fetched.
     fn count(state: &dyn ReadableState, planned: &PlannedFind) -> Result<Trial, QueryError> {
         let find = &planned.find;
         let mut scan = Scan::new(
@@ -111,7 +110,7 @@ impl Trial {
     }
 }
 
-/// What each plan does when it is tried, the winner first; nothing where there was no choice.
+/// The trial results of all plans, the winner first; empty if there was only one plan.
 pub(crate) fn try_all(
     state: &dyn ReadableState,
     planned: &PlannedFind,

@@ -1,6 +1,5 @@
-//! `explain` of updates and deletes: the find that chooses their documents, and what would become
-//! of them. Nothing is written. As in MongoDB, every document that matches counts as one that would
-//! be modified.
+//! `explain` of updates and deletes: the find that selects the documents, and the effect that the
+//! write would have. Nothing is written. As in MongoDB, every match counts as modified.
 
 use bson::{Document, RawDocumentBuf, doc};
 use state_machine::ReadableState;
@@ -13,37 +12,37 @@ use crate::request::{FindRequest, QueryError, Verbosity};
 /// An update or a delete of one statement.
 #[derive(Debug, Clone)]
 pub struct ExplainedWrite {
-    /// The find of its documents; limited to one where it changes one.
+    /// Selects the documents; limited to one for a single-document write.
     pub find: FindRequest,
-    /// What it does with them.
+    /// The operation on the matches.
     pub effect: WriteEffect,
-    /// Set for `findAndModify`, which gives its document back.
+    /// Set for `findAndModify`, which returns its document.
     pub returned_document: Option<ReturnedDocument>,
 }
 
-/// What a write does with the documents it finds.
+/// The operation that a write applies to its matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteEffect {
-    /// Changes them; `upsert` inserts one where there is none.
+    /// Updates them.
     Update {
-        /// Whether one is inserted.
+        /// Whether a document is inserted if none matches.
         upsert: bool,
     },
     /// Removes them.
     Delete,
 }
 
-/// How `findAndModify` gives its document back.
+/// How `findAndModify` returns its document.
 #[derive(Debug, Clone, Default)]
 pub struct ReturnedDocument {
-    /// As it is after the change.
+    /// Whether the post-image is returned.
     pub is_new: bool,
-    /// Which of its fields; empty for all.
+    /// The fields to return; empty for all.
     pub projection: RawDocumentBuf,
 }
 
 impl ExplainedWrite {
-    /// The stage of the write over that of the find.
+    /// The write stage, with the find as its input.
     fn stage(&self, found: Document, matched: Option<u64>) -> Document {
         let upsert = self.effect == (WriteEffect::Update { upsert: true });
         let mut stage = match self.effect {
@@ -67,7 +66,7 @@ impl ExplainedWrite {
         stage
     }
 
-    /// The documents that the command gives back.
+    /// The number of documents that the command returns.
     fn returned(&self, matched: u64) -> u64 {
         match (&self.returned_document, self.effect) {
             (None, _) => 0,
@@ -78,7 +77,7 @@ impl ExplainedWrite {
         }
     }
 
-    /// The projection of what is given back, over the write.
+    /// Wraps the write stage in the projection of the returned document.
     fn projected(&self, stage: Document, matched: Option<u64>) -> Result<Document, QueryError> {
         let projection = self
             .returned_document
@@ -124,7 +123,7 @@ pub(crate) fn explain_write(
     Ok(explained)
 }
 
-/// A write that changes one document stops by itself.
+/// A single-document write needs no `LIMIT` stage.
 fn without_limit(mut stage: Document) -> Document {
     let is_limit = matches!(stage.get_str("stage"), Ok("LIMIT"));
     match stage.get_document_mut("inputStage") {

@@ -21,7 +21,7 @@ use crate::planner::bounds::end_of;
 use crate::request::QueryError;
 use crate::usage::IndexUsage;
 
-/// Values, and matches, of one probe at most.
+/// Maximum values, and maximum matches, per probe.
 const MATCHES_MAX: usize = 512;
 
 /// See the module documentation.
@@ -53,7 +53,7 @@ impl IndexProbe {
 
     /// The encoding of `value` as the first field of an entry.
     fn encoded(&self, value: RawBsonRef<'_>) -> Option<Vec<u8>> {
-        // These match other entries than their own, or documents that have none.
+        // These values also match entries with other keys, or documents without an entry.
         if let RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Array(_) = value {
             return None;
         }

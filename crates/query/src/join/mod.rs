@@ -82,7 +82,7 @@ impl Foreign {
         Ok(Some(Row::stored(document)?.into_document()))
     }
 
-    /// The documents that `read` makes of `matches`, as they are pulled.
+    /// Streams the documents for `matches`, calling `read` lazily.
     fn stream<T: Send + 'static>(
         &self,
         matches: Vec<T>,

@@ -1,5 +1,5 @@
-//! What a plan that is about to run leaves behind: the use of its indexes is counted, and the
-//! operation's owner is told. A plan that is only explained leaves nothing.
+//! Records that a plan is about to run: counts the use of its indexes and notifies the operation's
+//! owner. A plan that is only explained is not recorded.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,7 @@ use crate::read_source::ReadSource;
 use crate::usage::{self, IndexUsage};
 
 impl PlannedFind {
-    /// The same plan, after its use was counted and its owner told. Called once for each search,
-    /// when it starts.
+    /// Counts the plan's use and notifies the owner. Called once at the start of each search.
     pub fn announced(self) -> Self {
         self.announce(&|| match express::index(&self) {
             Some(ExpressIndex::Id) => PlanSummary::ExpressId,
@@ -25,7 +24,7 @@ impl PlannedFind {
         self
     }
 
-    /// The same for a plan whose rows are read through for their values.
+    /// Announces a plan whose rows are scanned for `distinct`.
     pub fn announced_for_values(self) -> Self {
         self.announce(&|| self.summary());
         self
@@ -37,7 +36,7 @@ impl PlannedFind {
         self.find.interrupt.reads_from(self.source());
     }
 
-    /// The same for a plan whose rows are counted.
+    /// Announces a plan whose rows are counted.
     pub fn announced_for_count(self) -> Self {
         self.count_use();
         let summary = || match &self.plan.access {
@@ -50,8 +49,7 @@ impl PlannedFind {
         self
     }
 
-    /// The same for a plan that is run over `scan` instead of its own access, one entry for each
-    /// value.
+    /// Announces a plan whose access is replaced by the distinct scan `scan`.
     pub fn announced_for_distinct(self, scan: &IndexScan) -> Self {
         IndexUsage::of(&scan.index).count();
         let summary = || PlanSummary::DistinctIndex(Arc::clone(&scan.index));
@@ -95,7 +93,7 @@ impl PlannedFind {
         }
     }
 
-    /// What it reads from; `None` where there is nothing to read.
+    /// The collection and indexes that the plan reads; `None` if the collection does not exist.
     fn source(&self) -> Option<ReadSource> {
         let scans = match &self.plan.access {
             Access::Nothing | Access::Id(_) | Access::Collection(_) | Access::Series(_) => &[],
@@ -130,7 +128,7 @@ impl PlannedFind {
     }
 }
 
-/// The indexes of a union: many branches may be over one.
+/// The distinct indexes of a union; several branches may scan the same one.
 fn each_once(branches: &[IndexScan]) -> Vec<&Arc<IndexEntry>> {
     let mut indexes: Vec<&Arc<IndexEntry>> = Vec::new();
     for branch in branches {

@@ -1,8 +1,8 @@
-//! From intervals of values to ranges of keys.
+//! Converts value intervals to key ranges.
 //!
-//! Intervals come from the filter, ascending and disjoint, in the total order of BSON values. Keys
-//! order exactly as the values they encode, and no encoded value is a prefix of another, so
-//! everything that starts with the key of a value belongs to that value.
+//! Intervals come from the filter, ascending and disjoint, in the total order of BSON values. The
+//! key encoding preserves that order and is prefix-free, so every key that starts with the encoding
+//! of a value belongs to that value.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -13,16 +13,16 @@ use document::order;
 use query_language::filter::Interval;
 use state_machine::keyspace::{self, prefix_end};
 
-/// Key combinations an index scan may seek to for its leading fields, beyond what one `$in` asks
-/// for by itself.
+/// Maximum combinations of leading field values that an index scan seeks to. A single `$in` may
+/// exceed it.
 const POINT_COMBINATIONS_MAX: usize = 1_000;
 
-/// Keys to look at, in ascending order and disjoint within a list.
+/// A range of keys to scan. The ranges of a list are ascending and disjoint.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyRange {
     /// The one entry with exactly this key.
     Point(Vec<u8>),
-    /// All entries from the first key up to, not including, the second; `None` has no end.
+    /// All entries from the first key (inclusive) to the second (exclusive; `None` is unbounded).
     Span(Vec<u8>, Option<Vec<u8>>),
 }
 
@@ -73,8 +73,8 @@ pub(crate) fn is_single_point(intervals: &[Interval]) -> bool {
     matches!(intervals, [interval] if point(interval).is_some())
 }
 
-/// Whether some values are below, and some above, all that the intervals hold: worth seeking for.
-/// `{$ne: 1}` is not.
+/// Whether the intervals exclude the lowest or the highest values, which makes a seek worthwhile.
+/// `{$ne: 1}` does not.
 pub(crate) fn is_selective(intervals: &[Interval]) -> bool {
     let lowest = intervals.first().is_none_or(|first| match &first.lower {
         Bound::Unbounded | Bound::Included(RawBson::MinKey) => false,
@@ -87,7 +87,7 @@ pub(crate) fn is_selective(intervals: &[Interval]) -> bool {
     lowest || highest
 }
 
-/// What two lists of intervals have in common.
+/// The intersection of two lists of intervals.
 pub(crate) fn intersect(left: &[Interval], right: &[Interval]) -> Vec<Interval> {
     let (mut lefts, mut rights) = (left.iter().peekable(), right.iter().peekable());
     let mut common = Vec::new();
@@ -155,8 +155,8 @@ fn compare_uppers(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
     }
 }
 
-/// The key ranges of a scan, and how many leading fields they take into account: points field by
-/// field, then the intervals of one more field. `unique` says that a key of all fields has no
+/// The key ranges of a scan, and the number of leading fields that they constrain: a prefix of
+/// point fields, then the intervals of one more field. `unique` means that a complete key has no
 /// suffix.
 pub(crate) fn key_ranges(
     prefix: &[u8],

@@ -1,7 +1,6 @@
-//! The planner's memory: the index that was best for a query of some shape is looked at first when
-//! the next comes, and the others not at all while it does about as well as it did. Only what the
-//! probe found is remembered, so a hit costs the few keys that tell whether it still holds;
-//! `explain` neither asks nor adds.
+//! Index selection through the plan cache. The index cached for a query shape is probed first, and
+//! the others are skipped while it performs about as well as before. Only probe results are cached,
+//! so validating a hit costs a few keys. `explain` neither reads nor updates the cache.
 
 use bson::RawDocumentBuf;
 use bson::raw::cstr;
@@ -16,10 +15,10 @@ use super::query_shape::{self, QueryShape};
 use super::requirements::Requirements;
 use crate::request::QueryError;
 
-/// A remembered plan is given up when it comes to so many times the keys that it had.
+/// A cached plan is evicted when its key count grows by more than this factor.
 const GROWTH_MAX: u64 = 10;
 
-/// Moves the best of the candidates to the front; whether it is known to have few keys.
+/// Moves the best candidate to the front. Returns whether it is known to have few keys.
 pub(crate) fn prefer_best(
     state: &dyn ReadableState,
     collection: &CollectionEntry,

@@ -1,4 +1,4 @@
-//! One index and what it can do for a conjunction of conditions.
+//! Evaluates one index against a conjunction of conditions.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
@@ -22,10 +22,10 @@ use super::requirements::Requirements;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
 
-/// Scans that one `$in` is taken apart into at most, so that their orders can be merged.
+/// Maximum scans into which `$in` lists are exploded for a merge sort.
 const EXPLODED_SCANS_MAX: usize = 200;
 
-/// One index and what it can do.
+/// A possible scan of one index, with the properties by which it is ranked.
 #[derive(Clone)]
 pub(crate) struct Candidate {
     pub scan: IndexScan,
@@ -37,12 +37,12 @@ pub(crate) struct Candidate {
     pub unique_key: bool,
     /// Whether the field after the points has a range worth seeking.
     pub has_range: bool,
-    /// Whether documents that cannot match are left out by the index itself.
+    /// Whether the index itself excludes documents that cannot match.
     leaves_out: bool,
     pub gives_order: bool,
     /// One scan for each combination of values, whose orders have to be merged.
     exploded: Option<Vec<IndexScan>>,
-    /// Whether no other document can match than those its entries lead to.
+    /// Whether the scan finds every matching document.
     sound: bool,
     /// Whether its entries lead to matches only.
     pub covers_filter: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Candidate {
     pub is_widened: bool,
     /// Whether another candidate is known to be at least as good.
     pub is_dominated: bool,
-    /// How its entries alone give the rows, if they do.
+    /// Set if the rows can be built from index entries alone.
     pub covering: Option<Covering>,
 }
 
@@ -147,7 +147,7 @@ impl Candidate {
                 || scan.gives_order
                 || scan.check.is_none() && !scan.ranges.iter().any(KeyRange::has_long_end)
         };
-        // What is the same in all entries does not make the search any shorter.
+        // A field that is constant in all entries does not narrow the search.
         let searched = |fields| fields - index_kind::given_fields(index, fields);
         Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
@@ -169,12 +169,12 @@ impl Candidate {
         }
     }
 
-    /// Whether it may be used, and is of some use.
+    /// Whether the scan is both correct and useful.
     pub fn is_eligible(&self) -> bool {
         self.sound && (self.is_bounded() || self.gives_order || self.leaves_out)
     }
 
-    /// Whether it looks at a part of the index only.
+    /// Whether it scans only part of the index.
     pub fn is_bounded(&self) -> bool {
         self.point_fields > 0 || self.has_range
     }
@@ -207,8 +207,8 @@ impl Candidate {
         rank(self).cmp(&rank(other))
     }
 
-    /// Lets its entries give the rows, where they have all that is `needed`, and what rows that are
-    /// not in order yet have to be sorted by.
+    /// Makes this a covered scan if the index has all `needed` fields, and the sort fields too if
+    /// the rows still have to be sorted.
     pub fn covering(
         mut self,
         layout: Layout,
@@ -252,7 +252,7 @@ impl Candidate {
     }
 }
 
-/// False only where [`Candidate::is_eligible`] is sure to be: told without making the candidate.
+/// A cheap precheck: false only if [`Candidate::is_eligible`] would be false.
 pub(crate) fn may_be_eligible(
     index: &IndexEntry,
     conjunction: &Conjunction<'_>,
@@ -280,7 +280,7 @@ pub(crate) fn is_sound(index: &IndexEntry, conjunction: &Conjunction<'_>) -> boo
     !index.sparse || fields.any(|(path, _)| conjunction.needs(path.as_str()))
 }
 
-/// The scan of all of an index.
+/// A full index scan.
 pub(crate) fn whole(collection: &CollectionEntry, index: &Arc<IndexEntry>) -> IndexScan {
     let bounds = index.fields.iter().map(|_| bounds::everything()).collect();
     index_scan(collection, index, bounds)
@@ -302,7 +302,7 @@ pub(crate) fn index_scan(
     } else {
         keyspace::index_prefix(index.id)
     };
-    // Keys of a unique text index go on behind their terms.
+    // Keys of a unique text index have a suffix after the term.
     let is_whole = index.unique && index.kind.is_ordered();
     let (ranges, seeking_fields) = bounds::key_ranges(&prefix, &fields, is_whole);
     IndexScan {

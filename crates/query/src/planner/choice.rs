@@ -1,12 +1,12 @@
 //! Chooses among the plans that could serve a filter, with as little work as the choice needs.
 //!
-//! 1. Indexes are ranked by what they are sure to save: the whole key of a unique index, then more
-//!    leading fields fixed to points, then a range, then an order that makes sorting unnecessary
-//!    (which goes before a range when the number of rows is limited). The first wins at once if it
-//!    reads only the keys of its rows. An index that another one dominates drops out.
-//! 2. Where several indexes narrow the search, a few keys of each are counted, and one that is sure
-//!    to be short wins: see `probe`, and `cached_choice` for when not all are.
-//! 3. The remaining indexes, unions and exclusions go to the `contest`.
+//! 1. Indexes are ranked by their guaranteed savings: the whole key of a unique index, then more
+//!    leading fields fixed to points, then a range, then an order that avoids a sort (which ranks
+//!    above a range if there is a limit). The first wins immediately if it reads only the keys of
+//!    its rows. Dominated indexes are discarded.
+//! 2. If several indexes narrow the search, a few keys of each are counted, and one that is known
+//!    to be short wins: see `probe`, and `cached_choice` for when the plan cache avoids this.
+//! 3. The remaining indexes, unions and exclusions compete in the `contest`.
 
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
@@ -18,7 +18,7 @@ use super::requirements::Requirements;
 use super::{bounds, cached_choice, collection_scan, contest, intersection, probe, union};
 use crate::request::{QueryError, ScanDirection};
 
-/// Indexes that take part in a contest, from the best on; as many exclusions.
+/// Maximum indexes in a contest, taken in rank order. The same limit applies to exclusions.
 pub(super) const CONTENDERS_MAX: usize = 8;
 /// A union with more branches may read the same keys so often that it loses to one wider scan.
 const DOMINATING_BRANCHES_MAX: usize = 8;
@@ -99,7 +99,7 @@ pub(super) fn best_plan(
     Ok(first_of(candidates, wanted))
 }
 
-/// Marks each candidate that a better ranked one makes pointless to try.
+/// Marks each candidate that is dominated by a higher-ranked one.
 pub(super) fn mark_dominated(candidates: &mut [Candidate]) {
     for position in 1..candidates.len() {
         let (better, rest) = candidates.split_at_mut(position);
@@ -143,7 +143,7 @@ fn union_dominates(plan: &Plan, other: &Candidate) -> bool {
         && union.branches.iter().all(|it| dominates(it, &other.scan))
 }
 
-/// The plan of the first of at least one candidate.
+/// The plan of the first candidate. `candidates` must not be empty.
 fn first_of(mut candidates: Vec<Candidate>, wanted: &Requirements<'_>) -> Plan {
     let plan = candidates.remove(0).into_plan(wanted);
     Plan {
@@ -152,7 +152,7 @@ fn first_of(mut candidates: Vec<Candidate>, wanted: &Requirements<'_>) -> Plan {
     }
 }
 
-/// What would have done, too.
+/// The rejected plans, each with whether it needs a sort.
 fn rejected(candidates: Vec<Candidate>, wanted: &Requirements<'_>) -> Vec<(Access, bool)> {
     let others = candidates.into_iter().map(|other| {
         let sorts = wanted.wants_order() && !other.gives_order;

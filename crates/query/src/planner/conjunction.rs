@@ -1,4 +1,4 @@
-//! Conditions that all have to hold, as a filter or one branch of a disjunction has them.
+//! The conjunction of conditions in a filter or in one branch of a disjunction.
 
 use std::ops::Bound;
 
@@ -13,7 +13,8 @@ use state_machine::catalog::{IndexEntry, IndexKind, PartialFilter};
 /// Conditions that all have to hold.
 pub(crate) struct Conjunction<'a> {
     pub bounds: Vec<PathBounds<'a>>,
-    /// How many of the first `bounds` come from the branch of a disjunction, and not from beside it.
+    /// How many leading `bounds` come from the disjunction's branch and not from the enclosing
+    /// filter.
     pub own_count: usize,
     /// Paths at which a match has some value.
     pub present: Vec<Presence<'a>>,
@@ -61,13 +62,13 @@ impl<'a> Conjunction<'a> {
         }
     }
 
-    /// Whether one condition cannot hold.
+    /// Whether any condition is unsatisfiable.
     pub fn is_void(&self) -> bool {
         self.bounds.iter().any(|bounds| bounds.intervals.is_empty())
     }
 
-    /// Whether an index knows where these bounds lie: strings stand in it by its own collation,
-    /// and some bounds hold only without arrays.
+    /// Whether these bounds are valid for `index`: it stores strings under its own collation, and
+    /// some bounds hold only without arrays.
     pub fn suits(&self, bounds: &PathBounds<'_>, index: &IndexEntry) -> bool {
         let is_scalar = matches!(index.kind, IndexKind::Ordered | IndexKind::Hashed { .. });
         if matches!(bounds.on_arrays, OnArrays::Invalid)

@@ -1,10 +1,10 @@
-//! Finds the cheapest of several plans by trying them in turns, without statistics.
+//! Finds the cheapest of several plans by interleaved trial runs, without statistics.
 //!
-//! The plan with the least cost so far always goes on, so the first to finish is the cheapest, and
-//! no other has been tried much beyond that cost. Most plans are tried on their keys alone, and the
-//! documents that they would read are only added to their cost. That keeps the contest at a fraction
-//! of the query. Only a plan that ends at a limit and has to test its documents reads them, until it
-//! has found enough matches to extrapolate.
+//! The plan with the lowest cost so far always runs next, so the first to finish is the cheapest,
+//! and no other has run much beyond that cost. Most trials read only keys, and add the cost of the
+//! documents that they would fetch. That keeps the contest at a fraction of the query's cost. Only
+//! a plan that ends at a limit and has to filter its documents fetches them, until it has enough
+//! matches to extrapolate.
 
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ pub(super) fn winner(
             return Ok(position);
         }
         match trial.take_turn() {
-            // Another plan may never meet the document that an expression fails on.
+            // Another plan may never read the document that an expression fails on.
             Err(QueryError::Command(_)) => trial.cost = u64::MAX,
             outcome => outcome?,
         }
@@ -73,7 +73,7 @@ struct Trial {
     /// The matches after which the plan ends, if it needs no sort.
     rows_max: Option<u64>,
     reads_documents: bool,
-    /// Of an entry that passes the bounds.
+    /// The cost of fetching the document of an entry within the bounds.
     document_cost: u64,
     collection_documents: u64,
     /// The part of `cost` that does not grow with the rows.
@@ -95,7 +95,7 @@ impl Trial {
         let is_counted = wanted.needed.as_ref().is_some_and(BTreeSet::is_empty);
         let fetch_cost = match plan.covering.is_some() || plan.covers_filter && is_counted {
             true => 0,
-            // Such a plan skips on its keys.
+            // A plan that covers the filter skips rows without fetching them.
             false => rows_max
                 .filter(|rows| plan.covers_filter && *rows > 0)
                 .map_or(FETCH_COST, |rows| {

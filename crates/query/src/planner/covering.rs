@@ -1,9 +1,9 @@
-//! Rows made of the entries of an index alone, where that is all a find needs.
+//! Covered queries: builds rows from index entries alone.
 //!
-//! An entry tells exactly what stands in a document only for some values (`key_encoding::exact`),
-//! and never whether a field is null or missing. So this is decided entry by entry: where one value
-//! is in doubt the document is read, and the row made of it has the same fields in the same order.
-//! The order is that of the index, as MongoDB gives it; in a clustered collection `_id` is first.
+//! An entry decodes exactly only for some values (`key_encoding::exact`), and never distinguishes
+//! null from a missing field. So the decision is made per entry: if a value is ambiguous, the
+//! document is fetched and yields a row with the same fields in the same order. As in MongoDB, that
+//! is the order of the index; in a clustered collection `_id` is first.
 
 use std::collections::BTreeSet;
 
@@ -14,21 +14,21 @@ use query_language::sort::SortSpec;
 use state_machine::catalog::{IndexEntry, Layout};
 use state_machine::keyspace;
 
-/// How rows come out of the entries of one index.
+/// How rows are built from the entries of one index.
 #[derive(Debug, Clone)]
 pub(crate) struct Covering {
-    /// Fields of the index up to the last one that is wanted: the name is there for those that are.
+    /// The index fields up to the last needed one. Only needed fields have a name.
     fields: Vec<(Direction, Option<CString>)>,
-    /// Whether `_id` is wanted from the end of the entry, where a clustered collection has it.
+    /// Whether `_id` is read from the entry's suffix, where a clustered collection stores it.
     id: bool,
     unique: bool,
-    /// Whether rows have fields that only the sort wants.
+    /// Whether rows have fields that only the sort needs.
     has_more: bool,
 }
 
 impl Covering {
-    /// For rows with the fields of `needed` that are then sorted by `sort`; `None` where the index
-    /// does not have them all, whole and for each document once.
+    /// Covers the fields of `needed` and `sort`. `None` unless the index stores the full value of
+    /// each, once per document.
     pub fn new(
         layout: Layout,
         index: &IndexEntry,
@@ -76,12 +76,12 @@ impl Covering {
         })
     }
 
-    /// Whether rows have no fields but those that were needed.
+    /// Whether rows have only the needed fields.
     pub fn is_all(&self) -> bool {
         !self.has_more
     }
 
-    /// The row of an entry; `None` where the entry leaves a value in doubt.
+    /// The row for an entry; `None` if a value cannot be decoded exactly.
     pub fn of_entry(&self, key: &[u8], value: &[u8]) -> Option<RawDocumentBuf> {
         let parts = keyspace::index_entry_parts(self.unique, key, value)?;
         if keyspace::is_long(parts.fields) || (self.id && keyspace::is_long(parts.id)) {
@@ -106,7 +106,7 @@ impl Covering {
         Some(row)
     }
 
-    /// The same row, of the document.
+    /// Builds the same row from the document.
     pub fn of_document(&self, document: &RawDocument) -> RawDocumentBuf {
         let mut row = RawDocumentBuf::new();
         if self.id

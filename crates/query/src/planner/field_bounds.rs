@@ -22,10 +22,10 @@ const COMBINED_MAX: usize = 64;
 /// Scans of one index for different conjuncts.
 const CHOICES_MAX: usize = 8;
 
-/// What a scan requires of each entry.
+/// The conditions that a scan applies to each entry.
 #[derive(Clone)]
 pub(super) struct FieldBounds {
-    /// For every field of the index; everything where the filter says nothing usable.
+    /// For each index field; unbounded if the filter has no usable condition on it.
     pub intervals: Vec<Vec<Interval>>,
     /// Regular expressions, each with the position of the field that it is tested on.
     pub patterns: Vec<(usize, KeyPattern)>,
@@ -39,8 +39,8 @@ impl FieldBounds {
         FieldBounds::including(index, conjunction, &mut Vec::new())
     }
 
-    /// Bounds that use conjuncts which [`FieldBounds::new`] has to leave out. Only counting keys can
-    /// tell which are narrower.
+    /// Bounds that use conjuncts which [`FieldBounds::new`] has to omit. Only counting keys can
+    /// determine which are narrower.
     pub fn alternatives(index: &IndexEntry, conjunction: &Conjunction<'_>) -> Vec<FieldBounds> {
         if !index.multikey || conjunction.bounds.len() < 2 {
             return Vec::new();
@@ -139,7 +139,7 @@ fn combine<'c, 'a>(
     fits
 }
 
-/// By halves, because each `$ne` adds an interval that all later steps would copy.
+/// Divides and conquers, because each `$ne` adds an interval that a linear fold would keep copying.
 fn intersection(conjuncts: &[&PathBounds<'_>]) -> Vec<Interval> {
     match conjuncts {
         [] => bounds::everything(),

@@ -51,7 +51,7 @@ pub(super) fn narrow(
     has_region
 }
 
-/// Where a location field of `index` has the documents within the distances of `near`.
+/// The intervals of a location field of `index` that cover the distance range of `near`.
 pub(super) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Interval> {
     // The margin exceeds the rounding of the scale.
     let radius = near.distances().end() / near.scale() * (1.0 + 1e-12);
@@ -61,7 +61,7 @@ pub(super) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Int
     intervals(index, &cells)
 }
 
-/// Whether the index can measure as `near` does.
+/// Whether the index measures distances in the same space as `near`.
 pub(super) fn serves(geo: &GeoIndex, near: &Near) -> bool {
     match geo.space() {
         Space::Sphere => near.center().is_on_sphere(),

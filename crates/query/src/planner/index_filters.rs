@@ -35,7 +35,7 @@ pub(crate) struct IndexFilters {
 
 struct IndexFilter {
     allowed: AllowedIndexes,
-    /// What `planCacheListFilters` shows.
+    /// The output of `planCacheListFilters`.
     description: RawDocumentBuf,
 }
 

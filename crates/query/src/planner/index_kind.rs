@@ -1,5 +1,5 @@
-//! What the kind of an index means for scanning it: in which forms it can be scanned, where the
-//! values of a query lie in one that holds something else, and which of its fields tell the values.
+//! Planning rules for each index kind: the forms in which it can be scanned, how value bounds map
+//! to its keys, and which of its fields store derived values.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::bounds;
 use super::conjunction::Conjunction;
 use crate::request::QueryError;
 
-/// Paths for which one wildcard index is looked at; conditions on further ones are tested on the
+/// Maximum paths considered per wildcard index. Conditions on further paths are tested on the
 /// documents.
 const WILDCARD_PATHS_MAX: usize = 64;
 
@@ -40,7 +40,7 @@ pub(crate) fn forms(
 ) -> Vec<Arc<IndexEntry>> {
     match index.kind {
         IndexKind::Wildcard(_) => {}
-        // Only for a search: see `text_search`.
+        // Used only for `$text`: see `text_search`.
         IndexKind::Text(_) => return Vec::new(),
         _ => return vec![Arc::clone(index)],
     }
@@ -82,7 +82,7 @@ fn wildcard_path(index: &IndexEntry) -> Option<&str> {
     }
 }
 
-/// MongoDB's answer where a hint leaves no plan.
+/// MongoDB's error for a hint that allows no plan.
 pub(crate) fn no_plan() -> QueryError {
     DocumentError::new(
         ErrorKind::NoQueryExecutionPlans,
@@ -92,7 +92,7 @@ pub(crate) fn no_plan() -> QueryError {
     .into()
 }
 
-/// Whether these bounds can be looked for in `index`, or in the one that it is a view of.
+/// Whether these bounds can be used on `index`, or on the index that it is a view of.
 pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
         IndexKind::WildcardPath {
@@ -112,7 +112,7 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     }
 }
 
-/// The path that stands in this field of every entry.
+/// The path stored in this field of every entry.
 pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
     match &index.kind {
         IndexKind::WildcardPath { path, position, .. } if *position == field => Some(path),
@@ -137,9 +137,9 @@ pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
     !is_regular && index.may_hold_arrays(index.fields[field].0.as_str())
 }
 
-/// Whether its entries can mislead. A wildcard index has the same entry for `{"a.b": 1}` as for
-/// `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not prove a match, and a
-/// document without arrays can have several for one path.
+/// Whether different paths can have the same entry. A wildcard index has the same entry for
+/// `{"a.b": 1}` as for `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not
+/// prove a match, and a document without arrays can have several for one path.
 pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     matches!(
         index.kind,
@@ -147,7 +147,7 @@ pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     )
 }
 
-/// Turns intervals of values into intervals of what the index holds.
+/// Converts value intervals to intervals of the values that the index stores.
 pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     match &index.kind {
         IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) | IndexKind::Geo(_) => {}
@@ -167,7 +167,7 @@ pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
     }
 }
 
-/// Where the hashes of the values lie, if they are single values; anywhere otherwise.
+/// The hashes of the values if all intervals are points; otherwise unbounded.
 fn hashes(intervals: &[Interval]) -> Vec<Interval> {
     let hashed = intervals
         .iter()
@@ -181,22 +181,22 @@ fn hashes(intervals: &[Interval]) -> Vec<Interval> {
     hashed.into_iter().map(point).collect()
 }
 
-/// Whether the terms of a text stand in this field.
+/// Whether this field stores text terms.
 pub(crate) fn is_terms(index: &IndexEntry, position: usize) -> bool {
     matches!(&index.kind, IndexKind::Text(text) if text.terms_at() == position)
 }
 
-/// Whether a field's hashes stand in for its values.
+/// Whether this field stores hashes.
 pub(crate) fn is_hashed(index: &IndexEntry, position: usize) -> bool {
     index.kind == IndexKind::Hashed { field: position }
 }
 
-/// Whether a field holds hashes or cells, which tell neither its values nor their order.
+/// Whether this field stores hashes or cells, which preserve neither values nor their order.
 pub(crate) fn is_derived(index: &IndexEntry, position: usize) -> bool {
     is_hashed(index, position) || is_cells(index, position)
 }
 
-/// Whether the cells of locations stand in this field.
+/// Whether this field stores geospatial cells.
 pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
     matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
 }
@@ -219,7 +219,7 @@ fn is_of_one_class(interval: &Interval) -> bool {
     let ends_within = match &interval.upper {
         Bound::Unbounded => false,
         Bound::Included(upper) => type_class(upper.as_raw_bson_ref()) == class,
-        // The least value of the next class ends a class.
+        // An exclusive upper bound may be the minimum of the next class.
         Bound::Excluded(upper) => {
             let next = type_class(upper.as_raw_bson_ref());
             next == class

@@ -15,8 +15,8 @@ use crate::request::ScanDirection;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct IndexOrder {
     pub direction: ScanDirection,
-    /// This many leading fields have to be fixed to one value each, by a scan for every
-    /// combination; 0 when they are.
+    /// The number of leading fields to explode into one scan per combination of values; 0 if they
+    /// are already fixed.
     pub exploded_fields: usize,
 }
 

@@ -1,8 +1,8 @@
-//! Whether reading two indexes side by side pays (see `scan::intersection`).
+//! Decides whether an index intersection is worthwhile (see `scan::intersection`).
 //!
-//! It does where both conditions hold for many documents and few of them are the same: keys are
-//! read in the place of documents. That is tried out on the first keys; in doubt the better of the
-//! two indexes is used alone.
+//! It is if both conditions match many documents but few in common, because keys are then read
+//! instead of documents. A trial on the first keys decides; if the gain is unclear, the better
+//! index is used alone.
 
 use state_machine::ReadableState;
 
@@ -13,15 +13,15 @@ use crate::request::QueryError;
 use crate::scan::intersection::Intersection;
 use crate::scan::step::ScanStep;
 
-/// Keys that are looked at to find out whether it pays.
+/// Maximum keys that the trial examines.
 const TRIED_KEYS_MAX: u64 = 400;
-/// What reading a document, or seeking, costs beside a key.
+/// The cost of a document fetch or a seek, relative to reading a key.
 const READ_COST: u64 = 4;
-/// How many times cheaper it has to be.
+/// The factor by which the intersection must be cheaper.
 const GAIN_MIN: u64 = 2;
 
-/// The best of the candidates and another one that can be read at its side, if it pays. The best is
-/// known to have many keys.
+/// The intersection of the best candidate with another, if it is worthwhile. The best is known to
+/// have many keys.
 pub(crate) fn worthwhile(
     state: &dyn ReadableState,
     candidates: &[Candidate],
@@ -49,7 +49,7 @@ pub(crate) fn worthwhile(
     Ok(pays(state, &scan)?.then_some(scan))
 }
 
-/// Whether all entries of the scan have one and the same key but for the `_id` at its end.
+/// Whether all entries of the scan have the same key, apart from the `_id` suffix.
 fn is_in_id_order(scan: &IndexScan) -> bool {
     let index = &scan.index;
     !index.unique

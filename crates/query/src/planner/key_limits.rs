@@ -1,4 +1,4 @@
-//! `min` and `max` of a find: from which key of an index to which.
+//! The `min` and `max` options of a find, which bound the keys of an index scan.
 
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
@@ -10,18 +10,18 @@ use super::bounds::{self, KeyRange};
 use super::plan::IndexScan;
 use crate::request::ScanDirection;
 
-/// The keys between which a find is to look; at least one of them.
+/// The key bounds of a find; at least one is set.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeyLimits<'a> {
     /// How the find compares strings.
     pub collation: Option<&'a Collation>,
-    /// Included.
+    /// Inclusive.
     pub min: Option<&'a RawDocument>,
-    /// Excluded.
+    /// Exclusive.
     pub max: Option<&'a RawDocument>,
 }
 
-/// MongoDB's answer to limits without a hint.
+/// MongoDB's error for `min` or `max` without a hint.
 pub(crate) fn without_hint() -> CommandError {
     DocumentError::location(
         51173,
@@ -30,7 +30,7 @@ pub(crate) fn without_hint() -> CommandError {
     .into()
 }
 
-/// MongoDB's answer to limits in the order of the collection.
+/// MongoDB's error for `min` or `max` with a `$natural` hint.
 pub(crate) fn of_no_index() -> CommandError {
     DocumentError::new(
         ErrorKind::NoQueryExecutionPlans,
@@ -41,7 +41,7 @@ pub(crate) fn of_no_index() -> CommandError {
 }
 
 impl KeyLimits<'_> {
-    /// Refuses limits on different fields.
+    /// Rejects a `min` and a `max` with different fields.
     pub fn check_fields(&self) -> Result<(), CommandError> {
         let names = |limit: &RawDocument| -> Vec<String> {
             let fields = limit.iter().flatten();
@@ -71,14 +71,15 @@ impl KeyLimits<'_> {
         } else {
             keyspace::index_prefix(index.id)
         };
-        // An `_id_` without entries is in the order of bytes, whatever the collection's collation.
+        // An `_id_` index without entries is in byte order, regardless of the collection's
+        // collation.
         let collation = match index.is_id() {
             true => &collection.collation,
             false => &index.collation,
         };
         let is_collated_alike = collation.as_ref() == self.collation;
         let key = |limit: &RawDocument| -> Result<Vec<u8>, CommandError> {
-            // Where such values lie depends on how strings are compared.
+            // The position of these values depends on the collation.
             if !is_collated_alike
                 && limit
                     .iter()

@@ -1,4 +1,4 @@
-//! Chooses how the documents of a find are reached.
+//! Chooses the access path of a find.
 //!
 //! The exact `_id`, a hint, `$text` and `$near` each leave one plan. Otherwise `choice` decides
 //! among the ready indexes (`candidate`), unions of index scans for the branches of a disjunction
@@ -69,7 +69,7 @@ pub(crate) fn choose(
     if let Some(limits) = &wanted.limits {
         return plan_between(collection, limits, wanted);
     }
-    // One that a member has in memory has no index at all.
+    // A virtual, in-memory collection has no indexes.
     if let Some(plan) = plan_by_id(wanted)
         && !collection.indexes.is_empty()
         && collection.time_series().is_none()
@@ -133,7 +133,7 @@ fn plan_between(
     })
 }
 
-/// The scans that are of some use, or are exclusions, best first by [`Candidate::compare`].
+/// The eligible scans and the exclusions, best first by [`Candidate::compare`].
 fn candidates(
     collection: &CollectionEntry,
     conjunction: &Conjunction<'_>,
@@ -181,7 +181,7 @@ fn scans_of<'a>(
         })
 }
 
-/// The most frequent find of all, so nothing else is worked out before it.
+/// The fast path for an `_id` lookup, the most frequent find.
 fn plan_by_id(wanted: &Requirements<'_>) -> Option<Plan> {
     if wanted.hint.is_some() {
         return None;
@@ -205,7 +205,7 @@ fn collection_scan(wanted: &Requirements<'_>, direction: ScanDirection) -> Plan 
     }
 }
 
-/// What the order by `_id` is called in a collection that was created as a clustered one.
+/// The name of the `_id` index of a collection that was created with `clusteredIndex`.
 fn clustered_name(collection: &CollectionEntry) -> Option<&str> {
     let index = collection.options.get_document("clusteredIndex").ok()?;
     index.get_str("name").ok()

@@ -43,7 +43,7 @@ pub(super) fn plan(
         .filter(|index| hinted.is_none_or(|hinted| hinted.id == index.id))
         .filter(|index| hinted.is_some() || constrains_first(index, near, &conjunction))
         .filter_map(|index| scan(collection, index, near, &conjunction));
-    // The first of equally good ones.
+    // Ties go to the first.
     let best = scans.min_by_key(|scan| std::cmp::Reverse(rank(scan)));
     let scan = best.ok_or_else(|| {
         DocumentError::new(
@@ -102,7 +102,7 @@ pub(crate) fn stage(index: &IndexEntry) -> &'static str {
     }
 }
 
-/// Rejects what asks for another order or another index.
+/// Rejects options that require another order or another index.
 fn check_request(wanted: &Requirements<'_>) -> Result<(), DocumentError> {
     let message = if let Some(text) = wanted.filter.text() {
         text.search().ok_or_else(no_text_index)?;

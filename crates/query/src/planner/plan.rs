@@ -1,4 +1,4 @@
-//! What a plan is: how documents are reached, and what is left to do with them.
+//! The plan types: an access path and the work that remains after it.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::series_scan::SeriesScan;
 use crate::request::ScanDirection;
 use crate::scan::key_check::KeyCheck;
 
-/// How documents are reached, and what is left to do with them.
+/// An access path and the work that remains after it.
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub access: Access,
@@ -22,21 +22,21 @@ pub(crate) struct Plan {
     pub must_sort: bool,
     /// Whether the access finds matches only, so that counting needs no documents.
     pub covers_filter: bool,
-    /// How rows come out of the entries of the access alone, which then covers the filter.
+    /// Set if rows are built from index entries alone, which implies `covers_filter`.
     pub covering: Option<Covering>,
-    /// What would have done, too: the access, and whether its rows would have to be sorted.
+    /// The rejected plans: each access, and whether it would need a sort.
     pub rejected: Vec<(Access, bool)>,
 }
 
 impl Plan {
-    /// The ids of all indexes that would do.
+    /// The ids of the indexes in the winning and rejected plans.
     pub fn index_ids(&self) -> Vec<u32> {
         let rejected = self.rejected.iter().map(|(access, _)| access);
         let accesses = std::iter::once(&self.access).chain(rejected);
         accesses.flat_map(Access::index_ids).collect()
     }
 
-    /// The plan where nothing can match.
+    /// The plan for a filter that cannot match.
     pub fn nothing() -> Plan {
         Plan {
             access: Access::Nothing,
@@ -48,7 +48,7 @@ impl Plan {
     }
 }
 
-/// How documents are reached.
+/// An access path.
 #[derive(Debug, Clone)]
 pub(crate) enum Access {
     /// Nothing can match.
@@ -68,7 +68,7 @@ pub(crate) enum Access {
 }
 
 impl Access {
-    /// The ids of the indexes it goes through.
+    /// The ids of the indexes that it scans.
     fn index_ids(&self) -> Vec<u32> {
         match self {
             Access::Nothing | Access::Collection(_) | Access::Series(_) => Vec::new(),
@@ -87,16 +87,16 @@ pub(crate) struct IndexScan {
     pub index: Arc<IndexEntry>,
     /// Intervals per field of the index, as far as they are known.
     pub bounds: Vec<Vec<Interval>>,
-    /// The keys they come to, ascending and not shortened.
+    /// The key ranges for `bounds`, ascending and not shortened.
     pub ranges: Vec<KeyRange>,
     /// The ranges come from `min` and `max`, which no filter tests again.
     pub has_key_limits: bool,
     /// The plan relies on the order of the entries.
     pub gives_order: bool,
     pub direction: ScanDirection,
-    /// Fields the ranges take into account.
+    /// The number of leading fields that the ranges constrain.
     pub seeking_fields: usize,
-    /// What the fields behind those have to lie in.
+    /// Checks the bounds of the remaining fields.
     pub check: Option<KeyCheck>,
     /// Set if entries are visited nearest first instead of by `ranges`.
     pub near: Option<Arc<NearScan>>,
@@ -105,13 +105,13 @@ pub(crate) struct IndexScan {
 impl IndexScan {
     /// Whether each range is one value of all fields.
     pub fn has_whole_keys(&self) -> bool {
-        // Keys of a unique text index go on behind their terms.
+        // Keys of a unique text index have a suffix after the term.
         (!self.index.unique || self.index.kind.is_ordered())
             && self.seeking_fields == self.bounds.len()
             && self.bounds.iter().all(|field| bounds::are_points(field))
     }
 
-    /// Whether one document may come up more than once.
+    /// Whether the scan may find a document more than once.
     pub fn may_repeat(&self) -> bool {
         // A document has each key once.
         let is_one_key =
@@ -126,17 +126,17 @@ pub(crate) struct NearScan {
     pub near: Arc<Near>,
     /// The keys up to the location field: one for each combination of the values before it.
     pub prefixes: Vec<Vec<u8>>,
-    /// What the fields behind a prefix have to lie in.
+    /// Checks the bounds of the fields after the prefix.
     pub check: Option<KeyCheck>,
 }
 
-/// Several scans.
+/// The union of several index scans.
 #[derive(Debug, Clone)]
 pub(crate) struct UnionScan {
     pub branches: Vec<IndexScan>,
     /// For each, whether its entries lead to matches only.
     pub are_exact: Vec<bool>,
-    /// Each gives its rows in the wanted order: they are merged by it.
+    /// Whether each branch is in the requested order, so that they are merge-sorted.
     pub merge: bool,
 }
 

@@ -1,10 +1,9 @@
-//! Which index was best for queries of which shape, so that the next of them need not compare all
-//! again. Every member keeps what it saw itself, in memory, for each collection; never part of the
-//! replicated state, and never more than a hint: whoever asks has to have the index among those
-//! that can serve the query.
+//! Caches the best index per query shape, so that later queries need not compare all indexes. Each
+//! member has its own in-memory cache per collection, which is not replicated. An entry is only a
+//! hint: the caller must check that the index is a candidate for the query.
 //!
-//! All versions of a collection's entry share it until one of its indexes changes: then it begins
-//! empty. Bounded in entries and bytes; the one that was not used for longest goes first.
+//! All versions of a collection's catalog entry share the cache until one of its indexes changes,
+//! which resets it. It is bounded in entries and bytes, with LRU eviction.
 
 use std::collections::BTreeMap;
 
@@ -12,33 +11,33 @@ use bson::RawDocumentBuf;
 use parking_lot::Mutex;
 use state_machine::catalog::CollectionEntry;
 
-/// Entries of one collection.
+/// Maximum entries per collection.
 pub const PLAN_CACHE_ENTRIES_MAX: usize = 200;
-/// Bytes of one collection's entries.
+/// Maximum total size of one collection's entries.
 pub const PLAN_CACHE_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of one entry; a longer shape is not remembered.
+/// Maximum size of one entry; a larger one is not cached.
 const ENTRY_BYTES_MAX: usize = 4 * 1024;
-/// What an entry takes besides its key and its document.
+/// The overhead of an entry, excluding its key and its document.
 const ENTRY_BYTES: usize = 128;
 
 const _: () = assert!(ENTRY_BYTES_MAX < PLAN_CACHE_BYTES_MAX);
 
-/// What is remembered of one shape.
+/// The cached plan for one query shape.
 #[derive(Debug, Clone, PartialEq)]
 pub struct CachedPlan {
-    /// The index that was best.
+    /// The winning index.
     pub index_id: u32,
-    /// Its keys that the query came to when it was remembered.
+    /// The number of its keys that the query scanned when the plan was cached.
     pub keys: u64,
-    /// Eight digits that name the shape.
+    /// Eight hex digits that identify the shape.
     pub shape_hash: String,
-    /// Eight digits that name the shape and the indexes that could serve it.
+    /// Eight hex digits that identify the shape and its candidate indexes.
     pub key_hash: String,
-    /// The query that it was remembered for: `query`, `sort`, `projection` and `collation`.
+    /// The query that created the entry: `query`, `sort`, `projection` and `collation`.
     pub created_from: RawDocumentBuf,
 }
 
-/// The remembered plans of one collection.
+/// The cached plans of one collection.
 #[derive(Default)]
 pub struct PlanCache {
     entries: Mutex<Entries>,
@@ -48,7 +47,7 @@ pub struct PlanCache {
 struct Entries {
     by_key: BTreeMap<Vec<u8>, CacheSlot>,
     bytes: usize,
-    /// Goes up with every use.
+    /// The logical clock for LRU eviction.
     uses: u64,
 }
 
@@ -60,12 +59,12 @@ struct CacheSlot {
 }
 
 impl PlanCache {
-    /// That of a collection, since its indexes are what they are.
+    /// The cache for the collection's current set of indexes.
     pub(crate) fn of(collection: &CollectionEntry) -> &PlanCache {
         collection.attached.get()
     }
 
-    /// The best index for this shape and these indexes, and how many of its keys it came to.
+    /// The cached index id and its key count for this cache key.
     pub(crate) fn best(&self, key: &[u8]) -> Option<(u32, u64)> {
         let mut entries = self.entries.lock();
         entries.uses += 1;
@@ -75,7 +74,7 @@ impl PlanCache {
         Some((slot.plan.index_id, slot.plan.keys))
     }
 
-    /// Remembers a plan, in the place of what was there; `shape_bytes` of the key are the shape.
+    /// Inserts or replaces a plan. The first `shape_bytes` of the key are the shape.
     pub(crate) fn remember(&self, key: Vec<u8>, shape_bytes: usize, plan: CachedPlan) {
         let bytes = size(&key, &plan);
         if bytes > ENTRY_BYTES_MAX {
@@ -102,12 +101,12 @@ impl PlanCache {
         entries.by_key.insert(key, slot);
     }
 
-    /// Gives up one entry.
+    /// Removes one entry.
     pub(crate) fn forget(&self, key: &[u8]) {
         self.entries.lock().remove(key);
     }
 
-    /// Gives up the entries of one shape.
+    /// Removes the entries of one shape.
     pub(crate) fn forget_shape(&self, shape: &[u8]) {
         let mut entries = self.entries.lock();
         let of_shape = entries
@@ -120,12 +119,11 @@ impl PlanCache {
         }
     }
 
-    /// Gives up everything.
     pub(crate) fn clear(&self) {
         *self.entries.lock() = Entries::default();
     }
 
-    /// All entries with the bytes each takes, in the order of their keys.
+    /// All entries with their sizes in bytes, in key order.
     pub(crate) fn list(&self) -> Vec<(CachedPlan, usize)> {
         let entries = self.entries.lock();
         let slots = entries.by_key.iter();

@@ -1,5 +1,4 @@
-//! A plan in a few words, as MongoDB's `planSummary`: the stages at the leaves of what `explain`
-//! shows.
+//! MongoDB's `planSummary`: the leaf stages of the `explain` tree.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,36 +8,36 @@ use state_machine::catalog::{IndexEntry, describe};
 
 use super::near_search;
 
-/// How an operation reaches its documents.
+/// The access path of an operation.
 #[derive(Debug, Clone)]
 pub enum PlanSummary {
-    /// Nothing can match.
+    /// The filter cannot match.
     Nothing,
-    /// The document with one `_id`.
+    /// An `_id` lookup.
     Id,
-    /// The same, which is then tested further.
+    /// An `_id` lookup followed by a filter.
     IdAndMore,
-    /// The one with an `_id`, where MongoDB takes its "express" path.
+    /// An `_id` lookup on MongoDB's "express" path.
     ExpressId,
-    /// One value of an index, on that path.
+    /// An index equality lookup on the express path.
     ExpressIndex(Arc<IndexEntry>),
-    /// All documents.
+    /// A collection scan.
     Collection,
-    /// Documents at random.
+    /// A random sample.
     Sample,
     /// Time ranges of some series, in a time series collection.
     Series,
-    /// The collection's counter: no documents at all.
+    /// The collection's document counter; nothing is scanned.
     Counter,
-    /// Entries of an index.
+    /// An index scan.
     Index(Arc<IndexEntry>),
     /// Entries of a geospatial index, nearest first.
     Near(Arc<IndexEntry>),
-    /// Entries of an index, which are counted only.
+    /// An index scan that only counts entries.
     CountIndex(Arc<IndexEntry>),
-    /// Entries of an index, one for each value.
+    /// An index scan that reads one entry per value.
     DistinctIndex(Arc<IndexEntry>),
-    /// Entries of several indexes, each of which is here once.
+    /// Scans of several indexes, each listed once.
     Indexes(Vec<Arc<IndexEntry>>),
 }
 

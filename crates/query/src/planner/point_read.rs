@@ -1,8 +1,8 @@
-//! Whether a find asks for one key of a unique index, or for one `_id`: that takes microseconds,
-//! and whoever runs it need not first hand its other tasks to another thread.
+//! Detects point reads: finds of one `_id` or one key of a unique index. They take microseconds, so
+//! the caller need not move its other tasks to another thread first.
 //!
-//! Said without planning, on the safe side: the planner prefers a key that one document has at most
-//! to all else.
+//! The check is conservative and does not plan. It relies on the planner preferring a unique key to
+//! any other access.
 
 use bson::raw::RawBsonRef;
 use state_machine::ReadableState;
@@ -20,7 +20,7 @@ impl FindRequest {
         if is_restricted || collection.is_view() || collection.time_series().is_some() {
             return false;
         }
-        // A collation may take several strings for one.
+        // A collation may treat different strings as equal.
         let has_collation = self.context.collation().is_some() || collection.collation.is_some();
         if has_collation {
             return false;
@@ -35,7 +35,7 @@ impl FindRequest {
         if names.contains(&"_id") {
             return true;
         }
-        // A filter may exclude the unique index.
+        // An index filter may exclude the unique index.
         if IndexFilters::of(collection).is_any_set() {
             return false;
         }
@@ -53,7 +53,7 @@ impl FindRequest {
     }
 }
 
-/// Whether a field that is to equal this is looked up under one key.
+/// Whether an equality with this value is a lookup of a single key.
 fn is_plain(value: RawBsonRef<'_>) -> bool {
     matches!(
         value,

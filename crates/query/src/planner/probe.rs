@@ -1,5 +1,5 @@
-//! Counts the first keys of several candidates, so that one that is sure to be short goes before
-//! one that only looks better. Costs a bounded number of keys, and reads no documents.
+//! Counts the first keys of several candidates, so that one that is known to be short wins over one
+//! that only ranks higher. Reads a bounded number of keys and no documents.
 
 use state_machine::ReadableState;
 
@@ -8,14 +8,13 @@ use crate::request::QueryError;
 use crate::scan::entries::Entries;
 use crate::scan::step::ScanStep;
 
-/// Keys counted per candidate; longer ones are all the same to the probe.
+/// Maximum keys counted per candidate; the probe cannot distinguish longer scans.
 const PROBED_KEYS_MAX: u64 = 100;
-/// Candidates that are probed, from the best on.
+/// Maximum candidates probed, in rank order.
 const PROBED_CANDIDATES_MAX: usize = 8;
 
-/// Moves the shortest of the candidates that narrow the search to the front, if one of them ends
-/// within the probe, and gives the number of its keys. A better-looking one gives way only to one
-/// of less than half its keys.
+/// Moves the shortest bounded candidate to the front, if any ends within the probe, and returns its
+/// key count. A higher-ranked candidate loses only to one with less than half its keys.
 pub(crate) fn prefer_shortest(
     state: &dyn ReadableState,
     candidates: &mut [Candidate],
@@ -37,7 +36,7 @@ pub(crate) fn prefer_shortest(
     Ok(shortest.map(|(keys, _)| keys))
 }
 
-/// Whether the candidate has at most so many keys, and few enough for the probe.
+/// Whether the candidate has at most `keys_max` keys and ends within the probe.
 pub(crate) fn ends_within(
     state: &dyn ReadableState,
     candidate: &Candidate,
@@ -47,7 +46,7 @@ pub(crate) fn ends_within(
     Ok(count_keys(state, candidate, most)? < most)
 }
 
-/// Whether counting can change anything: the first one is not the only one that narrows the search.
+/// Whether probing can change the choice, which needs a bounded candidate other than the first.
 pub(crate) fn is_a_choice(candidates: &[Candidate]) -> bool {
     candidates.iter().skip(1).any(is_probed)
 }
@@ -56,7 +55,7 @@ fn is_probed(candidate: &Candidate) -> bool {
     candidate.is_bounded() && !candidate.is_dominated
 }
 
-/// The keys of the candidate, at most `most`.
+/// Counts the candidate's keys, up to `most`.
 fn count_keys(
     state: &dyn ReadableState,
     candidate: &Candidate,

@@ -1,9 +1,8 @@
-//! The shape of a query: what is left of it without its values. Queries of one shape can be served
-//! by the same indexes.
+//! Query shapes: a query without its values. Queries of one shape can use the same indexes.
 //!
-//! The order of conditions and an explicit `$and` make no difference, `$comment` is no part. Two
-//! queries that are taken for one shape though they are none, or the other way round, cost time,
-//! never a wrong row: a shape only says which plan to look at first, and names a query for people.
+//! The order of conditions, an explicit `$and` and `$comment` do not affect the shape. Conflating
+//! two shapes or splitting one can cost time but never changes a result: a shape only selects the
+//! plan to try first and identifies a query in diagnostics.
 
 use bson::{RawArray, RawBsonRef, RawDocument};
 use document::Collation;
@@ -11,7 +10,7 @@ use document::key_encoding::Direction;
 use md5::{Digest, Md5};
 use query_language::sort::SortSpec;
 
-/// What a shape is made of.
+/// The parts of a query that determine its shape.
 #[derive(Clone, Copy)]
 pub(crate) struct QueryShape<'a> {
     pub filter: &'a RawDocument,
@@ -42,7 +41,7 @@ impl QueryShape<'_> {
     }
 }
 
-/// The shape together with the indexes that could serve it.
+/// The shape followed by the ids of its candidate indexes.
 pub(crate) fn cache_key(mut shape: Vec<u8>, mut indexes: Vec<u32>) -> Vec<u8> {
     indexes.sort_unstable();
     indexes.dedup();
@@ -52,7 +51,7 @@ pub(crate) fn cache_key(mut shape: Vec<u8>, mut indexes: Vec<u32>) -> Vec<u8> {
     shape
 }
 
-/// A shape or a key in eight digits, as people compare them.
+/// Hashes a shape or a cache key to eight hex digits, for display.
 pub(crate) fn hash(bytes: &[u8]) -> String {
     let digest: [u8; 16] = Md5::digest(bytes).into();
     let [a, b, c, d, ..] = digest;
@@ -70,7 +69,7 @@ fn joined(mut conditions: Vec<String>) -> String {
     format!("({})", conditions.join(";"))
 }
 
-/// Requests nest a bounded number of times: that is checked when they are parsed.
+/// The recursion is bounded: parsing limits the nesting depth of requests.
 fn add_conjuncts(filter: &RawDocument, conditions: &mut Vec<String>) {
     for (name, value) in filter.iter().map_while(Result::ok) {
         match (name.as_str(), value) {
@@ -97,7 +96,7 @@ fn add_conditions(path: &str, value: RawBsonRef<'_>, conditions: &mut Vec<String
         RawBsonRef::Document(operators) if has_operators(operators) => {
             for (name, operand) in operators.iter().map_while(Result::ok) {
                 match (name.as_str(), operand) {
-                    // Said by `$regex`, or by `$near` and its like.
+                    // These are not conditions of their own.
                     ("$options" | "$comment", _) => {}
                     ("$not", operand) => {
                         let mut inner = Vec::new();
@@ -158,7 +157,7 @@ fn outline(value: RawBsonRef<'_>) -> String {
     }
 }
 
-/// A projection: which fields, and whether they are in or out.
+/// The shape of a projection: its fields, and whether each is included or excluded.
 fn projected(projection: &RawDocument) -> String {
     let fields = projection.iter().map_while(Result::ok);
     let mut fields: Vec<String> = fields
@@ -239,7 +238,7 @@ mod tests {
             rawdoc! { "$or": [{ "a": 1, "b": 1 }] },
             rawdoc! { "$expr": { "$gt": ["$a", 1] } },
             rawdoc! { "$expr": { "$gt": ["$b", 1] } },
-            // A path that spells what two conditions come to.
+            // A path that imitates the encoding of two conditions.
             rawdoc! { "a\" $eq;\"b": 1 },
             rawdoc! { "a": 1, "b": 1 },
         ];

@@ -1,4 +1,4 @@
-//! What a plan has to do.
+//! The input of the planner.
 
 use std::collections::BTreeSet;
 
@@ -14,11 +14,11 @@ use super::query_shape::QueryShape;
 use crate::interrupt::Interrupt;
 use crate::request::Hint;
 
-/// What a find wants, as far as choosing a plan is concerned.
+/// The parts of a find that affect plan selection.
 pub(crate) struct Requirements<'a> {
     pub filter: &'a Filter,
     pub sort: Option<&'a SortSpec>,
-    /// The top-level fields that are asked for; `None` where it may be anything.
+    /// The top-level fields that are needed; `None` for all.
     pub needed: Option<BTreeSet<String>>,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
@@ -27,15 +27,15 @@ pub(crate) struct Requirements<'a> {
     pub skip: u64,
     /// Set if the reader groups all rows, and needs only the ends of each group.
     pub group_ends: Option<&'a GroupEnds>,
-    /// What trial runs may use, and what ends them.
+    /// The resources for trial runs.
     pub resources: &'a QueryResources,
     pub interrupt: &'a Interrupt,
     pub hint: Option<&'a Hint>,
     /// The ids of the indexes that an index filter allows, if one applies.
     pub allowed_indexes: Option<Vec<u32>>,
-    /// From and up to which key of the hinted index.
+    /// The `min` and `max` bounds on the hinted index.
     pub limits: Option<KeyLimits<'a>>,
-    /// The shape by which what was best is remembered; `None` neither asks nor adds.
+    /// The shape for the plan cache; `None` bypasses the cache.
     pub cached_by: Option<QueryShape<'a>>,
 }
 

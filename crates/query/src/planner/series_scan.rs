@@ -23,7 +23,7 @@ const PROBED_PIECES_MAX: usize = 8;
 /// A scan of one time range in each of some series.
 #[derive(Debug, Clone)]
 pub(crate) struct SeriesScan {
-    /// The keys of the series to look at: ascending, disjoint, without their upper ends.
+    /// The key ranges of the series to scan: ascending, disjoint and half-open.
     pub spans: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether `spans` come from a list of meta values.
     pub names_series: bool,
@@ -169,8 +169,8 @@ impl SeriesScan {
         })
     }
 
-    /// False if no measurement of this one's series can match. Equal meta values have equal index
-    /// keys, so one measurement answers for all.
+    /// False if no measurement in the series of `measurement` can match. Equal meta values have
+    /// equal index keys, so testing one measurement is enough.
     pub fn includes_series_of(&self, measurement: &RawDocument) -> bool {
         self.conditions.iter().all(|it| {
             match index_keys_in(measurement, &it.field, false, it.collation.as_ref()) {
@@ -224,8 +224,8 @@ pub(crate) fn span_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     (prefix.to_vec(), end)
 }
 
-/// The keys of the series whose meta value lies in `intervals`, or is an array, of which a member
-/// may. `None` if a bound is longer than a stored series.
+/// The key ranges of the series whose meta value lies in `intervals` or is an array, whose elements
+/// might. `None` if a bound is longer than a stored series key.
 fn meta_spans(prefix: &[u8], intervals: &[Interval]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let array_tag = key_encoding::id_key(RawBsonRef::Array(&RawArrayBuf::new()))[0];
     let mut spans = vec![span_of(&[prefix, &[array_tag]].concat())];

@@ -1,5 +1,6 @@
-//! Plans for filters with `$text`: the entries of the search's terms, alone or as one branch of a
-//! disjunction. There is no other way to answer one, so what MongoDB refuses is refused here, too.
+//! Plans for filters with `$text`: a scan of the entries for the search terms, alone or as one
+//! branch of a disjunction. There is no fallback plan, so queries that MongoDB rejects are rejected
+//! here too.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -96,7 +97,7 @@ fn scan(
     Ok(Some(candidate::index_scan(collection, index, all)))
 }
 
-/// The values that an equality gives a field before the terms.
+/// The equality bounds of a prefix field of the text index.
 fn given(index: &IndexEntry, conjunction: &Conjunction<'_>, field: &str) -> Option<Vec<Interval>> {
     let is_given = |bounds: &&PathBounds<'_>| {
         bounds.path == field
@@ -116,7 +117,7 @@ fn no_plan() -> QueryError {
     .into()
 }
 
-/// The search as one branch of a disjunction, of which every other needs an index.
+/// Plans the search as one branch of a disjunction. Every other branch needs an index.
 fn union(
     collection: &CollectionEntry,
     search: &Arc<TextSearch>,

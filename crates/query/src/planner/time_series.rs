@@ -153,7 +153,7 @@ fn time_order(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<ScanDire
     }
 }
 
-/// The key prefix of the only series in which `scan` finds anything, if a probe can tell.
+/// The key prefix of the only series in which `scan` finds anything, if a bounded probe proves it.
 fn only_series(
     state: &dyn ReadableState,
     scan: &SeriesScan,

@@ -1,5 +1,5 @@
-//! Plans for a filter with a disjunction: an index scan for each branch, which also takes the bounds
-//! of the conditions beside the disjunction. The scans are merged if each gives the wanted order.
+//! Plans for a filter with a disjunction: an index scan for each branch, which also uses the bounds
+//! of the enclosing conditions. The scans are merged if each provides the requested order.
 
 use query_language::filter::Disjunct;
 use query_language::interruption;
@@ -13,7 +13,7 @@ use super::requirements::Requirements;
 use super::{bounds, choice, contest, probe};
 use crate::request::QueryError;
 
-/// What it takes to plan one branch of a disjunction, in [`interruption`]'s sense.
+/// The steps charged to [`interruption`] for planning one branch of a disjunction.
 const STEPS_PER_BRANCH: usize = 100;
 /// Disjunctions of one filter that are planned.
 const DISJUNCTIONS_MAX: usize = 3;

@@ -1,9 +1,9 @@
-//! Setting computed values at paths of a document: `$addFields`, computed fields of `$project`,
+//! Sets computed values at paths of a document: `$addFields`, computed fields of `$project`,
 //! `$unwind`.
 //!
-//! A path creates the documents it needs, replaces scalars on its way by documents, and applies to
-//! every member of an array on its way. Existing fields keep their place; new ones follow in the
-//! order given.
+//! A path creates missing intermediate documents, replaces intermediate scalars by documents, and
+//! applies to every member of an intermediate array. Existing fields keep their position; new ones
+//! follow in the order given.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::split_first;
@@ -21,7 +21,7 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 /// Writing this many assignments at one level needs no allocation.
 const INLINE_FIELDS: usize = 32;
 
-/// Paths as a tree, with what is to be assigned at the leaves.
+/// A tree of paths with the assigned values at its leaves.
 #[derive(Debug, Clone)]
 pub(crate) struct Assignments<L> {
     fields: FieldList<Assignment<L>>,
@@ -44,13 +44,13 @@ impl<L> Assignments<L> {
         self.fields.is_empty()
     }
 
-    /// Whether the top-level field that the path begins with is left as it is.
+    /// Whether the path's top-level field is left unchanged.
     pub fn spares(&self, path: &str) -> bool {
         let (name, _) = split_first(path);
         self.fields.position(name).is_none()
     }
 
-    /// The top-level fields that are assigned to, or below.
+    /// The top-level fields that are assigned or contain an assignment.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.fields.iter().map(|(name, _)| name)
     }
@@ -81,7 +81,7 @@ impl<L> Assignments<L> {
         self.fields = fields.into_iter().collect();
     }
 
-    /// What is assigned, wherever it goes.
+    /// All assigned values, at any depth.
     pub fn leaves(&self) -> Vec<&L> {
         let fields = self.fields.iter();
         fields
@@ -92,7 +92,7 @@ impl<L> Assignments<L> {
             .collect()
     }
 
-    /// Adds an assignment; a path at, above or below an earlier one is refused.
+    /// Adds an assignment. Fails if its path equals, contains or lies within an earlier one.
     pub fn insert(&mut self, path: &str, leaf: L) -> Result<(), DocumentError> {
         self.insert_rest(path, path, leaf)
     }
@@ -124,8 +124,7 @@ impl<L> Assignments<L> {
         Ok(())
     }
 
-    /// Writes the fields of `document` with the assignments; a leaf that evaluates to "missing"
-    /// takes its field away.
+    /// Writes `document` with the assignments applied; a missing value removes its field.
     pub fn write<'a>(
         &'a self,
         document: &'a RawDocument,
@@ -159,8 +158,7 @@ impl<L> Assignments<L> {
 }
 
 impl Assignments<Expression> {
-    /// The path in the document itself whose value stands at `path` afterwards; `None` where that
-    /// is computed.
+    /// The input path whose value appears at `path` in the output; `None` if it is computed.
     pub fn origin(&self, path: &str) -> Option<String> {
         let (name, below) = split_first(path);
         match self.fields.get(name) {

@@ -80,7 +80,7 @@ struct Members {
     document: RawDocumentBuf,
     /// The position of its array.
     slot: Slot,
-    /// The types and positions of the members that are still to come, last first.
+    /// The types and positions of the members not yet returned, last first.
     remaining: Vec<(ElementType, Range<usize>)>,
     index: i64,
 }

@@ -1,14 +1,13 @@
-//! By which rules values are compared. Who compares and does nothing else takes this instead of a
-//! whole context.
+//! The rules for comparing values. Code that only compares takes this instead of a whole context.
 
 use document::value_order::ValueOrder;
 use document::{Collation, Edition};
 
-/// An edition of the rules, and a collation.
+/// An edition of the query language, and a collation.
 #[derive(Debug, Clone)]
 pub struct Comparison {
     edition: Edition,
-    /// Outer: whether it was said at all.
+    /// `None` if no collation was specified; `Some(None)` for the simple collation.
     collation: Option<Option<Collation>>,
 }
 
@@ -22,19 +21,19 @@ impl Default for Comparison {
 }
 
 impl Comparison {
-    /// The same under the rules of `edition`.
+    /// Sets the edition.
     pub fn in_edition(mut self, edition: Edition) -> Comparison {
         self.edition = edition;
         self
     }
 
-    /// The same under a collation; `None` compares bytes.
+    /// Sets the collation; `None` compares bytes.
     pub fn with_collation(mut self, collation: Option<Collation>) -> Comparison {
         self.collation = Some(collation);
         self
     }
 
-    /// The rules that hold.
+    /// The edition in effect.
     pub fn edition(&self) -> Edition {
         self.edition
     }
@@ -44,7 +43,7 @@ impl Comparison {
         self.collation.as_ref()?.as_ref()
     }
 
-    /// Whether [`Comparison::with_collation`] said which, be it the simple one.
+    /// Whether [`Comparison::with_collation`] was called, even with the simple collation.
     pub fn is_collation_given(&self) -> bool {
         self.collation.is_some()
     }

@@ -1,5 +1,4 @@
-//! What is the same for every document that one command looks at: the time, its variables, and
-//! where random numbers begin.
+//! Values that are constant during one command: the time, variables and the random seed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +19,7 @@ pub(super) struct Constants {
     variables: Arc<Vec<(String, Option<RawBson>)>>,
 }
 
-/// A sequence of random numbers that the seed and the order of drawing decide.
+/// A deterministic sequence of random numbers, defined by the seed and the order of draws.
 #[derive(Debug)]
 pub(crate) struct RandomSequence {
     seed: u64,
@@ -30,7 +29,7 @@ pub(crate) struct RandomSequence {
 }
 
 impl Constants {
-    /// A time in milliseconds since the epoch, and the seed of random numbers.
+    /// Constants with a time in milliseconds since the epoch and a random seed.
     pub fn at(now_ms: i64, random_seed: u64) -> Constants {
         Constants {
             now: Some(DateTime::from_millis(now_ms)),
@@ -40,7 +39,7 @@ impl Constants {
         }
     }
 
-    /// Adds variables; later ones hide earlier ones of the same name.
+    /// Adds variables; later ones shadow earlier ones of the same name.
     pub fn add(&mut self, more: impl IntoIterator<Item = (String, Option<RawBson>)>) {
         for (name, value) in self.variables.iter() {
             let value = value.as_ref().map(RawBson::as_raw_bson_ref);
@@ -49,7 +48,7 @@ impl Constants {
         Arc::make_mut(&mut self.variables).extend(more);
     }
 
-    /// The variables, those that others hide included.
+    /// All variables, including shadowed ones.
     pub fn variables(&self) -> &[(String, Option<RawBson>)] {
         &self.variables
     }
@@ -97,8 +96,7 @@ impl RandomSequence {
     }
 }
 
-/// A user's variable begins with a lower-case letter or a character outside ASCII; `CURRENT` may be
-/// bound anew.
+/// A user variable begins with a lower-case or non-ASCII character; `CURRENT` may be rebound.
 pub(crate) fn check_variable_name(name: &str) -> Result<(), DocumentError> {
     let invalid = |what: String| Err(DocumentError::failed_to_parse(what));
     let Some(first) = name.chars().next() else {

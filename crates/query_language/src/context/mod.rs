@@ -1,9 +1,9 @@
-//! What queries, updates and pipelines may know besides documents. All of it is supplied by the
-//! caller, so that the same inputs give the same results on every replica: nothing here reads a
-//! clock or draws from the system.
+//! The inputs of queries, updates and pipelines other than documents. The caller supplies all of
+//! them, so that every replica computes the same results: nothing here reads a clock or system
+//! randomness.
 //!
-//! A [`Context`] is put together of parts, and who needs but one of them takes that one: a
-//! [`Comparison`], resources, scores.
+//! A [`Context`] consists of parts, and code that needs only one part takes just that: a
+//! [`Comparison`], resources or scores.
 
 mod comparison;
 mod constants;
@@ -31,7 +31,7 @@ pub(crate) use stop::StopSignal;
 /// In [`Context::constants`], precedes the name of a constant whose value is missing.
 const MISSING_PREFIX: char = '$';
 
-/// The surroundings of an evaluation. Cheap to clone; clones share the sequence of random numbers.
+/// The environment of an evaluation. Cheap to clone; clones share the random sequence.
 #[derive(Debug, Clone, Default)]
 pub struct Context {
     comparison: Comparison,
@@ -44,7 +44,7 @@ pub struct Context {
     collections: Option<Arc<dyn Collections>>,
     resources: QueryResources,
     stop: Option<StopSignal>,
-    /// Stages that what is parsed stands behind or in.
+    /// The number of stages that precede or enclose the one being parsed.
     stages_around: usize,
     is_strict: bool,
 }
@@ -52,13 +52,13 @@ pub struct Context {
 /// Documents flowing between stages.
 pub type DocumentStream = Box<dyn Iterator<Item = Result<RawDocumentBuf, DocumentError>> + Send>;
 
-/// Where stages read other collections, as of the state the pipeline itself reads.
+/// Gives stages access to other collections, at the pipeline's own snapshot.
 pub trait Collections: std::fmt::Debug + Send + Sync {
     /// Called during parsing for each collection that a stage will read.
     fn declare(&self, _collection: &str) {}
 
-    /// The documents of `collection` through `pipeline`; without a collection the pipeline makes
-    /// its own. A collection that does not exist is empty.
+    /// Runs `pipeline` on `collection`; without a collection, the pipeline generates its input. A
+    /// collection that does not exist is empty.
     fn aggregate(
         &self,
         collection: Option<&str>,
@@ -100,12 +100,12 @@ pub trait EqualityIndex: std::fmt::Debug + Send + Sync {
 }
 
 impl Context {
-    /// No time, no random numbers, no variables: expressions that ask for them are refused.
+    /// A context without time, random numbers or variables; expressions that need them fail.
     pub fn none() -> Context {
         Context::default()
     }
 
-    /// The same for what compares by given rules.
+    /// An empty context with the given comparison rules.
     pub fn comparing(comparison: Comparison) -> Context {
         Context {
             comparison,
@@ -113,14 +113,13 @@ impl Context {
         }
     }
 
-    /// For checking what a client sent without evaluating it: everything is there, nothing has a
-    /// meaning.
+    /// A context with a dummy time and seed, for validating a request without evaluating it.
     pub fn checking() -> Context {
         Context::at(0, 0)
     }
 
-    /// The time of `$$NOW` in milliseconds since the epoch, and what `$rand` and `$sample` draw
-    /// from.
+    /// A context with `$$NOW` in milliseconds since the epoch, and the seed of `$rand` and
+    /// `$sample`.
     pub fn at(now_ms: i64, random_seed: u64) -> Context {
         Context {
             constants: Constants::at(now_ms, random_seed),
@@ -128,7 +127,7 @@ impl Context {
         }
     }
 
-    /// For what was written under the rules of `edition`; otherwise the newest hold.
+    /// Selects the edition of the query language; the default is the current one.
     pub fn in_edition(mut self, edition: Edition) -> Context {
         self.comparison = self.comparison.in_edition(edition);
         self
@@ -152,12 +151,12 @@ impl Context {
         self
     }
 
-    /// By which rules values are compared.
+    /// The rules for comparing values.
     pub fn comparison(&self) -> &Comparison {
         &self.comparison
     }
 
-    /// The rules that hold.
+    /// The edition in effect.
     pub fn edition(&self) -> Edition {
         self.comparison.edition()
     }
@@ -167,7 +166,7 @@ impl Context {
         self.comparison.collation()
     }
 
-    /// Whether [`Context::with_collation`] said which, be it the simple one.
+    /// Whether [`Context::with_collation`] was called, even with the simple collation.
     pub fn is_collation_given(&self) -> bool {
         self.comparison.is_collation_given()
     }
@@ -177,8 +176,7 @@ impl Context {
         self.comparison.value_order()
     }
 
-    /// The same without random numbers: for filters that are evaluated more than once and must
-    /// answer the same.
+    /// Disables random numbers, for filters that must give the same result on every evaluation.
     pub fn without_random(mut self) -> Context {
         self.constants.random_numbers = None;
         self
@@ -235,14 +233,14 @@ impl Context {
         constants
     }
 
-    /// Adds constants; later ones hide earlier ones of the same name.
+    /// Adds constants; later ones shadow earlier ones of the same name.
     pub(crate) fn with_variables(mut self, more: Vec<(String, RawBson)>) -> Context {
         self.constants
             .add(more.into_iter().map(|(name, value)| (name, Some(value))));
         self
     }
 
-    /// The same for constants whose value can be missing.
+    /// Like `with_variables`, for constants whose value can be missing.
     pub(crate) fn with_optional_variables(
         mut self,
         more: Vec<(String, Option<RawBson>)>,
@@ -271,12 +269,12 @@ impl Context {
         self.constants.cluster_time
     }
 
-    /// The random numbers, where there are any.
+    /// The random sequence, if there is one.
     pub(crate) fn random_numbers(&self) -> Option<&Arc<RandomSequence>> {
         self.constants.random_numbers.as_ref()
     }
 
-    /// Says which text index there is, if there is one.
+    /// Sets the text index, if there is one.
     pub fn with_text(mut self, rules: Option<Arc<TextRules>>) -> Context {
         self.text = rules;
         self
@@ -287,64 +285,63 @@ impl Context {
         self.text.as_ref()
     }
 
-    /// For what looks at documents whose scores are known, or known to be missing.
+    /// Sets the source of the input documents' text scores.
     pub(crate) fn with_scores(mut self, scores: TextScores) -> Context {
         self.scores = scores;
         self
     }
 
-    /// The scores of the documents that are looked at.
+    /// The source of the input documents' text scores.
     pub(crate) fn scores(&self) -> &TextScores {
         &self.scores
     }
 
-    /// Adds where `$lookup` and its kin read other collections.
+    /// Gives `$lookup`, `$graphLookup` and `$unionWith` access to other collections.
     pub fn with_collections(mut self, collections: Arc<dyn Collections>) -> Context {
         self.collections = Some(collections);
         self
     }
 
-    /// Where other collections are read.
+    /// The access to other collections, if any.
     pub(crate) fn collections(&self) -> Option<&Arc<dyn Collections>> {
         self.collections.as_ref()
     }
 
-    /// Adds space outside memory for stages that hold much.
+    /// Adds spill space for blocking stages.
     pub fn with_spill(mut self, spill: Arc<dyn SpillSpace>) -> Context {
         self.resources = self.resources.with_disk(spill);
         self
     }
 
-    /// Counts what stages hold in memory.
+    /// Sets the pool that stages charge their memory to.
     pub fn with_memory(mut self, pool: Arc<MemoryPool>) -> Context {
         self.resources = self.resources.with_memory(pool);
         self
     }
 
-    /// What stages that hold much may use.
+    /// The memory and spill space available to stages.
     pub fn resources(&self) -> &QueryResources {
         &self.resources
     }
 
-    /// Adds a question that is asked every few documents between stages: whether to end with an
-    /// error.
+    /// Adds a cancellation check that is polled every few documents between stages.
     pub fn with_stop(mut self, stop: impl Fn() -> bool + Send + Sync + 'static) -> Context {
         self.stop = Some(StopSignal::new(stop));
         self
     }
 
-    /// Whether to go on.
+    /// The cancellation check, if any.
     pub(crate) fn stop(&self) -> Option<&StopSignal> {
         self.stop.as_ref()
     }
 
-    /// For pipelines inside a stage with so many before it and around it, itself included.
+    /// Sets the number of stages that precede or enclose a sub-pipeline, including its own stage.
     pub(crate) fn inside(mut self, stages: usize) -> Context {
         self.stages_around = stages;
         self
     }
 
-    /// Stages that what is parsed stands behind or in.
+    /// The number of stages that precede or enclose the one being parsed.
     pub(crate) fn stages_around(&self) -> usize {
         self.stages_around
     }

@@ -1,4 +1,4 @@
-//! Where `{$meta: "geoNearDistance"}` and `{$meta: "geoNearPoint"}` get their values.
+//! The source of `{$meta: "geoNearDistance"}` and `{$meta: "geoNearPoint"}`.
 //!
 //! Documents carry no metadata: both are computed again from the location in the document.
 
@@ -12,10 +12,10 @@ use crate::near::Near;
 /// The proximity search that found the documents.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum NearSource {
-    /// There is none.
+    /// There is no proximity search.
     #[default]
     None,
-    /// It will fail when it is planned.
+    /// The search will fail when it is planned.
     Unavailable,
     /// A stage may have changed the locations since.
     Changed,
@@ -44,7 +44,7 @@ impl Context {
         self
     }
 
-    /// The context behind a stage; `preserves` tells whether it leaves a path as it is.
+    /// The context after a stage; `preserves` returns whether the stage leaves a path unchanged.
     pub(crate) fn with_near_behind(mut self, preserves: impl Fn(&str) -> bool) -> Context {
         if matches!(&self.near_source, NearSource::Of(near) if !preserves(near.path().as_str())) {
             self.near_source = NearSource::Changed;

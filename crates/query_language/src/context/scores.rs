@@ -14,7 +14,7 @@ use document::text::TextSearch;
 /// No field path can name this field. MongoDB reserves the name for the same purpose.
 const SCORE_FIELD: &str = "$textScore";
 
-/// What is known about the scores of the input documents.
+/// The source of the input documents' text scores.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum TextScores {
     /// There is no text search.
@@ -24,7 +24,7 @@ pub(crate) enum TextScores {
     NoIndex,
     /// The score is in the hidden field. Documents that a stage has created have none.
     Carried,
-    /// The documents are as this search found them.
+    /// The documents are unmodified results of this search.
     Of(Arc<TextSearch>),
 }
 

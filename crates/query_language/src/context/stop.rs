@@ -1,19 +1,19 @@
-//! Work that ends early when it is told to.
+//! Cooperative cancellation.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Says whether the work is to end.
+/// A callback that reports whether the operation is cancelled.
 #[derive(Clone)]
 pub(crate) struct StopSignal(Arc<dyn Fn() -> bool + Send + Sync>);
 
 impl StopSignal {
-    /// Asks `is_over` each time.
+    /// Wraps `is_over`, which is called on every check.
     pub fn new(is_over: impl Fn() -> bool + Send + Sync + 'static) -> StopSignal {
         StopSignal(Arc::new(is_over))
     }
 
-    /// Whether the work is to end.
+    /// Whether the operation is cancelled.
     pub fn is_given(&self) -> bool {
         (self.0)()
     }

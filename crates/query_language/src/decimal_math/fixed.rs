@@ -53,7 +53,7 @@ pub(super) fn rounded(negative: bool, digits: &str, exponent: i32) -> Decimal {
         coefficient: (leading + 5) / 10,
         exponent: exponent + digits.len() as i32 - 34,
     };
-    // A product is brought into range: after a carry, an overflow or an underflow.
+    // Multiplying by one normalizes the result after a carry, an overflow or an underflow.
     decimal::multiply(unbounded, Decimal::from_integer(1))
 }
 

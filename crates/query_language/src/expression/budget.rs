@@ -1,6 +1,5 @@
-//! What one evaluation may take: an expression can ask for more rounds and larger values than
-//! anybody can wait for or hold, by a loop in a loop or by doubling. Counted, not timed: every
-//! replica gives up at the same place.
+//! Limits on one evaluation: nested loops or repeated doubling could otherwise take unbounded time
+//! and memory. Work is counted, not timed, so every replica fails at the same point.
 
 use std::cell::Cell;
 
@@ -10,26 +9,26 @@ use document::{DocumentError, raw, work};
 use super::value::Value;
 use crate::interruption;
 
-/// Rounds of `$map`, `$filter` and `$reduce` in one evaluation, nested ones counted each.
+/// The maximum total iterations of `$map`, `$filter` and `$reduce` in one evaluation.
 pub(crate) const ROUNDS_MAX: u64 = 1 << 24;
-/// Bytes of a value on its way; one that is stored or given back is bounded by less.
+/// The maximum size of an intermediate value; stored and returned values have a lower limit.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
 thread_local! {
     static ROUNDS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// An evaluation begins.
+/// Resets the iteration count for a new evaluation.
 pub(crate) fn begin() {
     ROUNDS.set(0);
 }
 
-/// The rounds of this evaluation so far.
+/// The iterations of this evaluation so far.
 pub(crate) fn rounds() -> u64 {
     ROUNDS.get()
 }
 
-/// One round of a loop.
+/// Counts one loop iteration.
 pub(crate) fn round() -> Result<(), DocumentError> {
     let rounds = ROUNDS.get() + 1;
     ROUNDS.set(rounds);
@@ -41,10 +40,10 @@ pub(crate) fn round() -> Result<(), DocumentError> {
     interruption::count(1)
 }
 
-/// Refuses a value of so many bytes.
+/// Rejects a value that exceeds the size limit.
 pub(crate) fn check_bytes(bytes: usize) -> Result<(), DocumentError> {
     if bytes > VALUE_BYTES_MAX {
-        // MongoDB's words and number for a buffer that would outgrow its limit.
+        // MongoDB's code and message for a buffer that exceeds its limit.
         return Err(DocumentError::location(
             13548,
             format!(
@@ -70,7 +69,7 @@ pub(crate) fn check_growth(bytes: usize) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// Bytes of a value that can be long.
+/// The size of a string, document, array or binary value; 0 for other types.
 pub(crate) fn bytes_of(value: RawBsonRef<'_>) -> usize {
     match value {
         RawBsonRef::String(text) => text.len(),
@@ -89,10 +88,10 @@ pub(super) fn owned_bytes(value: &Option<Value<'_>>) -> usize {
     }
 }
 
-/// How deep expressions and the values they compute may nest.
+/// The maximum nesting depth of expressions and the values they compute.
 pub(crate) const EXPRESSION_DEPTH_MAX: usize = 200;
 
-/// A computed value nests deeper than anything should.
+/// The error for a computed value that is nested too deeply.
 pub(crate) fn refuse_depth(levels_max: usize) -> DocumentError {
     DocumentError::new(
         document::ErrorKind::Overflow,
@@ -100,7 +99,7 @@ pub(crate) fn refuse_depth(levels_max: usize) -> DocumentError {
     )
 }
 
-/// Refuses a computed value that nests deeper than anything should.
+/// Rejects a computed value that is nested too deeply.
 pub(crate) fn check_depth(value: RawBsonRef<'_>) -> Result<(), DocumentError> {
     match raw::depth(value) > EXPRESSION_DEPTH_MAX {
         true => Err(refuse_depth(EXPRESSION_DEPTH_MAX)),

@@ -1,5 +1,5 @@
-//! What an operator compares its operands with: the order of values, and what can be prepared of
-//! operands that are the same for every document.
+//! The comparison state of an operator: the value order, and sets precomputed from constant
+//! operands.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ const LOOKING_UP: [&str; 6] = [
 /// Up to this many members, `$in` and `$indexOfArray` are quicker without preparation.
 const FEW: usize = 8;
 
-/// Operators that heed the collation under the first edition's rules.
+/// Operators that honor the collation in the first edition.
 const COLLATED_AT_FIRST: [&str; 11] = [
     "$cmp",
     "$eq",
@@ -46,7 +46,7 @@ pub(crate) struct Comparer {
 }
 
 impl Comparer {
-    /// Of the operator `name` with these operands.
+    /// The comparer for the operator `name` with these operands.
     pub fn new(name: &str, operands: &[Expression], comparison: &Comparison) -> Comparer {
         let order = order_of_operator(name, comparison);
         if !LOOKING_UP.contains(&name) {
@@ -73,7 +73,7 @@ impl Comparer {
     }
 }
 
-/// How the operator `name` compares.
+/// The value order that the operator `name` uses.
 pub(crate) fn order_of_operator(name: &str, comparison: &Comparison) -> ValueOrder {
     match comparison.edition() {
         Edition::First if !COLLATED_AT_FIRST.contains(&name) => ValueOrder::default(),

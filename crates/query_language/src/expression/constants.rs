@@ -1,4 +1,4 @@
-//! What expressions over no document give to a context: the variables of a command's `let`.
+//! Evaluates the variables of a command's `let` and adds them to a context.
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBson, RawDocument};
@@ -9,8 +9,8 @@ use crate::context::{Context, check_variable_name};
 use crate::interruption;
 
 impl Context {
-    /// Adds the constants of a command's `let`. Their values are expressions over no document, which
-    /// may use the constants before them.
+    /// Adds the constants of a command's `let`. Their values are expressions that are evaluated on
+    /// an empty document and may use earlier constants.
     pub fn with_let(mut self, variables: &RawDocument) -> Result<Context, DocumentError> {
         let nothing = RawDocumentBuf::new();
         for (position, variable) in raw::elements(variables).enumerate() {
@@ -25,7 +25,7 @@ impl Context {
         Ok(self)
     }
 
-    /// The values of expressions over one document, under their names.
+    /// Evaluates each expression on `document`, and returns the results under the same names.
     pub fn evaluate_over(
         &self,
         expressions: &RawDocument,
@@ -69,7 +69,7 @@ mod tests {
         let context = Context::none().with_let(&first).expect("valid");
         let sum = doc! { "$add": ["$$x", "$a"] };
         assert_eq!(value(&context, sum.clone()), Ok(Bson::Int32(8)));
-        // There is no document when they are computed.
+        // Constants are evaluated on an empty document.
         let missing = doc! { "$type": "$$missing" };
         assert_eq!(value(&context, missing), Ok("missing".into()));
         let hiding = context.clone().with_constants(&raw(doc! { "x": 10 }));
@@ -121,7 +121,7 @@ mod tests {
         let drawn = |context: &Context| value(context, doc! { "$rand": {} });
         let (one, same) = (Context::at(0, 1), Context::at(0, 1));
         assert_eq!(drawn(&one), drawn(&same));
-        // Clones go on with the same sequence.
+        // Clones share the sequence.
         assert_ne!(drawn(&one.clone()), drawn(&Context::at(0, 1)));
         assert_eq!(drawn(&one), {
             drawn(&same).ok();

@@ -1,4 +1,4 @@
-//! What the evaluation of an expression can refer to: documents and bound variables.
+//! The runtime environment of an expression: documents and bound variables.
 
 use bson::raw::{RawBsonRef, RawDocument};
 
@@ -9,7 +9,7 @@ use super::value::Value;
 pub(crate) struct Environment<'a> {
     /// `$$ROOT`.
     pub root: &'a RawDocument,
-    /// What plain field paths begin at.
+    /// `$$CURRENT`, where plain field paths start.
     pub current: RawBsonRef<'a>,
     innermost: Option<&'a Frame<'a>>,
 }
@@ -55,7 +55,7 @@ impl<'a> Environment<'a> {
         Environment { current, ..self }
     }
 
-    /// The variable that was bound before `above` others.
+    /// The variable at `above` frames outside the innermost one.
     pub fn variable(self, above: usize) -> Option<RawBsonRef<'a>> {
         let mut frame = self.innermost?;
         for _ in 0..above {

@@ -3,11 +3,11 @@
 //!
 //! Evaluation is deterministic: it sees one document, variables, and what the [`Context`] given to
 //! the parser holds; there is no clock. A missing value is `None`, as distinct from null. Values
-//! are borrowed from the document where nothing is computed. How deep expressions and computed
-//! values nest is bounded.
+//! are borrowed from the document where nothing is computed. The nesting of expressions and
+//! computed values is bounded.
 //!
 //! Expressions also run in apply, so log entries before the third edition keep their old results:
-//! operators ask `Operands::is_legacy`. Error codes need no edition, because they are not stored.
+//! operators check `Operands::is_legacy`. Error codes need no edition, because they are not stored.
 
 pub(crate) mod budget;
 mod comparer;
@@ -36,7 +36,7 @@ pub use tree::Expression;
 pub use value::{Evaluation, Value};
 
 impl Expression {
-    /// Parses an expression; what it may know is in `context`.
+    /// Parses an expression in `context`.
     pub fn parse(
         specification: RawBsonRef<'_>,
         context: &Context,
@@ -46,7 +46,7 @@ impl Expression {
 }
 
 impl<'p> Scope<'p> {
-    /// No variables but those of `context`, and every operator that exists.
+    /// The top-level scope: the variables of `context` and all operators.
     pub fn new(context: &'p Context) -> Scope<'p> {
         Scope::with_operators(context, operators::parse)
     }

@@ -1,5 +1,4 @@
-//! Which fields of a document an expression looks at, as far as that can be told without evaluating
-//! it.
+//! Static analysis of the fields that an expression reads.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +11,8 @@ use super::tree::{Expression, Node};
 use super::value::Value;
 
 impl Expression {
-    /// The value of an expression that looks at no document, null where it has none; `None` for any
-    /// other expression.
+    /// The value of an expression that reads no field, with missing as null; `None` for any other
+    /// expression.
     pub(crate) fn value_of_all(&self) -> Result<Option<RawBson>, DocumentError> {
         let mut needed = BTreeSet::new();
         if !self.add_needs(&mut needed) || !needed.is_empty() {
@@ -24,8 +23,8 @@ impl Expression {
         Ok(Some(value.map_or(RawBson::Null, Value::into_owned)))
     }
 
-    /// Adds the top-level fields that the value depends on. False where it may depend on anything:
-    /// the other fields may be left out only if this is true.
+    /// Adds the top-level fields that the value depends on. False if it may depend on any field, in
+    /// which case none may be dropped.
     pub(crate) fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         match &self.node {
             Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
@@ -47,8 +46,8 @@ impl Expression {
         }
     }
 
-    /// The path in the document whose value stands at `path` of the value, which is a document;
-    /// `None` where that is not sure.
+    /// The input path whose value appears at `path` in the resulting document; `None` if that is
+    /// not certain.
     pub(crate) fn origin(&self, path: &str) -> Option<String> {
         let (name, below) = split_first(path);
         match &self.node {
@@ -66,8 +65,8 @@ impl Expression {
                 operands,
                 ..
             } => {
-                // Only one operand may have the field: where it is missing from a later one, an
-                // earlier one shows through.
+                // Only one operand may have the field: if a later one lacks it, an earlier value is
+                // used.
                 let mut sources = operands.iter().filter(|operand| operand.may_have(name));
                 match (sources.next()?, sources.next()) {
                     (only, None) => only.origin(path),
@@ -78,8 +77,7 @@ impl Expression {
         }
     }
 
-    /// Whether the value, which is a document, has the same at `path` as a document that has
-    /// something there.
+    /// Whether the resulting document preserves the value at `path`, if the input has one.
     pub(crate) fn keeps_existing(&self, path: &str) -> bool {
         match self.as_operator() {
             Some(("$mergeObjects", operands)) => {

@@ -1,4 +1,4 @@
-//! Evaluated operands and what operators ask of them.
+//! Evaluated operands, with the accessors that operators use.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -68,7 +68,7 @@ impl<'a> Operands<'a> {
         self.edition < Edition::Third
     }
 
-    /// The value of a fallback, which is evaluated only now.
+    /// Evaluates a fallback operand on demand.
     pub fn deferred(&self, index: usize) -> Computation {
         let value = match self.values.get(index) {
             Some(value) => value.clone(),
@@ -92,7 +92,7 @@ impl<'a> Operands<'a> {
         self.comparer.set(index)
     }
 
-    /// The distinct members of an operand; `None` where it is no array.
+    /// The distinct members of an operand; `None` if it is not an array.
     pub fn set(&self, index: usize) -> Option<Cow<'_, ValueSet>> {
         if let Some(set) = self.constant_set(index) {
             return Some(Cow::Borrowed(set));
@@ -109,7 +109,7 @@ impl<'a> Operands<'a> {
             .map_or(RawBsonRef::Undefined, Value::as_ref)
     }
 
-    /// Whether the operand was written at all.
+    /// Whether the operand was specified.
     pub fn given(&self, index: usize) -> bool {
         self.expressions
             .get(index)
@@ -146,12 +146,12 @@ impl<'a> Operands<'a> {
         self.value(index).as_array()
     }
 
-    /// The type's name, as messages give it.
+    /// The type name for error messages.
     pub fn type_name(&self, index: usize) -> &'static str {
         self.values.get(index).map_or("missing", type_name)
     }
 
-    /// The value, as messages give it.
+    /// The value formatted for error messages.
     pub fn shown(&self, index: usize) -> String {
         match self.values.get(index) {
             Some(Some(value)) => display::value(value.as_ref()),
@@ -186,7 +186,7 @@ pub(super) fn coerce_to_long(number: Numeric) -> Result<i64, DocumentError> {
     }
 }
 
-/// The type name of an operand, as messages give it.
+/// The type name of an operand for error messages.
 pub(super) fn type_name(operand: &Option<Value<'_>>) -> &'static str {
     operand.as_ref().map_or("missing", |value| {
         display::type_name(value.as_ref().element_type())

@@ -1,5 +1,5 @@
-//! From a specification to an [`Expression`]. Operators are parsed by whoever the [`Scope`] names:
-//! their own parsers come back here for what stands in them.
+//! Parses a specification into an [`Expression`]. Operators are parsed by the callback in the
+//! [`Scope`], and their parsers call back here for their operands.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::field_path::{check_name, check_path_in};
 use crate::{interruption, resources};
 
 impl Expression {
-    /// Parses an expression below bound variables.
+    /// Parses an expression with the variables of `scope`.
     pub(crate) fn parse_in(
         specification: RawBsonRef<'_>,
         scope: &Scope<'_>,
@@ -39,7 +39,7 @@ impl Expression {
     }
 }
 
-/// A list of operands; anything but a list is the only one.
+/// Parses a list of operands; a non-array is a single operand.
 pub(super) fn list(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
@@ -52,7 +52,7 @@ pub(super) fn list(
     }
 }
 
-/// An array of constants need not be made for every document.
+/// Constant-folds an array of constants.
 fn folded(items: Vec<Expression>) -> Node {
     let fixed: Option<Vec<_>> = items.iter().map(Expression::as_fixed_value).collect();
     match fixed {
@@ -109,7 +109,7 @@ fn parse_object(document: &RawDocument, scope: &Scope<'_>) -> Result<Node, Docum
     Ok(Node::Object(fields))
 }
 
-/// `a.b`, `$ROOT`, `$CURRENT.a`, `$variable.a`: what follows the first dollar sign.
+/// Parses the text after the first dollar sign: `a.b`, `$ROOT`, `$CURRENT.a` or `$variable.a`.
 fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     let Some(variable) = path.strip_prefix('$') else {
         if path.is_empty() {
@@ -120,7 +120,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         }
         check_path_in(path, scope.context().edition())?;
         let names = names_of(path);
-        // CURRENT may have been bound anew.
+        // CURRENT may have been rebound.
         return Ok(match scope.position("CURRENT") {
             Some(above) => Node::Variable { above, names },
             None => Node::Path(names),
@@ -145,7 +145,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     }
     let context = scope.context();
     let missing = || match context.edition() {
-        // An argument that is missing was once taken for one that was not given.
+        // The first edition treats a missing argument as an omitted one.
         Edition::First => Node::NotGiven,
         Edition::Second | Edition::Third | Edition::Fourth => Node::Missing,
     };

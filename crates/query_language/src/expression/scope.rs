@@ -1,4 +1,4 @@
-//! What the parser of an expression knows of the variables around it.
+//! The lexical scope in which an expression is parsed.
 
 use bson::raw::RawBsonRef;
 use document::{DocumentError, ErrorKind};
@@ -27,7 +27,7 @@ struct BoundVariable<'p> {
 }
 
 impl<'p> Scope<'p> {
-    /// No variables but those of `context`.
+    /// A top-level scope with only the variables of `context`.
     pub(super) fn with_operators(context: &'p Context, operators: ParseOperator) -> Scope<'p> {
         Scope {
             context,
@@ -45,7 +45,7 @@ impl<'p> Scope<'p> {
         }
     }
 
-    /// One level of nesting further down.
+    /// The scope one nesting level deeper; fails at the depth limit.
     pub fn deeper(&self) -> Result<Scope<'p>, DocumentError> {
         if self.depth == EXPRESSION_DEPTH_MAX {
             return Err(DocumentError::new(
@@ -73,7 +73,7 @@ impl<'p> Scope<'p> {
         None
     }
 
-    /// Parses `{name: argument}`, whatever operators there are.
+    /// Parses `{name: argument}` with the scope's operator parser.
     pub fn parse_operator(
         &self,
         name: &str,

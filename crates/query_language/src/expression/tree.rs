@@ -17,7 +17,7 @@ use crate::interruption;
 use crate::math::Math;
 use crate::resources::TransientMemory;
 
-/// What an operator looks at of its operands in one step, in [`interruption`]'s sense.
+/// The operand bytes that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
 /// The values of this many operands need no allocation.
 const INLINE_OPERANDS: usize = 2;
@@ -41,7 +41,7 @@ pub struct Expression {
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     Constant(RawBson),
-    /// An array of constants, made once.
+    /// A constant-folded array.
     Folded(RawBson),
     /// `$$REMOVE`.
     Missing,
@@ -49,7 +49,7 @@ pub(super) enum Node {
     NotGiven,
     /// The names of a path from the current document; empty for the document itself.
     Path(Vec<String>),
-    /// The same from the document the evaluation began with.
+    /// A path from `$$ROOT`.
     RootPath(Vec<String>),
     /// A path from a bound variable, given by how many were bound after it.
     Variable {
@@ -67,7 +67,7 @@ pub(super) enum Node {
         /// Decides whether a NaN in the result is made canonical.
         math: Math,
     },
-    /// An operator with something prepared.
+    /// An operator with its own precomputed state.
     Prepared(Arc<dyn Compute>),
 }
 
@@ -77,7 +77,7 @@ impl Expression {
         Node::Constant(raw::owned(value)).into()
     }
 
-    /// What is always missing.
+    /// An expression that always evaluates to missing.
     pub(crate) fn missing() -> Expression {
         Node::Missing.into()
     }
@@ -87,7 +87,7 @@ impl Expression {
         Node::NotGiven.into()
     }
 
-    /// The value when it does not depend on the document: what `{$literal: 1}` and `1` give.
+    /// The value of a constant such as `1` or `{$literal: 1}`.
     pub(crate) fn as_constant(&self) -> Option<&RawBson> {
         match &self.node {
             Node::Constant(value) => Some(value),
@@ -95,7 +95,7 @@ impl Expression {
         }
     }
 
-    /// The value when it is the same for every document, that of `[1, 2]` too.
+    /// The value of a constant, including a folded array such as `[1, 2]`.
     pub(super) fn as_fixed_value(&self) -> Option<RawBsonRef<'_>> {
         match &self.node {
             Node::Constant(value) | Node::Folded(value) => Some(value.as_raw_bson_ref()),
@@ -120,7 +120,7 @@ impl Expression {
         }
     }
 
-    /// The name of the field where the expression makes a document of one field.
+    /// The field name, if this is an object expression with one field.
     pub(crate) fn as_single_field(&self) -> Option<&str> {
         match &self.node {
             Node::Object(fields) if fields.len() == 1 => Some(&fields[0].0),
@@ -128,7 +128,7 @@ impl Expression {
         }
     }
 
-    /// The fields where the expression makes a document.
+    /// The fields, if this is an object expression.
     pub(crate) fn as_object(&self) -> Option<&[(String, Expression)]> {
         match &self.node {
             Node::Object(fields) => Some(fields),
@@ -334,7 +334,7 @@ fn search<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Value<'a>> {
     follow(value, names)
 }
 
-/// The value at a path; through an array it is the array of what is found in its members.
+/// The value at a path. Traversing an array yields the array of its members' values.
 pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Value<'a>> {
     let Some((name, below)) = names.split_first() else {
         return Some(Value::Borrowed(value));
@@ -372,7 +372,7 @@ fn follow_members(array: &RawArray, names: &[String]) -> bson::RawArrayBuf {
     found
 }
 
-/// How an operator computes.
+/// How an operator's operands are evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Evaluate {
     /// From the values of all operands.
@@ -381,7 +381,7 @@ pub(super) enum Evaluate {
     UntilNull(fn(&Operands<'_>) -> Computation),
     /// From this many values; the others are fallbacks for [`Operands::deferred`].
     Deferring(usize, fn(&Operands<'_>) -> Computation),
-    /// Evaluates the operands it needs itself.
+    /// The operator evaluates its operands on demand.
     Lazily(for<'a> fn(&'a [Expression], Environment<'a>) -> Evaluation<'a>),
 }
 
@@ -397,7 +397,7 @@ impl Evaluate {
     }
 }
 
-/// An operator that keeps something prepared.
+/// An operator with its own precomputed state.
 pub(super) trait Compute: fmt::Debug + Send + Sync {
     fn compute(&self, environment: Environment<'_>) -> Computation;
 

@@ -1,5 +1,5 @@
-//! `$sort`: in memory, then on disk where there is space for it; with a limit behind it only the
-//! first rows are held.
+//! `$sort`: sorts in memory, and spills if there is spill space. If a limit follows, only the top
+//! rows are kept.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::DocumentError;
@@ -52,7 +52,7 @@ pub(super) fn run(
     })
 }
 
-/// The same for input that is pushed.
+/// The sort as a sink for pushed input.
 pub(crate) fn sink(
     sort: SortSpec,
     limit: Option<usize>,

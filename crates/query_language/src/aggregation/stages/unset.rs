@@ -1,4 +1,4 @@
-//! `$unset`: an exclusion by a path or a list of paths.
+//! `$unset`: an exclusion projection of one or more paths.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};

@@ -23,7 +23,7 @@ fn date(operand: &Option<Value<'_>>) -> Option<i64> {
     }
 }
 
-/// Integers that do not fit go on as doubles.
+/// Falls back to doubles on integer overflow.
 fn or_double(
     result: Result<Numeric, IntegerOverflow>,
     left: Numeric,
@@ -78,7 +78,8 @@ fn date_overflow() -> DocumentError {
     DocumentError::new(document::ErrorKind::Overflow, "date overflow")
 }
 
-/// Each number is rounded before it meets a date: a double's halves away from zero, a decimal's to even.
+/// Rounds a number before it is added to a date: doubles half away from zero, decimals half to
+/// even.
 fn whole_millis(number: Numeric) -> Result<i64, DocumentError> {
     let rounded = match number {
         Numeric::Double(double) => Numeric::Double(double.round()),

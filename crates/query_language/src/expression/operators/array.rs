@@ -1,4 +1,4 @@
-//! Operators over arrays that take a member, a part, or look for something.
+//! Array operators: element access, slicing and searching.
 
 use bson::RawArrayBuf;
 use bson::raw::{RawArray, RawBson, RawBsonRef};
@@ -8,7 +8,7 @@ use document::{DocumentError, raw, work};
 use crate::expression::operands::{Operands, boolean, count, fail, null};
 use crate::expression::value::Computation;
 
-/// The greatest number of members `$range` makes.
+/// The maximum length of a `$range` result.
 const RANGE_MEMBERS_MAX: i64 = 4 * 1024 * 1024;
 
 fn array_of(members: RawArrayBuf) -> Computation {
@@ -162,7 +162,7 @@ pub(super) fn concat(operands: &Operands<'_>) -> Computation {
     array_of(joined)
 }
 
-/// Refuses an operand of `$concatArrays`.
+/// The error for a non-array operand of `$concatArrays`.
 pub(super) fn not_concatenated(type_name: &str) -> DocumentError {
     DocumentError::location(
         28664,

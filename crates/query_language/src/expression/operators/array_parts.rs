@@ -1,4 +1,4 @@
-//! Arrays from objects and back, arrays side by side, the first or greatest members.
+//! `$arrayToObject`, `$objectToArray`, `$zip`, and the `$firstN` and `$maxN` families.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ pub(super) fn array_to_object(operands: &Operands<'_>) -> Computation {
             let code = if is_pair { 4_940_400 } else { 4_940_401 };
             return fail(code, "Key field cannot contain an embedded null byte");
         }
-        // A later value takes the place of an earlier one.
+        // A later value overwrites an earlier one.
         match places.get(name) {
             Some(place) => fields[*place].1 = value,
             None => {
@@ -294,7 +294,7 @@ pub(super) const N_OF_INPUT: NamedParameters = NamedParameters {
     parameters: &[("n", Some(5_787_906)), ("input", Some(5_787_907))],
 };
 
-/// The `n` of `$firstN` and its kin.
+/// Validates the `n` of `$firstN` and related operators.
 pub(crate) fn positive_n(value: RawBsonRef<'_>) -> Result<usize, DocumentError> {
     let Some(number) = Numeric::of(value) else {
         return fail(

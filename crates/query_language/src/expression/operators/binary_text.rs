@@ -62,7 +62,7 @@ impl Format {
         })
     }
 
-    /// The text of `binary`, or the reason why it has none.
+    /// Encodes `binary` as text, or returns why it cannot be.
     pub fn encode(self, binary: RawBinaryRef<'_>) -> Result<String, &'static str> {
         let with_length;
         let bytes = if binary.subtype == BinarySubtype::BinaryOld {

@@ -1,4 +1,4 @@
-//! The lower boundary of the bucket that a value falls in: what `$bucket` groups by.
+//! The group key of `$bucket`: the lower boundary of a value's bucket.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ struct Bucketing {
 }
 
 impl Expression {
-    /// The last of the ascending `boundaries` that is not above `value`, as long as that is below
-    /// the last of all; else the default, or an error if there is none.
+    /// The greatest of the ascending `boundaries` that does not exceed `value`. For a value outside
+    /// all buckets it is `default`, or an error if there is none.
     pub(crate) fn bucket_of(
         value: Expression,
         boundaries: Vec<RawBson>,

@@ -1,4 +1,4 @@
-//! `$eq $ne $gt $gte $lt $lte $cmp`: the order of all values; a missing value is below null.
+//! `$eq $ne $gt $gte $lt $lte $cmp`: BSON order; a missing value is below null.
 
 use std::cmp::Ordering;
 

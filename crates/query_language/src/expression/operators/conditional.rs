@@ -22,7 +22,7 @@ const COND: NamedParameters = NamedParameters {
     ],
 };
 
-/// `[if, then, else]` or the same by name.
+/// `[if, then, else]` or `{if, then, else}`.
 pub(super) fn parse_cond(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -85,7 +85,7 @@ const SWITCH: NamedParameters = NamedParameters {
     parameters: &[("branches", Some(40068)), ("default", None)],
 };
 
-/// The operands are cases and their results in turn, then the default if there is one.
+/// The operands are alternating cases and results, then the default if there is one.
 pub(super) fn parse_switch(
     name: &str,
     argument: RawBsonRef<'_>,

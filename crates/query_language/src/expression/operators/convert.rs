@@ -1,4 +1,4 @@
-//! `$convert` and its short forms, and the text of values.
+//! `$convert`, its shorthands, and string coercion.
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBson, RawBsonRef};
@@ -21,7 +21,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Computation, Evaluation, Value, is_nullish};
 
-/// A number, date, string or code as text; null as the empty text.
+/// Coerces a number, date, string or code to a string; null becomes the empty string.
 pub(super) fn coerce_to_text(
     operands: &Operands<'_>,
     index: usize,
@@ -59,7 +59,7 @@ pub(super) fn coerce_to_text(
     }
 }
 
-/// The text of a scalar that `$toString` knows.
+/// The string form of a scalar that `$toString` supports.
 fn text_of(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<String>, DocumentError> {
     let is_legacy = edition < Edition::Third;
     Ok(Some(match value {
@@ -120,7 +120,7 @@ pub(super) fn parse_convert(
     Ok(Node::operator("$convert", operands, evaluate, edition).into())
 }
 
-/// What a value is converted to.
+/// The target type of a conversion.
 #[derive(Clone, Copy)]
 struct Target {
     /// `None` is the type "missing", to which nothing converts.
@@ -301,7 +301,7 @@ fn failure<T>(message: String) -> Result<T, DocumentError> {
     Err(DocumentError::new(ErrorKind::ConversionFailure, message))
 }
 
-/// A value that is not null as another type.
+/// Converts a non-null value.
 fn converted(
     value: RawBsonRef<'_>,
     target: Target,
@@ -394,7 +394,7 @@ fn date(value: RawBsonRef<'_>, edition: Edition) -> Result<Option<RawBson>, Docu
     Ok(Some(RawBson::DateTime(bson::DateTime::from_millis(millis))))
 }
 
-/// int or long; fractions are cut off.
+/// Converts to int or long, truncating fractions.
 fn integer(value: RawBsonRef<'_>, target: ElementType) -> Result<Option<RawBson>, DocumentError> {
     let overflow = || {
         failure(format!(
@@ -493,7 +493,7 @@ fn double(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, Doc
     })))
 }
 
-/// No white space, no words but those of IEEE 754.
+/// Rejects an empty string and leading or trailing whitespace.
 fn is_number_text(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with(char::is_whitespace)

@@ -37,7 +37,7 @@ const FILTER: NamedParameters = NamedParameters {
     ],
 };
 
-/// The name `as` gives, or `this`.
+/// The variable name in `as`; `this` by default.
 fn variable<'a>(given: Option<RawBsonRef<'a>>) -> Result<&'a str, DocumentError> {
     match given {
         None => Ok("this"),
@@ -51,7 +51,7 @@ fn variable<'a>(given: Option<RawBsonRef<'a>>) -> Result<&'a str, DocumentError>
     }
 }
 
-/// The members of `input`; `None` when it is null. Another type is refused with `refusal`.
+/// The array in `input`; `None` if it is null. Other types fail with `code` and `refusal`.
 pub(super) fn members_of<'v>(
     input: &'v Option<Value<'_>>,
     (code, refusal): (i32, &str),

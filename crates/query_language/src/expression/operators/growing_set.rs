@@ -1,4 +1,4 @@
-//! The set that `$reduce` gathers with `{$setUnion: ["$$value", …]}`.
+//! The set that `$reduce` accumulates with `{$setUnion: ["$$value", …]}`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use bson::raw::{RawArray, RawBson};
 use document::raw;
 use document::value_order::ValueOrder;
 
-/// Distinct values in their order.
+/// Distinct values in sorted order.
 #[derive(Debug, Default)]
 pub(super) struct GrowingSet {
     members: BTreeMap<Vec<u8>, RawBson>,
@@ -16,7 +16,7 @@ pub(super) struct GrowingSet {
 }
 
 impl GrowingSet {
-    /// Adds members; of equal ones the first stays.
+    /// Adds members, keeping the first of equal values.
     pub fn add(&mut self, array: &RawArray, order: &ValueOrder) {
         for element in raw::elements(raw::array_as_document(array)) {
             let member = element.value();
@@ -28,11 +28,11 @@ impl GrowingSet {
         }
     }
 
-    /// The length of the array of the members.
+    /// The size of the set as a BSON array, in bytes.
     pub fn array_bytes(&self) -> usize {
         const EMPTY: usize = 5;
         let count = self.members.len();
-        // Each member has a type and its position as a string that ends.
+        // Each member has a type byte and its index as a NUL-terminated string.
         let mut bytes = EMPTY + self.bytes + 3 * count;
         // Positions from 10 on have a second digit, from 100 on a third.
         let mut longer = 10;

@@ -1,4 +1,4 @@
-//! `$literal`: the argument as it is.
+//! `$literal`: returns its argument unevaluated.
 
 use bson::raw::RawBsonRef;
 use document::DocumentError;

@@ -1,4 +1,4 @@
-//! `$exp $ln $log $log10 $pow $sqrt`. Results are doubles, or decimals when one takes part; powers
+//! `$exp $ln $log $log10 $pow $sqrt`. Results are doubles, or decimals if an operand is one; powers
 //! of integers stay integers while they fit. Before the third edition, decimal results had a
 //! double's precision.
 
@@ -14,7 +14,7 @@ use crate::math::Math;
 /// Digits of a double that a decimal result keeps.
 const DOUBLE_DIGITS: usize = 15;
 
-/// The double as the type of its operands asks for.
+/// Converts `result` to a decimal if any operand is one.
 pub(super) fn in_type_of(operands: &[Numeric], result: f64) -> Numeric {
     let decimal = operands
         .iter()
@@ -44,7 +44,7 @@ pub(super) fn as_decimals<const N: usize>(
     Ok(Some(numbers.map(Numeric::as_decimal)))
 }
 
-/// The number of a one-operand function; `None` when the operand is null.
+/// The operand of a unary function; `None` if it is null.
 pub(super) fn single(operands: &Operands<'_>) -> Result<Option<Numeric>, DocumentError> {
     if operands.nullish(0) {
         return Ok(None);
@@ -253,7 +253,7 @@ pub(super) fn power(operands: &Operands<'_>) -> Computation {
     })
 }
 
-/// The power as long as it is an integer that fits.
+/// The power, if it is an integer that fits.
 fn integer_power(base: i64, exponent: i64) -> Option<i64> {
     match (base, exponent) {
         (_, 0) | (1, _) => Some(1),

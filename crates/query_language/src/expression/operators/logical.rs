@@ -1,4 +1,4 @@
-//! `$and $or $not`: operands are evaluated until the result is certain.
+//! `$and $or $not`, with short-circuit evaluation.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition};

@@ -1,4 +1,4 @@
-//! `$meta`: how well the document fits the text search that found it, or how near it is.
+//! `$meta`: the text score, or the distance or point of a proximity search.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::Computation;
 use crate::near::Near;
 
-/// What MongoDB knows of documents besides the score.
+/// MongoDB's other `$meta` keywords, which are unsupported.
 const OTHERS: &[&str] = &[
     "indexKey",
     "randVal",

@@ -1,5 +1,4 @@
-//! The registry of expression operators: one line each, a name, how its argument becomes operands,
-//! and a function.
+//! The registry of expression operators: each entry has a name, an argument form and a function.
 
 mod accumulated;
 mod arithmetic;

@@ -7,21 +7,21 @@ use crate::expression::operands::fail;
 use crate::expression::scope::Scope;
 use crate::expression::tree::Expression;
 
-/// The parameters of an operator and the errors of MongoDB when they are not as they should be.
+/// An operator's parameters, and MongoDB's error codes for invalid arguments.
 #[derive(Debug)]
 pub(super) struct NamedParameters {
     /// The argument is not an object.
     pub not_object: i32,
-    /// A parameter that does not exist.
+    /// An unknown parameter.
     pub unknown: i32,
     pub wording: Wording,
     pub parameters: &'static [Parameter],
 }
 
-/// A parameter and the error when it is required and not given.
+/// A parameter's name and, if it is required, the error code for omitting it.
 pub(super) type Parameter = (&'static str, Option<i32>);
 
-/// MongoDB words the same refusals in two ways.
+/// MongoDB has two wordings for the same errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wording {
     /// "$map only supports an object as its argument"
@@ -31,7 +31,7 @@ pub(super) enum Wording {
 }
 
 impl NamedParameters {
-    /// The arguments in the order of the parameters; those not given are always missing.
+    /// Parses the arguments in parameter order; omitted ones evaluate to missing.
     pub fn parse(
         &self,
         name: &str,
@@ -46,7 +46,7 @@ impl NamedParameters {
         parsed.collect()
     }
 
-    /// The same, not parsed.
+    /// The unparsed arguments in parameter order.
     pub fn arguments<'a>(
         &self,
         name: &str,

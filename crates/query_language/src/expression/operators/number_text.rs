@@ -1,4 +1,4 @@
-//! Doubles as text, and doubles and decimals from text, as MongoDB's conversions have them.
+//! Formats doubles, and parses doubles and decimals, as MongoDB's conversions do.
 
 use bson::Decimal128;
 use document::number::decimal;
@@ -95,7 +95,7 @@ pub(super) fn parse_decimal(text: &str) -> Result<Decimal128, &'static str> {
         coefficient: digits.coefficient,
         exponent: exponent.clamp(-EXPONENT_BOUND, EXPONENT_BOUND),
     };
-    // A product is brought into range, which must not change the value.
+    // Multiplying by one brings the number into range, which must not change its value.
     let stored = decimal::multiply(written, Decimal::from_integer(1));
     if stored.compare(&written).is_eq() {
         Ok(decimal::to_bits(stored))

@@ -13,7 +13,7 @@ use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Computation, Evaluation, Value, is_nullish};
 
 pub(super) fn merge(operands: &Operands<'_>) -> Computation {
-    // The single operand may be an array of objects, as the accumulator has it.
+    // A single operand may be an array of objects, as for the accumulator.
     let members: Vec<RawBsonRef<'_>> = match operands.array(0) {
         Some(array) if operands.len() == 1 => raw::members(array).collect(),
         _ => (0..operands.len())
@@ -186,7 +186,7 @@ fn changed(
     .into())
 }
 
-/// The input with one field set; taken away where the value is missing.
+/// The input with one field set, or removed if the value is missing.
 fn change(operands: &Operands<'_>) -> Computation {
     let name = operands.text(0).expect("checked by the parser");
     let object = match operands.value(1) {

@@ -98,7 +98,7 @@ fn parse(
 }
 
 impl Search {
-    /// The pattern to look for; `None` when it is null.
+    /// The compiled pattern; `None` if it is null.
     fn pattern(&self, environment: Environment<'_>) -> Result<Option<Pattern>, DocumentError> {
         let name = self.name;
         let regex = self.regex.evaluate_in(environment)?;
@@ -211,8 +211,7 @@ impl Compute for Search {
     }
 }
 
-/// How many code points stand before a byte of a text; counted on from the last one that was asked
-/// for.
+/// Converts ascending byte offsets to code point offsets incrementally.
 #[derive(Default)]
 struct Position {
     bytes: usize,

@@ -1,9 +1,8 @@
-//! `$reduce`: an expression that makes one value of the members of an array, one after the other.
+//! `$reduce`: folds an array into one value.
 //!
-//! What grows a little each round, by `{$concatArrays: ["$$value", …]}`, `{$setUnion: ["$$value",
-//! …]}` or `{$mergeObjects: ["$$value", …]}`, is not copied each time: the time is that of what is
-//! added. The result, and where an evaluation is refused, are those of evaluating each round by
-//! itself.
+//! An accumulator that grows by `{$concatArrays: ["$$value", …]}`, `{$setUnion: ["$$value", …]}` or
+//! `{$mergeObjects: ["$$value", …]}` is updated in place, so an iteration costs only what it adds.
+//! Results and errors are the same as with naive evaluation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ const REDUCE: NamedParameters = NamedParameters {
     ],
 };
 
-/// What a document without fields takes.
+/// The size of an empty document.
 const EMPTY_BYTES: usize = 5;
 
 #[derive(Debug)]
@@ -77,7 +76,7 @@ impl Compute for Reduce {
             work::release_to(held + reduced.bytes())?;
             let this = environment.bind(Some(Value::Borrowed(member)));
             reduced = reduced.next(&self.body, environment.inside(&this))?;
-            // Each round may wrap the last one in another level.
+            // Each iteration may add a nesting level.
             if reduced.depth > EXPRESSION_DEPTH_MAX {
                 return Err(refuse_depth(EXPRESSION_DEPTH_MAX));
             }
@@ -91,13 +90,13 @@ impl Compute for Reduce {
     }
 }
 
-/// The value so far.
+/// The accumulated `$$value`.
 struct ReducedValue {
     value: Option<RawBson>,
-    /// What the value is made of when somebody looks at it.
+    /// Holds the value in incremental form until it is read.
     collector: Option<Collector>,
     depth: usize,
-    /// If it is an array, its members are numbered as they stand, so that more can be appended.
+    /// For an array, whether its keys are consecutive indexes, so that it can be appended to.
     is_numbered: bool,
 }
 
@@ -107,7 +106,7 @@ enum Collector {
 }
 
 impl Collector {
-    /// The length of the value.
+    /// The size of the value in bytes.
     fn bytes(&self) -> usize {
         match self {
             Collector::Set(set) => set.array_bytes(),
@@ -136,7 +135,7 @@ impl ReducedValue {
         }
     }
 
-    /// With the value made, so that it can be looked at.
+    /// Materializes the value so that it can be read.
     fn settled(self) -> ReducedValue {
         if self.collector.is_some() {
             work::charge(self.bytes()).ok();
@@ -159,7 +158,7 @@ impl ReducedValue {
         }
     }
 
-    /// The value after a round; `this` is bound in `environment`.
+    /// The value after one iteration; `this` is bound in `environment`.
     fn next(
         self,
         body: &Expression,
@@ -235,7 +234,7 @@ impl ReducedValue {
         Ok(ReducedValue::new(next))
     }
 
-    /// Evaluates an expression in which this is `$$value`.
+    /// Evaluates an expression with `$$value` bound to this value.
     fn with<T>(
         &self,
         expression: &Expression,
@@ -248,7 +247,7 @@ impl ReducedValue {
         Ok(take(value))
     }
 
-    /// The other operands beside this value.
+    /// Evaluates the operands that follow `$$value`.
     fn operands(
         &self,
         more: &[Expression],
@@ -277,7 +276,7 @@ impl ReducedValue {
         Ok(added)
     }
 
-    /// This array as a set, with the members of others.
+    /// `$setUnion` in place.
     fn united(
         self,
         more: &[Expression],
@@ -314,7 +313,7 @@ impl ReducedValue {
         })
     }
 
-    /// This object with the fields of others.
+    /// `$mergeObjects` in place.
     fn merged(
         self,
         more: &[Expression],
@@ -341,7 +340,7 @@ impl ReducedValue {
         })
     }
 
-    /// This array with the members of others behind its own.
+    /// `$concatArrays` in place.
     fn grown(
         self,
         more: &[Expression],
@@ -384,12 +383,12 @@ fn append(array: &mut RawArrayBuf, members: &bson::raw::RawArray) {
     }
 }
 
-/// Whether an expression is `$$value`, the variable that is bound last.
+/// Whether an expression is `$$value`, the innermost variable.
 fn is_value(expression: &Expression) -> bool {
     matches!(&expression.node, Node::Variable { above: 0, names } if names.is_empty())
 }
 
-/// Whether `$$value` may have a part in an expression.
+/// Whether an expression may read `$$value`.
 fn looks_at_value(expression: &Expression) -> bool {
     match &expression.node {
         Node::Variable { above, .. } => *above == 0,
@@ -437,7 +436,7 @@ mod tests {
     }
 
     proptest! {
-        /// `$let` hides from `$reduce` what is done with the value.
+        /// Wrapping the body in `$let` disables the in-place optimization.
         #[test]
         fn an_array_that_grows_in_place_is_the_one_that_is_made_anew(
             members in prop::collection::vec(member(), 0..8), initial in member(),

@@ -16,25 +16,25 @@ use crate::expression::tree::Expression;
 
 /// How an operator's argument becomes operands.
 pub(super) enum Entry {
-    /// This many operands.
+    /// An exact number of operands.
     Exactly(usize, Evaluate),
     /// The one operand of a short form of `$convert`.
     Conversion(Evaluate),
-    /// From this many to that many.
+    /// A minimum and a maximum number of operands.
     Between(usize, usize, Evaluate),
-    /// This many or more.
+    /// A minimum number of operands.
     AtLeast(usize, Evaluate),
     /// Named parameters.
     Named(&'static named::NamedParameters, Evaluate),
-    /// Whatever its own parser makes of the argument.
+    /// A custom parser.
     Parsed(fn(&str, RawBsonRef<'_>, &Scope<'_>) -> Result<Expression, DocumentError>),
-    /// Known and refused, with the reason.
+    /// Recognized but unsupported, with the reason.
     Refused(&'static str),
 }
 
 const NO_SCRIPTS: &str = "server-side JavaScript is not available; use aggregation expressions";
 
-/// Every operator that exists, and those that are refused by name.
+/// All operators, including those that are rejected with an explicit error.
 #[rustfmt::skip]
 const REGISTRY: &[(&str, Entry)] = &[
     ("$abs", Exactly(1, Values(arithmetic::absolute))),
@@ -193,7 +193,7 @@ const REGISTRY: &[(&str, Entry)] = &[
     ("$zip", Parsed(array_parts::parse_zip)),
 ];
 
-/// The names of all of them.
+/// The names of all operators.
 pub(crate) fn operator_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }

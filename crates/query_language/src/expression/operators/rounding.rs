@@ -1,4 +1,4 @@
-//! `$ceil $floor $round $trunc`: the type stays; halves go to the even neighbour.
+//! `$ceil $floor $round $trunc` preserve the numeric type; `$round` rounds half to even.
 
 use bson::raw::RawBson;
 use document::number::Numeric;
@@ -9,7 +9,7 @@ use crate::decimal_math;
 use crate::expression::operands::{Operands, coerce_to_long, fail, null};
 use crate::expression::value::Computation;
 
-/// Digits of a double that take part: all that decide.
+/// The significant digits of a double that are used for rounding.
 const DOUBLE_DIGITS: usize = 34;
 
 pub(super) fn ceil(operands: &Operands<'_>) -> Computation {

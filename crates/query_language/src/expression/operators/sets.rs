@@ -1,4 +1,4 @@
-//! Arrays as sets: members are equal when they compare as equal, order and repetition do not count.
+//! Set operators on arrays. Members are compared by value; order and duplicates are ignored.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Operators over whole strings. Upper and lower case are about ASCII only, as in MongoDB.
+//! Operators over whole strings. Case conversion affects only ASCII, as in MongoDB.
 
 use std::cmp::Ordering;
 
@@ -126,7 +126,7 @@ pub(super) fn trim_right(operands: &Operands<'_>) -> Computation {
     trimmed(operands, false, true)
 }
 
-/// What counts as white space when no characters are given; ascending.
+/// The characters trimmed by default, in ascending order.
 const WHITE_SPACE: &[char] = &[
     '\0', '\t', '\n', '\u{b}', '\u{c}', '\r', ' ', '\u{a0}', '\u{1680}', '\u{2000}', '\u{2001}',
     '\u{2002}', '\u{2003}', '\u{2004}', '\u{2005}', '\u{2006}', '\u{2007}', '\u{2008}', '\u{2009}',

@@ -168,7 +168,8 @@ pub(super) fn index_of_code_points(operands: &Operands<'_>) -> Computation {
     )
 }
 
-/// `to_offset` turns a position into bytes (`None`: behind the end), `to_position` back.
+/// `to_offset` converts a position to a byte offset (`None` past the end); `to_position` is its
+/// inverse.
 fn index_of(
     operands: &Operands<'_>,
     codes: (i32, i32),
@@ -215,7 +216,7 @@ fn find(whole: &str, start: usize, end: usize, sought: &str) -> Option<usize> {
     Some(start + within.find(sought)?)
 }
 
-/// The same for `$indexOfCP`, whose matches only have to start before `end`.
+/// Like `find`, for `$indexOfCP`, whose matches only have to start before `end`.
 fn find_starting_before(whole: &str, start: usize, end: usize, sought: &str) -> Option<usize> {
     find(whole, start, whole.len(), sought).filter(|found| *found < end || whole.is_empty())
 }

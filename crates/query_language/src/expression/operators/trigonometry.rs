@@ -11,7 +11,7 @@ use crate::expression::operands::{Operands, fail, null};
 use crate::expression::value::Computation;
 use crate::math::Math;
 
-/// Where a function is defined, ends included.
+/// The domain of a function, as a closed interval.
 struct Domain {
     from: f64,
     to: f64,

@@ -1,4 +1,5 @@
-//! `$type $isNumber $bsonSize $binarySize $tsSecond $tsIncrement`: about a value rather than of it.
+//! `$type $isNumber $bsonSize $binarySize $tsSecond $tsIncrement`: inspect a value's type, size or
+//! parts.
 
 use bson::raw::{RawBson, RawBsonRef};
 

@@ -1,4 +1,4 @@
-//! `$let`: expressions bound to names for the length of another one.
+//! `$let`: binds variables within an expression.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const LET: NamedParameters = NamedParameters {
     parameters: &[("vars", Some(16876)), ("in", Some(16877))],
 };
 
-/// The values see only what is outside; each is bound above the one before.
+/// The values are evaluated in the outer scope, and bound in order.
 #[derive(Debug)]
 struct Let {
     values: Vec<Expression>,

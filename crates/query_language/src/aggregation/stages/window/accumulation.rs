@@ -19,7 +19,7 @@ use crate::expression::{Value, bytes_of};
 pub(super) enum Accumulation {
     /// The window is the partition, so the result is computed once.
     Whole(Option<RawBson>),
-    /// The window only grows; it has been fed up to the index.
+    /// The window only grows; documents before the index have been accumulated.
     Running(Box<dyn Accumulator>, usize),
     Sliding(StretchKind, SlidingWindow<Stretch>),
     Ordered(OrderedValues),
@@ -87,7 +87,7 @@ impl Accumulation {
         }
     }
 
-    /// The memory that it holds.
+    /// Memory usage in bytes.
     pub fn bytes(&self) -> usize {
         match self {
             Accumulation::Whole(result) => result.as_ref().map_or(0, owned_bytes),

@@ -1,4 +1,4 @@
-//! Which documents of its partition a document's window holds.
+//! Window bounds: the documents of a partition that each window covers.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use crate::expression::{Expression, TimeUnit, Value, later_in_utc};
 pub(crate) enum End {
     Unbounded,
     Current,
-    /// Documents or units of the sort field from the current document.
+    /// An offset from the current document, in documents or in units of the sort field.
     Offset(Numeric),
 }
 
@@ -66,7 +66,7 @@ impl Bounds {
         }
     }
 
-    /// Whether the window needs an order.
+    /// Whether the window requires `sortBy`.
     pub fn needs_sort(&self) -> bool {
         match self {
             Bounds::Documents(End::Unbounded, End::Unbounded) => false,
@@ -208,7 +208,7 @@ fn end(value: RawBsonRef<'_>, whole: bool, context: &Context) -> Result<End, Doc
     let nothing = bson::RawDocumentBuf::new();
     let computed;
     let value = match value {
-        // A number may be that of an expression over nothing.
+        // A bound may be a constant expression.
         RawBsonRef::Document(_) => {
             let expression = Expression::parse(value, context)?;
             let found = expression.evaluate(&nothing)?;

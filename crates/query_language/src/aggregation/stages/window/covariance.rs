@@ -7,11 +7,11 @@ use document::order::Decimal;
 use super::arithmetic::{add, multiply, subtract};
 use super::sliding::Summary;
 
-/// The pairs of consecutive documents.
+/// The partial aggregate of the pairs in a range of documents.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Pairs {
     finite: Option<Moments>,
-    /// The infinity or NaN that the other pairs amount to.
+    /// The infinity or NaN that the non-finite pairs sum to.
     non_finite: Option<Numeric>,
 }
 
@@ -20,7 +20,7 @@ struct Moments {
     count: i64,
     sum_x: Numeric,
     sum_y: Numeric,
-    /// The sum of the products of the distances from the means.
+    /// The sum of the products of the deviations from the means.
     products: Numeric,
 }
 
@@ -45,7 +45,7 @@ impl Pairs {
         }
     }
 
-    /// These pairs and the ones after them.
+    /// Merges this range with the one that follows it.
     pub fn joined(&self, later: &Pairs) -> Pairs {
         Pairs {
             finite: merge(self.finite, later.finite, Moments::joined),
@@ -53,7 +53,7 @@ impl Pairs {
         }
     }
 
-    /// As in MongoDB, infinities and NaNs show only beside two or more finite pairs.
+    /// As in MongoDB, infinities and NaNs affect the result only with two or more finite pairs.
     pub fn covariance(self, sample: bool) -> RawBson {
         match (self.finite, self.non_finite) {
             (None, _) => RawBson::Null,

@@ -21,7 +21,7 @@ use crate::sort::SortSpec;
 #[derive(Debug)]
 pub(super) enum Function {
     Accumulated(AccumulatedField, Bounds),
-    /// Peers share a rank; with gaps or without.
+    /// Ties share a rank; a `dense` rank has no gaps.
     Rank {
         dense: bool,
     },
@@ -201,7 +201,7 @@ impl Function {
 }
 
 impl Column {
-    /// The memory that it holds beyond its own size.
+    /// Heap memory usage in bytes.
     pub fn bytes(&self) -> usize {
         match &self.state {
             State::Accumulated(state) => state.bytes(),

@@ -2,7 +2,7 @@
 //!
 //! The documents are sorted by partition and order, then stream through the functions. Only the
 //! documents that some window still covers are kept. Both the sort and those documents spill to
-//! disk. The output comes by partition, then in the order asked for.
+//! disk. The output is ordered by partition, then by `sortBy`.
 
 mod accumulation;
 mod arithmetic;
@@ -50,7 +50,7 @@ struct Inner {
     /// Positions in `functions`.
     targets: Assignments<usize>,
     functions: Vec<Function>,
-    /// How partitions are told apart.
+    /// Compares partition values.
     order: ValueOrder,
     resources: QueryResources,
 }
@@ -181,7 +181,7 @@ impl Inner {
         sorter.finish_keyed()
     }
 
-    /// The partition, then the sort.
+    /// The sort key: the partition value, then the `sortBy` fields.
     fn key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::new();
         if let Some(partition_by) = &self.partition_by {

@@ -94,7 +94,7 @@ impl OrderedValues {
         self.bytes
     }
 
-    /// The key and value of a document; `None` if it does not take part.
+    /// The key and value of a document; `None` if the function ignores it.
     fn entry(
         &self,
         field: &AccumulatedField,

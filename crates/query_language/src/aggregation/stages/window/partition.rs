@@ -1,4 +1,4 @@
-//! The current partition of the sorted input. Documents are read only when a function looks at
+//! The current partition of the sorted input. Documents are read only when a function accesses
 //! them, and are buffered, on disk if necessary, until no function needs them any more.
 
 use std::iter::Peekable;
@@ -54,7 +54,7 @@ impl Partition {
         }
     }
 
-    /// Precedes the computation of one function, while the others hold `other_bytes`.
+    /// Call before computing a function; `other_bytes` is the memory usage of the other functions.
     pub fn begin_function(&mut self, other_bytes: usize) {
         self.other_functions_bytes = other_bytes;
     }
@@ -64,7 +64,7 @@ impl Partition {
         self.functions.require(self.other_functions_bytes + bytes)
     }
 
-    /// Moves on from a partition that was read to its end; false if it was the last.
+    /// Advances past a fully read partition; false if it was the last.
     pub fn advance(&mut self) -> bool {
         self.documents.clear();
         self.id = None;
@@ -98,7 +98,7 @@ impl Partition {
         self.documents.get(index)
     }
 
-    /// The value of an expression for that document; `None` is "missing".
+    /// The value of an expression for the document at `index`; `None` if it is missing.
     pub fn evaluate(
         &mut self,
         expression: &Expression,

@@ -16,13 +16,13 @@ const DENSE_POSITIONS_MAX: usize = 32;
 
 /// The aggregate of consecutive positions.
 pub(super) trait Summary: Clone {
-    /// The memory that it holds.
+    /// Memory usage in bytes.
     fn bytes(&self) -> usize {
         size_of::<Self>()
     }
 }
 
-/// See the module documentation.
+/// The two-stack aggregation state of one window.
 pub(super) struct SlidingWindow<T> {
     /// The start of each summary, the first position last.
     earlier: Vec<(usize, T)>,
@@ -76,7 +76,7 @@ impl<T: Summary> SlidingWindow<T> {
         })
     }
 
-    /// The memory that the summaries hold.
+    /// The memory usage of the summaries in bytes.
     pub fn bytes(&self) -> usize {
         self.earlier_bytes + self.later.as_ref().map_or(0, Summary::bytes)
     }

@@ -1,5 +1,5 @@
 //! `$dateAdd $dateSubtract $dateDiff $dateTrunc`. Units of a day and more follow the local
-//! calendar, smaller ones time itself.
+//! calendar, smaller ones elapsed time.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
@@ -11,7 +11,7 @@ use crate::expression::operands::{Operands, date, fail, null};
 use crate::expression::operators::named::{NamedParameters, Wording};
 use crate::expression::value::Computation;
 
-/// What dates are counted in.
+/// A unit of date arithmetic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TimeUnit {
     Year,
@@ -39,7 +39,7 @@ impl TimeUnit {
         })
     }
 
-    /// The unit in a value.
+    /// Parses the unit from a BSON value.
     pub fn of(value: RawBsonRef<'_>) -> Result<TimeUnit, DocumentError> {
         let RawBsonRef::String(name) = value else {
             return fail(5_439_013, "the time unit must be a string");
@@ -49,7 +49,7 @@ impl TimeUnit {
         })
     }
 
-    /// Milliseconds of a unit that always has as many.
+    /// The length in milliseconds of a fixed-length unit.
     pub fn millis(self) -> Option<i64> {
         match self {
             TimeUnit::Fixed(millis) => Some(millis),
@@ -116,7 +116,7 @@ pub(crate) fn later(instant: i64, unit: TimeUnit, amount: i64, zone: &Zone) -> O
     Some(zone.instant_from(instant, moved))
 }
 
-/// The same in UTC.
+/// `later` in UTC.
 pub(crate) fn later_in_utc(instant: i64, unit: TimeUnit, amount: i64) -> Option<i64> {
     later(instant, unit, amount, &UTC)
 }
@@ -253,7 +253,7 @@ pub(crate) fn difference(operands: &Operands<'_>) -> Computation {
     };
     let count = |instant: i64| match unit {
         TimeUnit::Fixed(millis) => {
-            // Zones a fraction of an hour off begin their hours there.
+            // A zone with a fractional-hour offset has shifted hour boundaries.
             instant
                 .saturating_add(zone.offset(instant).rem_euclid(millis))
                 .div_euclid(millis)
@@ -350,7 +350,7 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
     }
 }
 
-/// The begin of the bin that holds `instant`; bins are counted from the year 2000.
+/// The start of the bin that holds `instant`; bins are counted from the year 2000.
 fn truncated(instant: i64, unit: TimeUnit, bin: i64, first_day: i64, zone: &Zone) -> Option<i64> {
     let origin_day = days(2000, 1, 1);
     // A bin that starts before the first date wraps around to a positive one; the caller checks.

@@ -97,7 +97,7 @@ impl Civil {
         iso_weekday(self.day_number())
     }
 
-    /// Weeks begin on Sunday; what precedes the first one is week 0.
+    /// Weeks begin on Sunday; days before the first Sunday are in week 0.
     pub fn week(&self) -> i64 {
         (self.day_of_year() + 6 - self.iso_weekday() % 7) / 7
     }

@@ -1,4 +1,4 @@
-//! Dates as text after a format.
+//! Formats dates as strings.
 
 use document::{DocumentError, Edition};
 
@@ -21,11 +21,11 @@ pub(crate) const MONTHS: [&str; 12] = [
     "December",
 ];
 
-/// Without a format: UTC says so at the end.
+/// The default format; the UTC variant ends in `Z`.
 pub(crate) const ISO_UTC: &str = "%Y-%m-%dT%H:%M:%S.%LZ";
 pub(crate) const ISO_LOCAL: &str = "%Y-%m-%dT%H:%M:%S.%L";
 
-/// The text of an instant in a zone.
+/// Formats an instant in a zone.
 pub(crate) fn format(
     pattern: &str,
     instant: i64,

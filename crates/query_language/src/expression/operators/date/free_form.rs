@@ -13,7 +13,7 @@ use super::relative::Term;
 use super::zone::Zone;
 use crate::interruption;
 
-// What a pattern sets; each at most once in a text.
+// The components that a pattern sets; each may appear at most once.
 const YEAR: u8 = 1;
 const DAY: u8 = 2;
 const TIME: u8 = 4;
@@ -188,7 +188,7 @@ fn unix_millis(text: &str, edition: Edition) -> Option<(i64, &str)> {
     (!is_cut).then_some((sign * (seconds * 1000 + millis), scanner.rest))
 }
 
-/// The same as a whole text, which the third edition requires.
+/// Parses `@seconds` as the entire text, as the third edition requires.
 fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
     let (millis, rest) = unix_millis(text, edition)?;
     let civil = Civil::of(millis);

@@ -1,4 +1,4 @@
-//! The instant that a value stands for.
+//! Extracts an instant from a date, timestamp or ObjectId.
 
 use bson::raw::RawBsonRef;
 use document::{DocumentError, Edition, display};

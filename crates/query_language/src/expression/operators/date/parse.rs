@@ -10,7 +10,7 @@ use super::free_form;
 use super::zone::{UTC, Zone, fixed_offset};
 use crate::interruption;
 
-/// A place in a text.
+/// A cursor over a string.
 #[derive(Debug, Clone, Copy)]
 struct Reader<'t> {
     rest: &'t str,
@@ -47,7 +47,7 @@ impl<'t> Reader<'t> {
         expected.iter().any(|character| self.skip(*character))
     }
 
-    /// Letters.
+    /// A run of ASCII letters.
     fn word(&mut self) -> &'t str {
         let end = self
             .rest
@@ -67,7 +67,7 @@ impl<'t> Reader<'t> {
         found.map(|index| index as i64 + 1)
     }
 
-    /// A fraction of a second as milliseconds; what follows them is cut off.
+    /// A fraction of a second, truncated to milliseconds.
     fn fraction(&mut self) -> Option<i64> {
         let before = self.rest;
         self.number(1, 9)?;
@@ -116,7 +116,7 @@ fn failure(written: &str, why: &str) -> DocumentError {
     )
 }
 
-/// The instant that `written` names. A zone in the text and one given beside it exclude each other.
+/// Parses `written` to an instant. A zone in the text conflicts with a non-UTC `zone`.
 pub(crate) fn parse(
     written: &str,
     pattern: Option<&str>,
@@ -405,7 +405,7 @@ fn formatted(written: &str, pattern: &str, edition: Edition) -> Result<DateField
     Ok(read)
 }
 
-/// Reads what one specifier stands for; `None` where the text does not have it.
+/// Parses one format specifier; `None` if the text does not match.
 fn specified(
     specifier: char,
     reader: &mut Reader<'_>,

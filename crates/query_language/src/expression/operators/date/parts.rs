@@ -92,7 +92,7 @@ fn part(operands: &Operands<'_>, part: impl Fn(&Civil) -> i64) -> Computation {
     )))
 }
 
-/// A parser for each part, all alike.
+/// Defines a parser for each date part.
 macro_rules! parts {
     ($($function:ident $name:literal $compute:expr;)*) => {
         $(pub(crate) fn $function(
@@ -286,7 +286,7 @@ pub(crate) fn from_parts(operands: &Operands<'_>) -> Computation {
     }
 }
 
-/// A whole number; the default when it is not written, `None` when it is null.
+/// An integer part; the default if it is omitted, `None` if it is null.
 fn part_operand(
     operands: &Operands<'_>,
     index: usize,
@@ -310,7 +310,7 @@ fn part_operand(
             ),
         );
     };
-    // Seconds and milliseconds may carry far, the others no further than 16 bits.
+    // Parts other than years, seconds and milliseconds must fit in 16 bits.
     let wide = matches!(name, "second" | "millisecond" | "year" | "isoWeekYear");
     if !wide && i16::try_from(whole).is_err() {
         return fail(

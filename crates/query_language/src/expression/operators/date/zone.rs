@@ -44,7 +44,7 @@ impl Zone {
         }
     }
 
-    /// The zone in an operand: UTC where none is written, `None` where it is null.
+    /// The zone in an operand: UTC if it is omitted, `None` if it is null.
     pub fn of(operands: &Operands<'_>, index: usize) -> Result<Option<Zone>, DocumentError> {
         if !operands.given(index) {
             return Ok(Some(UTC));

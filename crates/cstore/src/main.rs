@@ -1,8 +1,8 @@
-//! The program `cstore`: its command line, and the process of one node.
+//! The `cstore` binary: the command line and the server process.
 //!
-//! Knows flags, files, terminals and signals. What clients and operators see of a node is
-//! `server`'s, what a member does `node`'s. Subcommands that talk to a cluster do so as any client
-//! does, through `client`.
+//! This crate handles flags, files, terminals and signals. `server` implements the client and admin
+//! interfaces, and `node` the replication. Subcommands connect to a cluster as ordinary clients,
+//! through `client`.
 #![forbid(unsafe_code)]
 
 mod cli;

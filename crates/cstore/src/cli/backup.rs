@@ -1,9 +1,8 @@
-//! `cstore backup`: a consistent copy of everything, as of one log index, in one file or on
-//! standard output, while the cluster works. Taken from a follower if there is one. `--verify`
-//! reads such a file and says what is damaged where.
+//! `cstore backup`: writes a consistent online backup, as of one log index, to a file or to stdout.
+//! Uses a follower if there is one. `--verify` reads a backup and reports where it is corrupt.
 //!
-//! Every chunk is checked as it comes, and the hash of every collection goes into the trailer. A
-//! file gets its name when it is whole and on disk; until then it is `FILE.part`.
+//! Each chunk is verified on arrival, and the trailer holds the hash of every collection. The
+//! output is written to `FILE.part` and renamed once it is complete and synced.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
@@ -23,7 +22,7 @@ use super::status::MemberStatus;
 use super::{CliError, ClusterArgs, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A member that has no chunk by then is lost.
+/// A member that sends no chunk within this time is considered unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The flags of `backup`.
@@ -94,18 +93,18 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     match taken {
         Ok(text) => super::print(&format!("{}: {text}", out.display())),
         Err(error) => {
-            // Of no use; what cannot be removed is named as a part.
+            // Best effort: a leftover file is recognizable by its `.part` suffix.
             std::fs::remove_file(&part).ok();
             Err(error)
         }
     }
 }
 
-/// Bytes after which what was written is synced.
+/// Bytes written between syncs.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// A file that is synced as it grows. Left to its end that would be one long write, for which the
-/// syncs of a member on the same disk would wait.
+/// A file that is synced as it grows. One large sync at the end would stall the syncs of a member
+/// on the same disk.
 struct InSyncedPieces {
     file: File,
     unsynced_bytes: usize,
@@ -135,7 +134,7 @@ fn file_error(path: &Path, reason: String) -> CliError {
     }
 }
 
-/// Takes a backup into `output`; gives that back, flushed, with a sentence for the operator.
+/// Writes a backup to `output`. Returns the flushed writer and a summary for the operator.
 fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError> {
     let started = Instant::now();
     let access = args.cluster.access()?;
@@ -162,8 +161,8 @@ fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError>
             };
             let taken = writer.chunk(chunk.bytes);
             if taken.is_err() {
-                // It would be given up by itself; the reason it is not wanted matters more than
-                // whether this arrives.
+                // Best effort: the member expires an abandoned backup, and the chunk's error is the
+                // one to report.
                 connection
                     .run("admin", rawdoc! { "cstoreBackupEnd": id })
                     .ok();
@@ -207,7 +206,7 @@ fn begin(member: &str, reply: &RawDocument) -> Result<(i64, BackupHead), CliErro
 fn follower(access: &Access) -> Result<String, CliError> {
     match status::fetch(access) {
         Ok(status) => choose(status::members(&status)?),
-        // The role `backup` does not show who lacks what.
+        // The `backup` role is not authorized to read replication lag.
         Err(CliError::Client(ClientError::Unauthorized { user: Some(_), .. })) => {
             let mut client = Client::new(access);
             Ok(match client.secondary()? {
@@ -219,7 +218,7 @@ fn follower(access: &Access) -> Result<String, CliError> {
     }
 }
 
-/// The follower that lacks least; the leader only if there is no other.
+/// The follower with the least lag, or the leader if no follower is reachable.
 fn choose(members: Vec<MemberStatus>) -> Result<String, CliError> {
     let reachable = members.into_iter().filter(|member| member.reachable);
     let best = reachable.min_by_key(|member| {
@@ -230,7 +229,7 @@ fn choose(members: Vec<MemberStatus>) -> Result<String, CliError> {
         .ok_or_else(|| CliError::Failed("no member is reachable".to_owned()))
 }
 
-/// Keeps to so many bytes per second; 0 for no limit. A pause is not made up for.
+/// A rate limiter; 0 bytes per second means unlimited. Idle time earns no burst.
 struct Pace {
     bytes_per_second: u64,
     due: Instant,
@@ -255,7 +254,7 @@ impl Pace {
     }
 }
 
-/// What a backup holds, in a line.
+/// A one-line summary of a backup.
 pub(super) fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
     let total = summary.total();
     format!(
@@ -270,7 +269,7 @@ pub(super) fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
     )
 }
 
-/// A time as people and `--to-time` write it.
+/// Formats a time as RFC 3339, which `--to-time` accepts.
 pub(super) fn time(milliseconds: i64) -> String {
     let date = bson::DateTime::from_millis(milliseconds);
     let text = date.try_to_rfc3339_string();

@@ -1,7 +1,7 @@
-//! `cstore check`: asks every member for a hash of every collection as of one log index, and
-//! whether its indexes agree with its documents, and reports what differs and what is wrong where.
-//! Writes may go on meanwhile: all look at the same state. Members that do not answer are named,
-//! and the others compared. With `--data-dir` it reads a stopped directory instead.
+//! `cstore check`: has every member hash its collections at one log index and verify its indexes,
+//! and reports differences and corruption. Concurrent writes are safe, because all members read the
+//! same version. Unreachable members are reported, and the rest are compared. With `--data-dir`, it
+//! checks a stopped member's data directory instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
 /// A member whose engine has dropped the versions of that index cannot hash it any more; a newer
 /// index is tried then.
 const ATTEMPTS_MAX: usize = 5;
-/// Between two questions how far a member is.
+/// Interval between progress polls.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// The flags of `check`.
@@ -45,23 +45,23 @@ pub(crate) struct CheckArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// Collection to hash, of one member.
+/// One member's hashes, by collection.
 type Hashes = BTreeMap<String, String>;
-/// Member to what is wrong in it.
+/// Errors, by member.
 type Errors = BTreeMap<String, Vec<String>>;
 
-/// All members that answer, at one log index.
+/// The results of all reachable members at one log index.
 #[derive(Default)]
 struct Comparison {
     index: i64,
     hashes: BTreeMap<String, Hashes>,
     errors: Errors,
-    /// Those that do not, and why.
+    /// Unreachable members, with the reason.
     missing: BTreeMap<String, String>,
 }
 
 impl Comparison {
-    /// Nothing differs, nothing is damaged, and nobody is missing.
+    /// Whether there are no differences, no corruption and no unreachable members.
     fn is_sound(&self, differences: &BTreeSet<String>) -> bool {
         differences.is_empty() && self.errors.is_empty() && self.missing.is_empty()
     }
@@ -86,7 +86,7 @@ pub(crate) fn run(args: &CheckArgs) -> Result<ExitCode, CliError> {
     })
 }
 
-/// Reads all of a stopped directory, and shows how far that is.
+/// Verifies a stopped member's data directory, showing progress.
 pub(super) fn examine(directory: &Path) -> Result<DirectoryReport, CliError> {
     let progress = TransferProgress::of(Unit::Time, None, false);
     progress.say("verifying checksums");
@@ -106,7 +106,7 @@ fn check_directory(directory: &Path) -> Result<ExitCode, CliError> {
     })
 }
 
-/// What stands in a stopped directory.
+/// Formats the report on a data directory.
 pub(crate) fn directory_text(directory: &Path, report: &DirectoryReport) -> String {
     let mut text = format!("{}\n", directory.display());
     for line in &report.lines {
@@ -121,7 +121,7 @@ pub(crate) fn directory_text(directory: &Path, report: &DirectoryReport) -> Stri
     text
 }
 
-/// Asks all members at one index.
+/// Has all members hash their data at the same log index.
 fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
     let access = args.cluster.access()?;
     let mut last = None;
@@ -197,7 +197,7 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
     )))
 }
 
-/// On a terminal, shows how far the slowest member has come, until all are done or tell nothing.
+/// On a terminal, shows the slowest member's progress until each has finished or failed to reply.
 fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>)]) {
     let progress = TransferProgress::of(Unit::Bytes, Some(1), false);
     let seen = asked.iter().filter(|_| !progress.is_hidden());
@@ -231,7 +231,7 @@ fn progress_in(reply: &RawDocument) -> Option<(u64, u64)> {
     count("done").zip(count("total"))
 }
 
-/// One member's hashes at `index` and what is wrong in it, or `None` when it hashed another state.
+/// One member's hashes and errors at `index`, or `None` if it hashed at another index.
 fn hash(
     access: &Access,
     address: &str,
@@ -270,7 +270,7 @@ fn hash(
     Ok(Some((hashes, errors)))
 }
 
-/// The errors in a document, each with something in front.
+/// The `errors` of a document, each prefixed with `of`.
 fn said(document: &Document, of: &str) -> Vec<String> {
     let errors = document.get_array("errors").map(Vec::as_slice);
     let errors = errors.unwrap_or_default().iter().filter_map(Bson::as_str);

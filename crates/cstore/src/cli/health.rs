@@ -1,5 +1,5 @@
-//! `cstore health`: asks one node's admin port, so that a container or a service manager needs no
-//! HTTP client of its own. Logs in nowhere: the answers are open to whoever reaches the port.
+//! `cstore health`: queries one node's admin port, so that a container or a service manager needs
+//! no HTTP client. The health endpoints require no authentication.
 
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -14,7 +14,7 @@ use super::CliError;
 const ADMIN_DEFAULT: &str = "127.0.0.1:28017";
 const TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
-/// An answer is a line; whatever is longer is no node's.
+/// Limit on the response size; a node's response body is one line.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
 /// The flags of `health`.
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &HealthArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// What the node says if its answer is yes, else why it is not.
+/// The response body if the node is healthy, otherwise the reason for the failure.
 fn ask(address: &str, path: &str, tls: Option<&ClientTls>) -> Result<String, String> {
     let stream = connect(address)?;
     let failed = |error: std::io::Error| format!("no response: {error}");

@@ -1,5 +1,5 @@
-//! What `import`, `export`, `dump` and `restore` share: where the cluster is, in the words of MongoDB's tools too, and
-//! the flags of those tools that mean nothing here, each refused by name.
+//! Flags shared by `import`, `export`, `dump` and `restore`: connection options, also as MongoDB's
+//! tools spell them, and those tools' unsupported flags, which are rejected with an explicit error.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
 use client::Access;
@@ -65,7 +65,7 @@ struct NamedArgs {
 }
 
 impl ConnectionArgs {
-    /// The cluster, whichever way it was named.
+    /// The cluster, from `--uri` or from the individual connection flags.
     pub fn cluster(&self) -> Result<ClusterArgs, CliError> {
         let mut cluster = self.cluster.clone();
         if let Some(uri) = self.named.connection_string(&cluster.uri.hosts) {
@@ -96,7 +96,7 @@ impl ServerArgs {
 }
 
 impl NamedArgs {
-    /// The connection string that they are parts of; none if none was given.
+    /// The equivalent connection string; `None` if none of these flags was given.
     fn connection_string(&self, hosts_default: &[String]) -> Option<String> {
         let (set, hosts) = match (&self.host, self.port) {
             (None, None) => (None, hosts_default.join(",")),
@@ -174,7 +174,7 @@ const OTHER_LOGINS: &str = "only SCRAM and X.509 authentication are available";
 const OTHER_TLS: &str = "the supported TLS flags are --ssl, --sslCAFile, --sslPEMKeyFile and \
      --sslAllowInvalidCertificates";
 
-/// Flags of MongoDB's tools, by name and letter, and why they are refused.
+/// Unsupported flags of MongoDB's tools: long name, short name and reason.
 const FOREIGN: &[(&str, Option<char>, &str)] = &[
     ("password", Some('p'), PASSWORD),
     ("awsSessionToken", None, OTHER_LOGINS),
@@ -194,7 +194,7 @@ const FOREIGN: &[(&str, Option<char>, &str)] = &[
 const OWN_IDS: &str = "restored collections always get new UUIDs";
 const NO_OLD_INDEXES: &str = "indexes are always built in the current format";
 
-/// mongorestore's flags that cannot be followed here, and why.
+/// Unsupported mongorestore flags, with the reason.
 const REFUSED: &[(&str, &str)] = &[
     ("preserveUUID", OWN_IDS),
     (
@@ -208,7 +208,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("writeConcern", "writes are always durable on a majority"),
 ];
 
-/// The flags that are refused, with those of mongorestore if `RESTORE`; there is nothing in it.
+/// Rejects the unsupported flags, including mongorestore's if `RESTORE`. Holds no data.
 #[derive(Debug)]
 pub(crate) struct ForeignFlags<const RESTORE: bool = false>;
 

@@ -1,4 +1,4 @@
-//! `cstore init`: begins a cluster whose nodes are all started alike, with `--join`.
+//! `cstore init`: bootstraps a cluster whose nodes are all started with the same `--join` list.
 
 use std::process::ExitCode;
 
@@ -8,11 +8,11 @@ use node::hex;
 use super::CliError;
 use crate::serve::{self, ServeFlags};
 
-/// The options of `serve` that say where the data is; the others are taken, so that both can be given
-/// the same, and change nothing.
+/// The `serve` options that locate the data. The others are accepted but hidden and have no effect,
+/// so that both commands can be given the same arguments.
 const SHOWN: [&str; 2] = ["data_dir", "config"];
 
-/// What `serve` takes.
+/// The flags of `serve`.
 #[derive(Debug, Clone)]
 pub(crate) struct InitFlags(ServeFlags);
 

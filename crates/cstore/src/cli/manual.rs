@@ -1,5 +1,5 @@
-//! `cstore completions` and `cstore man`: what packages install beside the program, made from the
-//! definitions that `--help` is made of.
+//! `cstore completions` and `cstore man`: shell completions and man pages for the packages,
+//! generated from the same definitions as `--help`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -68,7 +68,7 @@ fn pages() -> Vec<(String, Vec<u8>)> {
 }
 
 fn add_pages(command: &Command, pages: &mut Vec<(String, Vec<u8>)>) {
-    // Pages of subcommands do not inherit it.
+    // Subcommands do not inherit the version.
     let page = clap_mangen::Man::new(command.clone().version(env!("CARGO_PKG_VERSION")))
         .source(concat!("cstore ", env!("CARGO_PKG_VERSION")))
         .manual("Collection Store");

@@ -72,7 +72,7 @@ pub(crate) fn run(args: &MigrateArgs) -> Result<ExitCode, CliError> {
     let Some(outcome) = result.map_err(|error| CliError::Failed(error.to_string()))? else {
         return Ok(ExitCode::SUCCESS);
     };
-    // The exit code must tell the verdict even if stdout is closed.
+    // The exit code must report the verdict even if stdout is closed.
     let _ = if args.json {
         let mut line = serde_json::json!({ "type": "result" });
         if let (Some(line), Ok(serde_json::Value::Object(fields))) =

@@ -30,7 +30,7 @@ use data_transfer::TransferError;
 use data_transfer::export::ExportOptions;
 use data_transfer::import::ImportOptions;
 
-/// Where `cstore dev` listens unless told otherwise; a lone `serve` is among them.
+/// The default addresses of `cstore dev`, which include that of a single `serve`.
 const URI_DEFAULT: &str = "mongodb://127.0.0.1:27017,127.0.0.1:27018,127.0.0.1:27019";
 
 #[derive(Parser)]
@@ -109,8 +109,8 @@ pub(crate) struct ClusterArgs {
 }
 
 impl ClusterArgs {
-    /// The way into the cluster. Asks for the password if there is no other way to know it: once
-    /// for a run.
+    /// Connection settings and credentials. Prompts for the password, once per run, if no other
+    /// source provides it.
     fn access(&self) -> Result<Access, CliError> {
         if let Some(file) = &self.password_file {
             let reason = match &self.uri.login {
@@ -140,7 +140,7 @@ impl ClusterArgs {
     }
 }
 
-/// Why a subcommand failed.
+/// A subcommand's error.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
     #[error(transparent)]
@@ -158,7 +158,7 @@ pub(crate) enum CliError {
     File { path: String, reason: String },
     #[error("cannot write the output: {0}")]
     Output(#[source] std::io::Error),
-    /// A sentence that is complete in itself.
+    /// A self-contained message.
     #[error("{0}")]
     Failed(String),
 }
@@ -235,7 +235,7 @@ fn print(text: &str) -> Result<(), CliError> {
         .map_err(CliError::Output)
 }
 
-/// Rows as columns of equal width, the first row being the heads.
+/// Formats rows as aligned columns; the first row is the header.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

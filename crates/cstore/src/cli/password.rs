@@ -1,5 +1,5 @@
-//! Where passwords come from: a file, the environment, a terminal that does not show them. Never
-//! from a flag of their own, which `ps` would show.
+//! Reads passwords from a file, the environment or a prompt without echo. There is no password
+//! flag, because `ps` would show it.
 
 use std::io::Read;
 use std::path::Path;
@@ -8,17 +8,17 @@ use client::Password;
 
 use super::CliError;
 
-/// The password of the user who logs in.
+/// Environment variable for the login password.
 const VARIABLE: &str = "CSTORE_PASSWORD";
-/// Longer ones are a file that was named by mistake.
+/// A longer file was probably specified by mistake.
 const BYTES_MAX: u64 = 4096;
 
-/// The password of the user who logs in.
+/// The login password.
 pub(super) fn of_login(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
     obtain(user, file, "--password-file", VARIABLE)
 }
 
-/// The password of the user who logs in to the source of a migration.
+/// The login password for the source of a migration.
 pub(super) fn of_source(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
     let user = format!("{user} on the source");
     obtain(
@@ -50,7 +50,7 @@ fn obtain(
     }
 }
 
-/// The password that a user is to have from now on.
+/// A user's new password.
 pub(super) fn new_one(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
     if let Some(file) = file {
         return read(file);
@@ -77,7 +77,7 @@ fn ask(question: &str, otherwise: &str) -> Result<Password, CliError> {
     }
 }
 
-/// The one line in a file, or on standard input.
+/// Reads a single line from a file, or from stdin for `-`.
 fn read(file: &Path) -> Result<Password, CliError> {
     let failed = |reason: String| CliError::File {
         path: file.display().to_string(),

@@ -1,5 +1,6 @@
-//! `cstore recover`: the operator's last resort for a stopped data directory, when the other
-//! members are lost for good or the only copy is damaged. Says what is lost, and asks.
+//! `cstore recover`: disaster recovery for a stopped member's data directory, when the other
+//! members are permanently lost or the only copy is corrupt. Warns of data loss and asks for
+//! confirmation.
 
 use std::io::{BufRead, IsTerminal};
 use std::path::PathBuf;
@@ -86,7 +87,7 @@ fn warning(given_up: AcceptedLosses) -> String {
     text
 }
 
-/// Whether the operator types the cluster's id.
+/// Asks the operator to confirm by typing the cluster ID.
 fn confirmed(cluster_id: &str) -> Result<bool, CliError> {
     if !std::io::stdin().is_terminal() {
         super::print("no terminal is available for confirmation; use --yes\n")?;

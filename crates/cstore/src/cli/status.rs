@@ -1,5 +1,5 @@
-//! `cstore status`: the members, their roles, and how far each has come. `--json` prints the
-//! document whose shape is fixed by the server's `cstoreStatus` command.
+//! `cstore status`: the members, their roles and their replication progress. `--json` prints the
+//! reply of the server's `cstoreStatus` command.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -20,15 +20,14 @@ pub(crate) struct StatusArgs {
     json: bool,
 }
 
-/// What the command line goes by of a member's status; the fields that `cstoreStatus` has for it,
-/// by their names.
+/// The fields of a member in `cstoreStatus` that the command line uses.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct MemberStatus {
     pub id: i64,
     pub role: String,
     pub voter: bool,
-    /// It votes only until the change of the members that is under way is finished.
+    /// It votes only until the current membership change completes.
     pub leaving: bool,
     /// It is a permanent non-voting member.
     pub non_voting: bool,
@@ -36,7 +35,7 @@ pub(crate) struct MemberStatus {
     pub tags: BTreeMap<String, String>,
     /// It has not caught up since it started.
     pub recovering: bool,
-    /// Between it and the leader.
+    /// Round-trip time to the leader.
     pub round_trip_ms: Option<f64>,
     pub lag_seconds: Option<f64>,
     pub priority: Option<i64>,
@@ -48,13 +47,13 @@ pub(crate) struct MemberStatus {
     pub applied_index: Option<i64>,
     pub reachable: bool,
     pub lag_entries: Option<i64>,
-    /// Bytes of a snapshot that have come, while one is on its way to it.
+    /// Bytes received so far, during a snapshot transfer to it.
     pub snapshot_bytes: Option<i64>,
     /// The snapshots that it is sending or receiving.
     pub transfers: Vec<TransferStatus>,
-    /// Why its archive falls behind, or what that lacks.
+    /// Why WAL archiving is behind, or which entries the archive lacks.
     pub archive_error: Option<String>,
-    /// What found no free space, while its disk is full.
+    /// The write that failed, while its disk is full.
     pub disk_full: Option<String>,
     /// The members whose checksum differs from its own.
     pub checksum_mismatches: Vec<i64>,
@@ -92,7 +91,7 @@ impl TransferStatus {
     }
 }
 
-/// What a member's files take.
+/// A member's disk usage.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct SpaceStatus {
@@ -102,12 +101,12 @@ pub(crate) struct SpaceStatus {
 }
 
 impl MemberStatus {
-    /// The addresses it is reached at.
+    /// Its client, peer and admin addresses.
     pub(crate) fn addresses(&self) -> [&str; 3] {
         [&self.listen, &self.peer_listen, &self.admin_listen]
     }
 
-    /// Its role, and how far it is if it catches up.
+    /// Its role, and its progress if it is catching up.
     pub(crate) fn part(&self) -> String {
         if let Some(bytes) = self.snapshot_bytes {
             return format!(
@@ -156,7 +155,7 @@ impl MemberStatus {
             .map_or("-".to_owned(), |seconds| format!("{seconds:.1} s"))
     }
 
-    /// Whether it votes, and for how long.
+    /// The value of the `voter` column.
     pub(crate) fn votes(&self) -> &'static str {
         match (self.voter, self.leaving) {
             (true, _) => "yes",
@@ -191,14 +190,14 @@ pub(crate) fn document(from: &str, reply: &RawDocument) -> Result<Document, CliE
     Ok(document)
 }
 
-/// A document as people and programs read it.
+/// Formats a document as indented relaxed Extended JSON.
 pub(crate) fn as_json(document: &Document) -> String {
     let json = Bson::Document(document.clone()).into_relaxed_extjson();
     let text = serde_json::to_string_pretty(&json).expect("JSON values always print");
     format!("{text}\n")
 }
 
-/// What is to be known besides the members.
+/// Cluster-wide notes and warnings.
 pub(crate) fn notes(document: &Document) -> String {
     let mut text = String::new();
     if document.get_bool("joint").unwrap_or(false) {
@@ -230,7 +229,7 @@ fn member(document: &Document) -> Result<MemberStatus, CliError> {
     let id = integer(document, "id").ok_or_else(|| missing("members.id"))?;
     let member: MemberStatus = bson::deserialize_from_document(document.clone())
         .map_err(|error| CliError::Failed(format!("malformed status for member {id}: {error}")))?;
-    // What an unreachable member last was, or zeros, would only mislead.
+    // An unreachable member's positions are stale or zero, and would mislead.
     Ok(match member.reachable {
         true => member,
         false => MemberStatus {
@@ -243,7 +242,7 @@ fn member(document: &Document) -> Result<MemberStatus, CliError> {
     })
 }
 
-/// Numbers of a member that the table shows, with the fields they stand in.
+/// The numeric columns: header and field name.
 const NUMBERS: &[(&str, &str)] = &[
     ("pid", "pid"),
     ("last", "last_index"),
@@ -284,7 +283,7 @@ fn member_table(document: &Document) -> Result<String, CliError> {
     Ok(super::table(&rows))
 }
 
-/// What is wrong with single members.
+/// Per-member warnings and snapshot transfers.
 fn troubles(members: &[MemberStatus]) -> String {
     let mut text = String::new();
     for member in members {
@@ -341,7 +340,7 @@ fn documents<'a>(document: &'a Document, field: &str) -> impl Iterator<Item = &'
     array.filter_map(Bson::as_document)
 }
 
-/// Where the members' bytes are; nothing if none of them says.
+/// The members' disk and memory usage and the largest collections; empty if none is reported.
 fn space(document: &Document) -> String {
     const COLUMNS: [(&str, &str); 7] = [
         ("WAL", "log_bytes"),
@@ -401,12 +400,12 @@ fn bytes_text(bytes: i64) -> String {
     }
 }
 
-/// A number, or a dash for what is not known.
+/// A number, or a dash if it is unknown.
 pub(crate) fn or_dash(number: Option<i64>) -> String {
     number.map_or("-".to_owned(), |number| number.to_string())
 }
 
-/// A truth value as a word.
+/// Formats a boolean as `yes` or `no`.
 pub(crate) fn yes(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }

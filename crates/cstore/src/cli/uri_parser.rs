@@ -1,5 +1,4 @@
-//! Connection strings on the command line, kept out of what clap says about wrong arguments: it
-//! repeats them, and they may hold a password.
+//! Keeps connection strings, which may contain a password, out of clap's error messages.
 
 use std::ffi::OsStr;
 
@@ -8,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, Command, Error};
 use client::{ConnectionString, ConnectionStringError};
 
-/// Parses `--uri` without repeating it.
+/// Parses `--uri` without echoing it in errors.
 #[derive(Clone)]
 pub(crate) struct UriParser;
 
@@ -31,8 +30,7 @@ impl TypedValueParser for UriParser {
     }
 }
 
-/// Ends the program as clap does, saying what was wrong; a connection string among the arguments
-/// stays unsaid.
+/// Exits with clap's error, after redacting the credentials of any connection string in it.
 pub(crate) fn exit(error: &Error) -> ! {
     let text = error.to_string();
     if !text.contains("://") || !text.contains('@') || !error.use_stderr() {
@@ -42,7 +40,7 @@ pub(crate) fn exit(error: &Error) -> ! {
     std::process::exit(error.exit_code());
 }
 
-/// A text whose connection strings name no user.
+/// Redacts the credentials of the connection strings in `text`.
 pub(super) fn without_users(text: &str) -> String {
     let mut words = text.split("://");
     let mut kept = words.next().unwrap_or_default().to_owned();

@@ -1,7 +1,7 @@
-//! `cstore user`: who may log in and with which roles, for those without a shell.
+//! `cstore user`: manages users and their roles without a MongoDB shell.
 //!
-//! Passwords are asked for, or read from a file; they are no arguments, which `ps` would show. The
-//! first user of a cluster is made without a login, on the primary's own machine.
+//! Passwords are prompted for or read from a file, never taken as arguments, which `ps` would show.
+//! A cluster's first user is created without authentication, from the primary's host.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use super::{CliError, ClusterArgs, password, print, status, table};
 
 const USER_NOT_FOUND: i32 = 11;
 const USER_EXISTS: i32 = 51003;
-/// The database of users who belong to none.
+/// The default authentication database.
 const DATABASE_DEFAULT: &str = "admin";
 
 /// What can be done about users.
@@ -135,7 +135,7 @@ fn list(args: &ListArgs) -> Result<(), CliError> {
     }
 }
 
-/// What is shown of a user. Whatever proves a password is not.
+/// The displayed fields of a user, which exclude its credentials.
 fn shown(user: &Document) -> Document {
     let mut shown = Document::new();
     for field in ["user", "db", "roles", "mechanisms", "customData"] {
@@ -236,7 +236,7 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     print(&format!("password changed for {name}\n"))
 }
 
-/// Connects before it asks: a wrong address or a failed login need no new password first.
+/// Connects before prompting, so that a wrong address or a failed login is reported first.
 fn new_password(
     client: &mut Client,
     name: &str,

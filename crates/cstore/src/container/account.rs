@@ -42,7 +42,7 @@ pub(super) fn take_output_pipes() {
         let file = output.try_clone_to_owned().map(fs::File::from);
         let metadata = file.and_then(|file| file.metadata());
         if metadata.is_ok_and(|metadata| metadata.file_type().is_fifo()) {
-            // Only reopening depends on it, and reports its own error.
+            // Best effort: only reopening needs this, and it reports its own error.
             let _ = fchown(output, Some(USER), None);
         }
     }

@@ -29,14 +29,14 @@ const MONGO_DATA: &str = "/data/db";
 const DEFAULT_DATA: &str = "/var/lib/cstore/data";
 const PORT: u16 = 27017;
 
-/// The target of the Containerfile, known by the name of its entry point.
+/// The Containerfile target, identified by the name of its entry point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Image {
     Default,
     Mongo,
 }
 
-/// Why the container cannot start.
+/// An error that prevents the container from starting.
 #[derive(Debug, thiserror::Error)]
 enum EntryError {
     #[error(
@@ -132,7 +132,7 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
     match (mongod_arguments(image, arguments), arguments.split_first()) {
         (Some(arguments), _) => {
             command.arg("mongod").args(arguments);
-            // Without a summary, mongod mode prints the help, or says what is wrong.
+            // Without a summary, mongod mode prints the help or reports the error.
             if let Some(summary) = Summary::of(arguments) {
                 add_mongod_defaults(&mut command, image, &summary)?;
                 if drops_root {
@@ -208,13 +208,13 @@ fn add_default_serve(command: &mut Command) -> Result<(), EntryError> {
     Ok(())
 }
 
-/// Takes only a data directory that is empty or ours: whatever else a mistyped path names keeps its
-/// owner, and the server then says what is wrong.
+/// Changes the owner only of a data directory that is empty or ours. Any other directory, such as a
+/// mistyped path, keeps its owner, and the server reports the error.
 fn take_files(summary: Summary) -> Result<(), EntryError> {
     // It may be missing or read-only, and the server itself does not use it.
     let _ = account::take(Path::new(CONFIG_VOLUME));
     let path = summary.db_path.unwrap_or_else(|| MONGO_DATA.into());
-    // The volume is meant for data whatever it holds, such as a `.gitkeep`.
+    // The volume is the data directory even if it has other files, such as a `.gitkeep`.
     let is_for_data = |names: Vec<String>| {
         path == Path::new(MONGO_DATA) || !node::is_foreign(names.iter().map(String::as_str))
     };

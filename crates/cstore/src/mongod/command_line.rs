@@ -28,7 +28,7 @@ pub(super) fn parse(arguments: &[OsString]) -> Result<CommandLine, Error> {
             if word == "run" {
                 continue;
             }
-            // It is not quoted, because it may be the password of a mistyped option.
+            // Do not echo it: it may be the password of a mistyped option.
             let number = position + 1;
             return Err(Error::Usage(format!(
                 "argument {number} is neither an option nor an option's value"

@@ -57,7 +57,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<Given, Error> {
     given.map_err(|error| Error::Usage(format!("{path}: {error}")))
 }
 
-/// The lines that are not empty without their comments, and their numbers.
+/// The numbered non-empty lines, with comments removed.
 fn settings(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text
         .lines()
@@ -126,7 +126,7 @@ fn opposite(row: &table::Row, fixed: &str) -> Option<&'static str> {
 
 fn parse_legacy(text: &str) -> Result<Given, Error> {
     let mut given = Given::default();
-    // Kept apart, because `auth = true` may stand beside `noauth = false`.
+    // Kept separate, because a file may have both `auth = true` and `noauth = false`.
     let mut switched_off = Given::default();
     for (number, line) in settings(text) {
         let malformed = || Error::Usage(format!("line {number}: expected `flag = value`"));

@@ -68,7 +68,7 @@ pub(super) fn config_from_parent() -> Result<String, Error> {
         .map_err(|error| Error::Setup(format!("cannot read the configuration: {error}")))
 }
 
-/// In the child: leaves the terminal's session, and returns what to call once the server is ready.
+/// In the child: leaves the terminal's session, and returns the readiness callback.
 pub(super) fn detach(log_file: &Path) -> fn() {
     // Fails only for a process group leader, which a new child is not.
     let _ = rustix::process::setsid();

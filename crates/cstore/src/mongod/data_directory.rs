@@ -74,7 +74,7 @@ impl DataDirectory {
 }
 
 impl Drop for DataDirectory {
-    /// An empty file means a clean exit; its lock is what counts.
+    /// An empty file indicates a clean exit, but only the lock is authoritative.
     fn drop(&mut self) {
         let _ = self.lock.set_len(0);
     }
@@ -150,7 +150,7 @@ fn check(path: &Path) -> Result<bool, Error> {
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     let names: Vec<String> = names.collect();
     let names = names.iter().map(String::as_str);
-    // Name by name: if MongoDB has also run on our directory, its data may be the newer.
+    // Check each name separately: if MongoDB has also run on our directory, its data may be newer.
     if names
         .clone()
         .any(|name| node::is_mongodb(std::iter::once(name)))

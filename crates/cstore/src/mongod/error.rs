@@ -1,4 +1,4 @@
-//! Why mongod mode fails, with mongod's exit codes and flag names.
+//! The errors of mongod mode, with mongod's exit codes and flag names.
 
 use std::fmt::Display;
 
@@ -6,7 +6,7 @@ use super::own_options;
 use crate::serve::initdb::InitdbError;
 use crate::serve::{ServeError, SettingsError};
 
-/// A failure to start or to keep running. The text is complete.
+/// A startup or runtime failure, with a self-contained message.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Error {
     /// The options are malformed, unknown or unsupported.
@@ -27,12 +27,12 @@ pub(super) enum Error {
 }
 
 impl Error {
-    /// Says what is wrong with the option `name`.
+    /// A usage error for the option `name`.
     pub fn usage(name: &str, what: impl Display) -> Error {
         Error::Usage(format!("{name} {what}"))
     }
 
-    /// Says why the option `name` cannot be honoured.
+    /// The error for the unsupported option `name`.
     pub fn unsupported(name: &str, reason: &str) -> Error {
         Error::usage(name, format!("is not supported: {reason}"))
     }

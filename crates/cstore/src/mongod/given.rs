@@ -1,7 +1,7 @@
 //! The options that were given, by key, whatever their source: command line, environment or file.
 //!
-//! Promises: values have their option's type, a source sets each option at most once, and no secret
-//! is stored.
+//! Invariants: values have their option's type, a source sets each option at most once, and no
+//! secret is stored.
 
 use std::collections::BTreeMap;
 
@@ -149,7 +149,7 @@ impl Given {
         self.switch(key) == Some(true)
     }
 
-    /// How the user wrote an option that was given.
+    /// The option's name as the user wrote it.
     pub fn name<'a>(&'a self, key: &'a str) -> &'a str {
         self.entry(key).map_or(key, |entry| &entry.name)
     }
@@ -176,7 +176,7 @@ impl Given {
 }
 
 impl Entry {
-    /// The value as it could be written.
+    /// The value as text.
     pub fn text(&self) -> String {
         match &self.value {
             Bson::String(text) => text.clone(),
@@ -185,7 +185,7 @@ impl Entry {
     }
 }
 
-/// Reads a value of a type; `name` is for the error.
+/// Parses a value of the given type; `name` is for the error message.
 pub(super) fn parse(value_type: Type, name: &str, text: &str) -> Result<Bson, Error> {
     let (value, expected) = match value_type {
         Type::Bool => (

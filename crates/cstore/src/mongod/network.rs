@@ -22,10 +22,10 @@ const FALLBACKS_MAX: u16 = 50;
 /// Attempts to find one free port on all addresses, for `--port 0`.
 const FREE_PORT_ATTEMPTS: usize = 10;
 
-/// Where the server is asked to listen.
+/// The addresses to listen on.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// Each address once, with the name that it was given by.
+    /// Distinct addresses, each with the name that the user gave.
     addresses: Vec<(IpAddr, String)>,
     port: u16,
     socket_paths: Vec<PathBuf>,
@@ -40,7 +40,7 @@ pub(super) struct Plan {
 pub(super) struct Bound {
     pub sockets: Sockets,
     pub port: u16,
-    /// What they listen on, for the log.
+    /// The bound addresses, for the log.
     pub names: Vec<String>,
     pub files: Vec<SocketFile>,
 }
@@ -234,7 +234,7 @@ impl Plan {
         };
         let wanted = recorded.filter(|it| *it != chosen).unwrap_or(usual);
         if chosen != wanted {
-            // Tools take the words "address already in use" for a failed start.
+            // Avoid the words "address already in use", which tools treat as a failed start.
             self.warnings.push(format!(
                 "replication uses port {chosen} because port {wanted} was taken; choose a port \
                  with --peer-listen"
@@ -288,7 +288,7 @@ impl Drop for SocketFile {
             .symlink_metadata()
             .is_ok_and(|it| it.ino() == self.inode)
         {
-            // The next start replaces a file that is left.
+            // The next start replaces a leftover file.
             let _ = std::fs::remove_file(&self.path);
         }
     }

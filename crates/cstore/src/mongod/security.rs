@@ -36,7 +36,7 @@ pub(super) fn translate(given: &Given, options: &mut ServeOptions) -> Result<(),
     Ok(())
 }
 
-/// What is permitted, as in mongod, but protects replication less than the user may think.
+/// Warnings for setups that mongod permits but that protect replication less than expected.
 pub(super) fn warnings(given: &Given, options: &ServeOptions) -> Vec<&'static str> {
     let mut warnings = Vec::new();
     if options.topology != Topology::ReplicaSet {

@@ -30,16 +30,16 @@ pub(super) enum Type {
     Secret,
 }
 
-/// What an option does here.
+/// How an option is handled.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Class {
     /// It is translated; the text is its help.
     Mapped(&'static str),
-    /// The server behaves as asked with any value.
+    /// Any value is accepted and needs no change of behavior.
     Satisfied,
     /// Tuning without a counterpart, listed in one warning.
     Ignored,
-    /// The server behaves as asked with these values only; any other is an error, for this reason.
+    /// Only these values are accepted; any other is rejected with the given reason.
     Only(&'static [&'static str], &'static str),
 }
 
@@ -47,9 +47,9 @@ pub(super) enum Class {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Argument {
     Required,
-    /// It takes none, and sets this one.
+    /// Takes no value, and sets the given one.
     Fixed(&'static str),
-    /// It sets this one if none is given.
+    /// Takes an optional value, with this default.
     Optional(&'static str),
 }
 

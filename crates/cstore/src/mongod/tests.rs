@@ -1,4 +1,4 @@
-//! From a command line, a file and an environment to the options of the server. No socket is opened.
+//! Tests the translation of flags, file and environment into server options. No socket is opened.
 
 use bson::doc;
 

@@ -32,11 +32,11 @@ const COMPONENTS: &[(&str, &str)] = &[
     ("transaction", "transaction"),
 ];
 
-/// What the options ask for.
+/// The translated options.
 #[derive(Debug)]
 pub(super) struct Translation {
     pub options: ServeOptions,
-    /// Lacks the addresses of its readiness line.
+    /// The addresses of its readiness line are not yet set.
     pub mongod: MongodSettings,
     /// The options that have no effect, as the user wrote them.
     pub ignored: Vec<String>,
@@ -200,7 +200,7 @@ fn log(given: &Given, options: &mut ServeOptions, ignored: &mut Vec<String>) -> 
     if let Some(threshold) = given.int("operationProfiling.slowOpThresholdMs") {
         options.slow_ms = threshold;
     }
-    // Later levels win, so that --log-level has the last word.
+    // Later levels override earlier ones, so --log-level takes precedence.
     let levels = log_levels(given, ignored)?;
     options.log_level.splice(..0, levels);
     Ok(())

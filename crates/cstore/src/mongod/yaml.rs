@@ -21,7 +21,7 @@ pub(super) struct Leaf {
     pub values: Vec<String>,
 }
 
-/// The leaves in document order, or what is wrong with the text and where.
+/// The leaves in document order, or an error message with the line number.
 pub(super) fn leaves(text: &str) -> Result<Vec<Leaf>, String> {
     let mut reader = Reader {
         parser: Parser::new_from_str(text),

@@ -1,8 +1,8 @@
-//! Where a node listens, and the addresses it tells others.
+//! A node's listen and advertised addresses.
 //!
-//! Ports that are not given derive from the client port (peer +10000, admin +1000). An address
-//! beyond loopback is refused if nobody has to prove there who he is, unless `insecure` says so.
-//! In mongod mode no port is derived: only those that are given are opened.
+//! Ports that are not given derive from the client port (peer +10000, admin +1000). A non-loopback
+//! address without authentication is rejected unless `insecure` is set. In mongod mode no port is
+//! derived: only those that are given are opened.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -14,7 +14,7 @@ use super::settings::SettingsError;
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
 const ADMIN_PORT_OFFSET: u16 = 1_000;
 
-/// The sockets of one node, and what others dial to reach them.
+/// The listen and advertised addresses of one node.
 pub(super) struct NodeAddresses {
     pub listen: SocketAddr,
     pub peer_listen: Option<SocketAddr>,
@@ -98,7 +98,7 @@ fn beside(
     }
 }
 
-/// Whether who speaks to the peer port has to prove that he is a member.
+/// Whether the peer port requires authentication.
 fn knows_members(options: &ServeOptions) -> bool {
     options.key_file.is_some() || options.tls_mode == TlsMode::Require
 }
@@ -119,8 +119,8 @@ fn require_loopback(
     }
 }
 
-/// What clients are told: the flag (with the listen port if it has none), else what was written for `--listen` (a name stays a name),
-/// unless it is the wildcard.
+/// The advertised client address: `--advertise` (with the listen port if it has none), or else
+/// `--listen` as written, without resolving a host name. A wildcard address is an error.
 fn advertised(options: &ServeOptions, listen: SocketAddr) -> Result<String, SettingsError> {
     match &options.advertise {
         Some(host) if !host.is_empty() && (!host.contains(':') || host.ends_with(']')) => {

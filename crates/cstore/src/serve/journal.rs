@@ -1,5 +1,5 @@
-//! Severities for systemd's journal: a line of a service that begins with `<3>` is an error there,
-//! and `journalctl --priority=err` finds it. Everywhere else lines stay as they are.
+//! Severity prefixes for the systemd journal: a line that begins with `<3>` is an error, which
+//! `journalctl --priority=err` finds. Lines get no prefix unless stderr is the journal.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use node::Severity;
 
-/// What a line of this severity begins with on standard error.
+/// The prefix for a line of this severity on stderr.
 pub(super) fn prefix(severity: Severity) -> &'static str {
     match is_read_by_journal() {
         true => priority(severity),
@@ -17,7 +17,7 @@ pub(super) fn prefix(severity: Severity) -> &'static str {
     }
 }
 
-/// As syslog counts them; the journal takes the number away.
+/// The syslog priority prefix, which the journal strips.
 fn priority(severity: Severity) -> &'static str {
     match severity {
         Severity::Error => "<3>",
@@ -27,8 +27,7 @@ fn priority(severity: Severity) -> &'static str {
     }
 }
 
-/// Whether standard error is the stream that systemd names to services. One that was redirected since
-/// is another.
+/// Whether stderr is the stream in `JOURNAL_STREAM`, and so has not been redirected.
 fn is_read_by_journal() -> bool {
     static IS_READ: LazyLock<bool> = LazyLock::new(|| {
         let Some(named) = std::env::var_os("JOURNAL_STREAM") else {
@@ -40,7 +39,7 @@ fn is_read_by_journal() -> bool {
     *IS_READ
 }
 
-/// Whether `DEVICE:INODE` are the file's.
+/// Whether `named` is the file's `DEVICE:INODE`.
 fn is_named(file: &File, named: &OsStr) -> bool {
     let found = file.metadata();
     found.is_ok_and(|found| named == &*format!("{}:{}", found.dev(), found.ino()))

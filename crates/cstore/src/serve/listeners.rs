@@ -9,7 +9,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::settings::Settings;
 
-/// Connections that may wait to be accepted.
+/// Maximum connections waiting to be accepted.
 const BACKLOG: i32 = 4_096;
 
 /// The listening sockets of the process. They stay open while a server is replaced by another.
@@ -56,7 +56,7 @@ pub(super) fn open(settings: &mut Settings) -> Result<Sockets, ListenError> {
     Ok(sockets)
 }
 
-/// The line that tells the operator, and scripts, where the node listens.
+/// The startup line with the node's addresses, for operators and scripts.
 pub(super) fn describe(settings: &Settings) -> String {
     let (version, server) = (env!("CARGO_PKG_VERSION"), &settings.server);
     let mut text = format!("cstore {version} serves clients on {}", server.advertise);
@@ -78,7 +78,7 @@ pub(super) fn describe(settings: &Settings) -> String {
 /// A non-blocking listening socket. With `is_single_stack`, `::` does not include IPv4.
 pub(crate) fn bind_tcp(address: SocketAddr, is_single_stack: bool) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    // A port whose last connections are still closing is free.
+    // Allow binding while earlier connections are in TIME_WAIT.
     socket.set_reuse_address(true)?;
     if is_single_stack && address.is_ipv6() {
         socket.set_only_v6(true)?;

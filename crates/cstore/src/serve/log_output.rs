@@ -1,4 +1,4 @@
-//! Where the server log and the audit log go, and their rotation on SIGUSR1.
+//! The destinations of the server log and the audit log, and their rotation on SIGUSR1.
 
 use std::io::Write as _;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `cstore serve`: options to settings, start, signals, clean stop.
+//! `cstore serve`: resolves the options, starts the node, and shuts it down cleanly on a signal.
 
 mod addresses;
 pub(crate) mod initdb;
@@ -30,10 +30,10 @@ pub(crate) use process::{ServeError, run as run_until_stopped};
 use server::LogFormat;
 pub(crate) use settings::{Settings, SettingsError};
 
-/// The exit code of a wrong command line.
+/// The exit code for a usage error.
 const USAGE: u8 = 2;
 
-/// Runs a node until it is told to stop or fails; returns the process's exit code.
+/// Runs a node until it is stopped or fails; returns the process's exit code.
 pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     tune_process();
     let fail = |error: InitdbError, code| {
@@ -67,8 +67,7 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     }
 }
 
-/// Makes the data directory that the options name the first member of a new cluster, without running
-/// it.
+/// Initializes the data directory as the first member of a new cluster, without starting it.
 pub(crate) fn found(flags: ServeFlags) -> Result<(PathBuf, Founding), String> {
     let options = flags.options().map_err(|error| error.to_string())?;
     if let Some(data_dir) = &options.data_dir {
@@ -112,17 +111,17 @@ pub(crate) fn reject_mongodb(data_dir: &Path) -> Result<(), node::StartError> {
     Ok(())
 }
 
-/// What an error on standard error begins with.
+/// The prefix for an error on stderr.
 pub(crate) fn error_prefix() -> &'static str {
     journal::prefix(Severity::Error)
 }
 
 fn tune_process() {
-    // Where the kernel does not know this, it is as it was.
+    // Best effort: the kernel may not support this.
     let _ = platform::avoid_huge_pages();
-    // Where that is refused, less is kept open.
+    // If this is denied, the server keeps fewer files open.
     let _ = platform::raise_open_files_max();
-    // All threads begin with them; those that lower their priority give them up.
+    // New threads inherit the short time slices, except those that lower their priority.
     let _ = platform::prefer_short_turns();
 }
 

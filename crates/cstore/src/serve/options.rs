@@ -1,8 +1,7 @@
-//! The options of `cstore serve`, each written down once: the field's name is the key in the
-//! configuration file and, with dashes, the flag; its comment is the flag's help.
+//! The options of `cstore serve`, each defined once: the field's name is the key in the
+//! configuration file and, with dashes, the flag; its doc comment is the flag's help.
 //!
-//! A flag wins over the file, the file over the default. An unknown key in the file is an error
-//! that names it.
+//! Flags override the file, which overrides the defaults. An unknown key in the file is an error.
 
 use std::path::{Path, PathBuf};
 
@@ -338,14 +337,14 @@ pub(crate) fn parse_switch(text: &str) -> Option<bool> {
 }
 
 impl Default for ServeOptions {
-    /// What holds when nothing is given.
+    /// The defaults of the flags.
     fn default() -> Self {
         let command = Self::augment_args(Command::new("serve"));
         Self::from_arg_matches(&command.get_matches_from(["serve"])).expect("no flag is required")
     }
 }
 
-/// Why a configuration file cannot be used.
+/// An unreadable or invalid configuration.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConfigError {
     #[error("cannot read the configuration file {path}: {source}")]
@@ -390,12 +389,12 @@ fn empty_path(text: &str, flags: &ArgMatches) -> Option<String> {
         })
 }
 
-/// The flags as they were given; [`ServeFlags::options`] joins them with the configuration file.
+/// The parsed flags; [`ServeFlags::options`] merges them with the configuration file.
 #[derive(Debug, Clone)]
 pub(crate) struct ServeFlags(ArgMatches);
 
 impl ServeFlags {
-    /// Flags over the environment over the configuration file over defaults.
+    /// Precedence: flags, environment, configuration file, defaults.
     pub(crate) fn options(self) -> Result<ServeOptions, ConfigError> {
         let variable = |id: &str| {
             let value = std::env::var(format!("CSTORE_{}", id.to_uppercase())).ok();

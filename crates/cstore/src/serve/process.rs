@@ -1,8 +1,8 @@
 //! One node's process: sockets, the node, the server, signals, and a clean stop.
 //!
-//! The ports are taken before the data directory is opened, so that a taken port is reported at
-//! once. On a signal the server stops first, then the node, which flushes. A member that
-//! is invited to a replica set stops both and starts them again, while its client sockets stay open.
+//! The ports are bound before the data directory is opened, so that a port conflict is reported at
+//! once. On a signal the server stops first, then the node, which flushes. A member that is invited
+//! to a replica set restarts both, while its client sockets stay open.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,11 +19,11 @@ use super::log_dir::{self, LogDirError};
 use super::log_output;
 use super::settings::Settings;
 
-/// Between two looks for a disk that is not mounted.
+/// Backoff while waiting for the WAL disk to be mounted.
 const LOOK_PAUSE_MIN: Duration = Duration::from_secs(1);
 const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// Why a node's process ends with an error.
+/// A fatal error of the server process.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServeError {
     #[error(transparent)]
@@ -40,11 +40,11 @@ pub(crate) enum ServeError {
     Ended(ExitReason),
 }
 
-/// Runs a node until it is told to stop or fails.
+/// Runs a node until it is stopped or fails.
 pub(crate) fn run(settings: Settings) -> Result<(), ServeError> {
     let runtime = runtime(&settings)?;
     let result = runtime.block_on(serve(settings));
-    // Everything that matters has been stopped; what still runs only waits.
+    // The server and the node have stopped; the remaining tasks are only waiting.
     runtime.shutdown_background();
     result
 }
@@ -74,7 +74,7 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
         let starting = tokio::task::spawn_blocking(move || start_node(&config, log_dir.as_deref()));
         let node = tokio::select! {
             started = starting => started.expect("starting a node does not panic")?,
-            // A joining node may wait long to be admitted; nothing of it needs a clean stop.
+            // A joining node may wait long to be admitted, and needs no clean shutdown.
             () = stop.received() => return Ok(()),
         };
         if let Some(serves) = serves.take() {
@@ -117,7 +117,7 @@ async fn stop_both(server: RunningServer, node: Node) -> Result<(), ServeError> 
     }
 }
 
-/// Starts a node. With a log on a disk of its own, waits for that to be mounted.
+/// Starts a node. If the WAL is on a separate disk, waits until that is mounted.
 pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<Node, ServeError> {
     let Some(wanted) = wanted else {
         log_dir::check_owner(&config.data_dir)?;
@@ -133,7 +133,7 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
                 std::thread::sleep(pause);
                 pause = (pause * 2).min(LOOK_PAUSE_MAX);
             }
-            // A repair has begun a new log in the data directory: it is moved before anybody is served.
+            // A repair created a new WAL in the data directory; move it before serving clients.
             Ok(node) if !log_dir::is_in(&config.data_dir, wanted) => match node.stop() {
                 ExitReason::Stopped => {}
                 reason => return Err(ServeError::Ended(reason)),
@@ -143,7 +143,8 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
     }
 }
 
-/// Says on standard output what scripts wait for; with a log of JSON, that has it.
+/// Prints a line that scripts wait for: to stdout if the log format is text, and to the server log
+/// if that is JSON or a file.
 fn announce(log: &Arc<ProgramLog>, text: String) {
     if log.format() == LogFormat::Text {
         println!("{text}");
@@ -153,7 +154,7 @@ fn announce(log: &Arc<ProgramLog>, text: String) {
     }
 }
 
-/// Told, once, that this member was removed from the cluster: all that is left to it is to stop.
+/// Resolves when this member is removed from the cluster, after which it can only stop.
 fn removal(node: &Node) -> oneshot::Receiver<String> {
     let (sender, receiver) = oneshot::channel();
     let sender = parking_lot::Mutex::new(Some(sender));
@@ -161,7 +162,7 @@ fn removal(node: &Node) -> oneshot::Receiver<String> {
         if status.removed
             && let Some(sender) = sender.lock().take()
         {
-            // Nobody listens any more when the process is stopping by itself.
+            // The receiver is dropped if the process is already stopping.
             let _ = sender.send(node::removed_text(status.id));
         }
     }));
@@ -198,11 +199,11 @@ impl StopSignals {
     }
 }
 
-/// The reason for which the node ended, once it has.
+/// Resolves to the node's exit reason.
 pub(super) fn wait_for_end(node: Node) -> oneshot::Receiver<ExitReason> {
     let (sender, receiver) = oneshot::channel();
     std::thread::spawn(move || {
-        // Nobody listens any more when the process is stopping by itself.
+        // The receiver is dropped if the process is already stopping.
         let _ = sender.send(node.wait());
     });
     receiver

@@ -1,5 +1,5 @@
-//! The files with which clients and members are told from strangers: read at the start, so that what
-//! is wrong with them is said before anything else happens.
+//! Loads the TLS certificates and the keyfile at startup, so that errors in them are reported
+//! before the node starts.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use tls::{Credentials, Encryption, Tell, TlsError};
 
 use super::options::{ServeOptions, TlsMode, Topology};
 
-/// What protects the ports of one node.
+/// The security configuration of a node's ports.
 pub(super) struct Protection {
-    /// For clients' connections.
+    /// For client connections.
     pub encryption: Option<Encryption>,
-    /// For members'.
+    /// For peer connections.
     pub members: Security,
 }
 
-/// Why options do not make a protection.
+/// Invalid security options.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProtectionError {
     #[error("--tls-mode {mode} needs --{flag} FILE: {what}")]
@@ -70,7 +70,7 @@ fn encryption(
                     flag: "admin-require-tls",
                 }),
                 (None, None) => Ok(None),
-                // Whoever gives them believes that they protect something.
+                // Ignoring these options would give a false sense of security.
                 (Some(_), _) => Err(ProtectionError::Idle {
                     flag: "tls-certificate-key-file",
                 }),

@@ -1,4 +1,4 @@
-//! What one node is started with: the options checked, and told to its parts.
+//! Validates the options and converts them into the settings of the node and the server.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,10 @@ use super::security::{Protection, ProtectionError};
 const TICK_MS: u64 = 10;
 /// The automatic election timeout on a LAN.
 const AUTOMATIC_ELECTION_TIMEOUT_MS_MIN: u64 = 150;
-/// Smaller segments and memtables would hold little beside their own bookkeeping.
+/// Smaller segments and memtables would be mostly overhead.
 const SIZE_KIB_MIN: u64 = 16;
 
-/// Everything one node needs to know to start.
+/// The startup settings of one node.
 pub(crate) struct Settings {
     /// Where health and metrics are served.
     pub admin_listen: Option<SocketAddr>,
@@ -31,15 +31,15 @@ pub(crate) struct Settings {
     pub sockets: Sockets,
     /// Threads that serve client connections.
     pub worker_threads: usize,
-    /// Where the write-ahead log is to be, if not in the data directory.
+    /// The WAL directory, if it is separate from the data directory.
     pub log_dir: Option<PathBuf>,
-    /// What the program says while it runs.
+    /// The server log.
     pub log: Arc<ProgramLog>,
     pub node: NodeConfig,
     pub server: server::Settings,
 }
 
-/// Why options do not make a node.
+/// Invalid options.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingsError {
     #[error(transparent)]
@@ -68,7 +68,7 @@ pub(crate) enum SettingsError {
     Insecure {
         flag: &'static str,
         address: SocketAddr,
-        /// The options that change it.
+        /// The options that would secure the port.
         protection: &'static str,
     },
     #[error(
@@ -112,7 +112,7 @@ pub(crate) enum SettingsError {
 }
 
 impl Settings {
-    /// Checks the options, and says with them what each part of the node is to do.
+    /// Validates the options and derives each component's settings.
     pub(crate) fn resolve(options: &ServeOptions) -> Result<Self, SettingsError> {
         let data_dir = options.data_dir.clone().ok_or(SettingsError::NoDataDir)?;
         let addresses = NodeAddresses::resolve(options)?;
@@ -257,7 +257,7 @@ fn parse_each<T: Default>(
     Ok(all)
 }
 
-/// The memory the node may take.
+/// The node's memory budget.
 fn memory(options: &ServeOptions) -> MemoryBudget {
     let mut budget = MemoryBudget::new(mib(options.memory_mib));
     if let Some(cache) = options.cache_mib {
@@ -386,7 +386,7 @@ mod tests {
             config.peer_listen.clone(),
             config.advertise.clone(),
         );
-        // These follow the machine.
+        // These defaults depend on the machine.
         unsaid.set_memory(memory(&options));
         unsaid.log_held_segments_max = platform::DescriptorBudget::of_process().wal_segments as u64;
         assert_eq!(format!("{config:?}"), format!("{unsaid:?}"));

@@ -13,8 +13,8 @@ use test_certificates::Authority;
 
 use super::*;
 
-/// A flag, the same in the file, another value for it there, and what the flag's value does. `FILES` is a directory of
-/// certificates and secrets.
+/// A flag, its equivalent in the file, another value in the file, and the flag's effect on the
+/// settings. `FILES` is a directory of certificates and secrets.
 const OPTIONS: &[(&str, &str, &str, &str)] = &[
     (
         "--data-dir=a",
@@ -302,7 +302,7 @@ struct CommandLine {
     flags: ServeFlags,
 }
 
-/// What `FILES` stands for.
+/// The directory that replaces `FILES`.
 fn files() -> &'static Path {
     static FILES: OnceLock<tempfile::TempDir> = OnceLock::new();
     let made = FILES.get_or_init(|| {
@@ -329,7 +329,7 @@ fn files() -> &'static Path {
     made.path()
 }
 
-/// What a node is started with, or why not.
+/// The resulting settings as text, or the error message.
 fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
     let files = files().to_str().expect("plain");
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -360,7 +360,7 @@ fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
 #[test]
 fn each_option_is_a_flag_and_a_key_and_the_flag_wins() {
     for (flag, line, other, effect) in OPTIONS {
-        // Without it no node starts.
+        // The other flags that this one requires.
         let base: &[&str] = match *flag {
             "--data-dir=a" => &[],
             "--log-rotate=reopen" => &["--data-dir=d", "--log-file=FILES/a.log"],
@@ -420,7 +420,7 @@ fn the_list_of_options_is_whole() {
                 .next()
                 .expect("a name")
         })
-        // An open file is another one at each start.
+        // An open file's debug output differs on each start.
         .chain(["config", "insecure", "audit-log"])
         .collect();
     let command = CommandLine::command();

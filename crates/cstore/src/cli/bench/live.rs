@@ -1,4 +1,4 @@
-//! The line that says how a run goes while it does, on a terminal only.
+//! The live progress line of a run, shown only on a terminal.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,18 +11,18 @@ use super::timeline::Timeline;
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
-/// What is looked at.
+/// The state that the progress line displays.
 pub(super) struct LiveView<'a> {
     /// Draw nothing, only wait.
     pub quiet: bool,
     pub measured: Limit,
     pub timeline: &'a Timeline,
     pub ended: &'a AtomicU64,
-    /// Whether any thread still works.
+    /// Whether any worker thread is still running.
     pub running: &'a dyn Fn() -> bool,
 }
 
-/// Shows the run until it has ended. Nothing where standard error is no terminal.
+/// Shows progress until the run ends. Draws nothing unless stderr is a terminal.
 pub(super) fn show(view: &LiveView<'_>) {
     let bar = match view.measured {
         Limit::Operations(count) => ProgressBar::new(count),

@@ -20,40 +20,40 @@ use super::timeline::{Point, Recorder, Timeline};
 use super::transfer::{self, Transfer};
 use super::{BenchArgs, Workload};
 
-/// Latencies are kept to three digits, from 1 µs to 10 minutes.
+/// Latencies are recorded with three significant digits, from 1 µs to 10 minutes.
 pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
 const LATENCY_DIGITS: u8 = 3;
-/// An operation that cannot be done within this time ends the run.
+/// An operation that still fails after this time aborts the run.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Before an operation is repeated.
+/// Delay before a retry.
 const REPEAT_PAUSE: Duration = Duration::from_millis(5);
 
-/// What was measured.
+/// The results of a run.
 pub(super) struct Outcome {
     pub elapsed: Duration,
     pub operations: u64,
     pub documents: u64,
-    /// Repetitions after lost connections and changes of the primary.
+    /// Retries after connection errors and failovers.
     pub retries: u64,
     pub latency_us: Histogram<u64>,
     pub beside: Beside,
-    /// Events that all watchers were told, warming up included.
+    /// Change events received by all watchers, including warm-up.
     pub events_told: u64,
-    /// Second by second.
+    /// One point per second.
     pub points: Vec<Point>,
     pub whole: Whole,
 }
 
-/// What the transaction workload measures beside its transactions.
+/// Additional measurements of the transaction workload.
 pub(super) struct Beside {
     /// Latencies of updates outside transactions, of which each connection makes one after each
     /// transaction.
     pub update_us: Histogram<u64>,
-    /// Transactions that were begun anew, because others got in their way.
+    /// Transactions retried after a conflict.
     pub run_again: u64,
 }
 
-/// The whole load, warming up included: what the members' counters count, too.
+/// Totals including warm-up, for comparison with the members' counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Whole {
     pub elapsed: Duration,
@@ -101,10 +101,10 @@ impl Outcome {
     }
 }
 
-/// What all threads share.
+/// State shared by all threads.
 struct Shared {
     args: BenchArgs,
-    /// Operations that have ended, warming up included.
+    /// Completed operations, including warm-up.
     ended: AtomicU64,
     next_id: AtomicI64,
 }
@@ -115,7 +115,7 @@ pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<
     let plan = Plan {
         clients: args.concurrency as usize,
         threads: usize::from(args.threads).min(args.concurrency as usize),
-        // There are only so many documents to delete: all of them are measured.
+        // No warm-up: the supply of documents is finite, so every delete is measured.
         warm_up: match args.workload {
             Workload::BulkDelete => Duration::ZERO,
             _ => Duration::from_secs_f64(args.warmup),
@@ -181,7 +181,7 @@ struct Completed {
     run_again: u64,
 }
 
-/// What the connections of one thread add up.
+/// Statistics of one thread's connections.
 struct Tally {
     shared: Arc<Shared>,
     measure_from: Instant,
@@ -262,7 +262,7 @@ struct Worker {
     messages: Vec<Template>,
     random: Random,
     step: usize,
-    /// Of the last write or transaction of the connection's session.
+    /// The `txnNumber` of the session's last write or transaction.
     number: i64,
 }
 
@@ -297,7 +297,7 @@ impl Worker {
         Ok(done)
     }
 
-    /// One transfer, run again until it is committed.
+    /// Runs one transfer, retrying until it commits.
     async fn transfer(&mut self, started: Instant) -> Result<Completed, ClientError> {
         let transfer = self.transfer.as_mut().expect("the caller checked");
         let accounts = transfer::accounts(&mut self.random, self.shared.args.documents);
@@ -341,7 +341,7 @@ impl Worker {
     }
 }
 
-/// Sends a message, over and over until it is answered.
+/// Sends a message, retrying on retryable errors for up to `PATIENCE`.
 async fn deliver(
     link: &mut Link,
     message: &[u8],
@@ -359,7 +359,7 @@ async fn deliver(
     }
 }
 
-/// A command has done what it should if nothing of it was refused, and a read found its document.
+/// Fails if the reply has write errors, or if a read found no document.
 fn judge(reply: &RawDocument) -> Result<(), String> {
     if let Ok(errors) = reply.get_array("writeErrors") {
         return Err(format!("write failed: {errors:?}"));

@@ -1,5 +1,4 @@
-//! What else clients have going on with the collection while it is measured: some are told of every
-//! change, some have transactions open.
+//! Background load during a run: change streams and open transactions.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,30 +15,30 @@ use tokio::task::LocalSet;
 use super::super::CliError;
 use super::BenchArgs;
 
-/// How long a batch of events waits for the first one.
+/// How long a `getMore` waits for the first event.
 const AWAIT_MS: i64 = 1_000;
-/// Where transactions write that only stay open.
+/// Suffix of the collection that the idle transactions write to.
 const HELD_SUFFIX: &str = "-held";
 
-/// Clients that are told of every change of the collection, on a thread of their own.
+/// Change streams on the collection, consumed on a dedicated thread.
 pub(super) struct Watchers {
-    /// One for all, so that all end with it.
+    /// Shared by all streams, so that ending it closes them all.
     session: RawDocumentBuf,
     told: Arc<Told>,
     failure: Receiver<ClientError>,
     thread: JoinHandle<()>,
 }
 
-/// What the streams share.
+/// State shared by the streams.
 #[derive(Default)]
 struct Told {
     events: AtomicU64,
-    /// Nobody wants more.
+    /// Signals the streams to stop.
     is_enough: AtomicBool,
 }
 
 impl Watchers {
-    /// Returns once all of them watch.
+    /// Returns once all streams are open.
     pub fn start(args: &BenchArgs, access: &Access, address: String) -> Result<Watchers, CliError> {
         let told = Arc::new(Told::default());
         let (failed, failure) = sync_channel(1);
@@ -60,10 +59,10 @@ impl Watchers {
                     let told = Arc::clone(&counted);
                     watching.push(tokio::task::spawn_local(stream.follow(told)));
                 }
-                // Whoever waits for this may have ended.
+                // The receiver may have been dropped.
                 let _ = ready.send(());
                 for stream in watching {
-                    // One that panicked has said so.
+                    // The panic hook has already reported a panic.
                     stream.await.unwrap_or(Ok(()))?;
                 }
                 Ok(())
@@ -78,21 +77,21 @@ impl Watchers {
             failure,
             thread,
         };
-        // Without it there is a failure.
+        // If the channel was closed instead, `check` returns the error.
         let _ = is_ready.recv();
         watchers.check()?;
         Ok(watchers)
     }
 
-    /// Events that all of them were told so far, together.
+    /// Total events received so far.
     pub fn told(&self) -> u64 {
         self.told.events.load(Ordering::Relaxed)
     }
 
-    /// Closes their streams. Fails if one of them could not go on until now.
+    /// Closes the streams. Fails if any of them failed during the run.
     pub fn stop(self, client: &mut Client) -> Result<(), CliError> {
         self.check()?;
-        // Only cursors that nobody waits on end with their session.
+        // `endSessions` closes only cursors that have no `getMore` in progress.
         self.told.is_enough.store(true, Ordering::Relaxed);
         if self.thread.join().is_err() {
             return Err(CliError::Failed("a worker thread panicked".to_owned()));
@@ -151,14 +150,14 @@ impl ChangeStream {
     }
 }
 
-/// Transactions that have each written a document, and do nothing more.
+/// Idle transactions that have each written one document.
 pub(super) struct OpenTransactions(Vec<RawDocumentBuf>);
 
 impl OpenTransactions {
     pub fn begin(client: &mut Client, args: &BenchArgs) -> Result<OpenTransactions, CliError> {
         let collection = format!("{}{HELD_SUFFIX}", args.collection);
         if args.open_transactions > 0 {
-            // Whoever makes a collection has it to himself.
+            // Create the collection first: a transaction that creates it would lock out the others.
             let document = rawdoc! { "n": 0 };
             let command = rawdoc! { "insert": collection.as_str() };
             client.write(&args.db, &command, Some(("documents", &[document])))?;
@@ -175,7 +174,7 @@ impl OpenTransactions {
         Ok(OpenTransactions(sessions.collect::<Result<_, CliError>>()?))
     }
 
-    /// Fails if one of them was open no more.
+    /// Fails if any of the transactions was no longer open.
     pub fn abort(self, client: &mut Client) -> Result<(), CliError> {
         for session in self.0 {
             let command = rawdoc! {

@@ -1,10 +1,10 @@
 //! `cstore bench`: throughput and latency of one kind of operation, with many connections on few
 //! threads.
 //!
-//! It must itself be cheap, since it shares the machine with what it measures: messages are built
-//! once and only their numbers change, replies are only looked at, latencies go into one histogram
-//! per thread and second. Writes carry a session and a number as drivers' do, so an operation
-//! repeated after a fail-over counts, and has its effect, once.
+//! The client must be cheap because it shares the machine with the server: messages are built once
+//! and patched in place, replies are not deserialized, and latencies go into one histogram per
+//! thread and second. Writes carry a session and a `txnNumber`, as in drivers, so an operation
+//! retried after a failover is applied and counted once.
 
 mod live;
 mod load;
@@ -32,7 +32,7 @@ use meanwhile::{OpenTransactions, Watchers};
 use storage::{Cost, Counters};
 use transfer::Level;
 
-/// Documents that are loaded at once before reads and updates begin.
+/// Documents per batch when loading the collection for reads and updates.
 const LOAD_BATCH: i64 = 1000;
 
 /// The flags of `bench`.
@@ -145,12 +145,12 @@ impl Workload {
         )
     }
 
-    /// Whether an operation names documents that no other one names.
+    /// Whether each operation uses `_id`s that no other operation uses.
     fn takes_new_ids(self) -> bool {
         !self.needs_documents() || self == Workload::BulkDelete
     }
 
-    /// Documents that one operation names.
+    /// Documents per operation.
     fn batch(self, args: &BenchArgs) -> u32 {
         use Workload::{BulkDelete, BulkUpdate, BulkUpsert, InsertMany};
         match self {
@@ -160,7 +160,7 @@ impl Workload {
         }
     }
 
-    /// As the command line spells it.
+    /// The name used on the command line.
     fn name(self) -> String {
         use clap::ValueEnum;
         self.to_possible_value()
@@ -230,10 +230,10 @@ fn write(file: &Path, content: &str) -> Result<(), CliError> {
         .map_err(|error| CliError::Failed(format!("cannot write {}: {error}", file.display())))
 }
 
-/// An empty collection, or one with the documents that reads and updates name.
+/// Drops the collection, and reloads it if the workload needs existing documents.
 fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
     match client.run(&args.db, &rawdoc! { "drop": args.collection.as_str() }) {
-        // NamespaceNotFound: there was none.
+        // NamespaceNotFound.
         Ok(_) | Err(ClientError::Command { code: 26, .. }) => {}
         Err(error) => return Err(error.into()),
     }
@@ -264,12 +264,12 @@ fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
 }
 
 impl BenchArgs {
-    /// Whether standard output is to carry JSON and nothing else.
+    /// Whether stdout is reserved for JSON.
     fn json_to_output(&self) -> bool {
         self.json.as_deref() == Some(Path::new("-"))
     }
 
-    /// Whether somebody may be watching.
+    /// Whether to show live progress.
     fn watched(&self) -> bool {
         !self.json_to_output()
     }

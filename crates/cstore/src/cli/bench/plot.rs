@@ -1,6 +1,5 @@
-//! Latency and throughput over time as a picture: one SVG of two panels above the same axis of
-//! time, latency on a logarithmic scale. Written by hand: lines, text, and nothing that needs a
-//! font or a style sheet from elsewhere.
+//! Plots latency (logarithmic) and throughput over time as an SVG with two panels and a shared time
+//! axis. The SVG is generated directly and needs no external font or style sheet.
 
 use std::fmt::Write;
 
@@ -10,12 +9,12 @@ const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 560.0;
 const LEFT: f64 = 80.0;
 const RIGHT: f64 = 24.0;
-/// Where the panels begin and end.
+/// Top and bottom y coordinates of the panels.
 const LATENCY: (f64, f64) = (84.0, 344.0);
 const THROUGHPUT: (f64, f64) = (384.0, 500.0);
-/// Points drawn at most; more are merged, so that a line stays a line.
+/// Maximum points drawn; longer runs are downsampled to keep the lines legible.
 const COLUMNS_MAX: usize = 600;
-/// Intervals that an axis of linear scale is divided into, at most: values, seconds.
+/// Maximum number of intervals on the linear value axis and on the time axis.
 const VALUE_INTERVALS: f64 = 4.0;
 const TIME_INTERVALS: f64 = 12.0;
 
@@ -41,7 +40,7 @@ pub(super) fn svg(title: &str, figures: &str, points: &[Point]) -> String {
         points.last().map_or(1.0, |point| point.second + 1.0),
         (LEFT, WIDTH - RIGHT),
     );
-    // Lines of the grid first, so that they stand behind.
+    // Draw the grid first, so that it is behind the data.
     draw_time(&mut picture, &time);
     draw_latency(&mut picture, &time, &points);
     draw_throughput(&mut picture, &time, &points);
@@ -49,12 +48,12 @@ pub(super) fn svg(title: &str, figures: &str, points: &[Point]) -> String {
     picture
 }
 
-/// A point, perhaps of several seconds: the worst of the latencies, the mean of the rest.
+/// One or more seconds, merged: the highest max and p99, and the mean of p50 and throughput.
 #[derive(Clone, Copy)]
 struct Column {
     second: f64,
     per_second: f64,
-    /// In the order of [`LINES`], milliseconds; none where nothing ended.
+    /// Milliseconds, in the order of [`LINES`]; `None` if no operation completed.
     latencies_ms: Option<[f64; 3]>,
 }
 
@@ -83,7 +82,7 @@ fn merged(points: &[Point]) -> Vec<Column> {
         .collect()
 }
 
-/// From values to places.
+/// Maps values to coordinates.
 struct Axis {
     low: f64,
     high: f64,
@@ -101,7 +100,7 @@ impl Axis {
         }
     }
 
-    /// Whole decades that hold all the values.
+    /// A logarithmic axis of whole decades that covers all values.
     fn decades(values: impl Iterator<Item = f64>, places: (f64, f64)) -> Axis {
         let logarithms = values.filter(|value| *value > 0.0).map(f64::log10);
         let (low, high) = logarithms.fold((f64::MAX, f64::MIN), |(low, high), value| {
@@ -130,7 +129,7 @@ impl Axis {
         self.places.0 + part * (self.places.1 - self.places.0)
     }
 
-    /// Round values to write beside the axis; on a linear one so many intervals at most.
+    /// Round tick values; a linear axis gets at most `intervals` intervals.
     fn ticks(&self, intervals: f64) -> Vec<f64> {
         if self.logarithmic {
             let decades = self.low as i32..=self.high as i32;
@@ -171,7 +170,7 @@ fn draw_latency(picture: &mut String, time: &Axis, points: &[Column]) {
             Some((time.at(point.second + 0.5), scale.at(latencies[line])))
         };
         polyline(picture, points.iter().map(place), colour, *width);
-        // The legend, at the right above the panel, first line last.
+        // The legend is right-aligned above the panel.
         let x = WIDTH - RIGHT - 70.0 * (LINES.len() - line) as f64 + 20.0;
         legend(picture, (x, top - 14.0), name, colour);
     }
@@ -247,7 +246,7 @@ fn polyline(
     for place in places {
         if let Some((x, y)) = place {
             let letter = if drawn { 'L' } else { 'M' };
-            // Twice, so that a point on its own is seen: round ends make a dot of it.
+            // A zero-length segment with round caps makes an isolated point visible.
             let again = if drawn {
                 String::new()
             } else {
@@ -286,7 +285,7 @@ fn text(picture: &mut String, at: (f64, f64), anchor: &str, size: u32, what: &st
     );
 }
 
-/// Without needless digits; thousands apart.
+/// Formats a number with thousands separators and without trailing decimal zeros.
 fn number(value: f64) -> String {
     if value.abs() < 1.0 && value != 0.0 {
         return format!("{value:.3}").trim_end_matches('0').to_owned();

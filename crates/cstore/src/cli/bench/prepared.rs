@@ -30,8 +30,7 @@ fn update(args: &BenchArgs, session: &RawDocumentBuf) -> Template {
     template(&body, Some(("updates", &[update])))
 }
 
-/// One statement for each document of a batch, whose filter names it by the field that was
-/// asked for.
+/// One statement per document of a batch, each filtering on the `--by` field.
 fn bulk(args: &BenchArgs, session: &RawDocumentBuf) -> Template {
     let (mut body, field) = match args.workload {
         Workload::BulkDelete => (rawdoc! { "delete": args.collection.as_str() }, "deletes"),
@@ -89,7 +88,8 @@ pub(super) fn messages(args: &BenchArgs, session: &RawDocumentBuf) -> Vec<Templa
         Workload::Insert => vec![insert(args, session, 1)],
         Workload::InsertMany => vec![insert(args, session, args.batch as usize)],
         Workload::Read => vec![read(args, session)],
-        // Beside the transfers, on the same session as with drivers.
+        // The transaction workload sends this update between transfers, on the same session, as a
+        // driver would.
         Workload::Update | Workload::Transaction => {
             vec![update(args, session)]
         }
@@ -100,7 +100,7 @@ pub(super) fn messages(args: &BenchArgs, session: &RawDocumentBuf) -> Vec<Templa
     }
 }
 
-/// A document of about `bytes` bytes: an id, a counter and text that does not compress to nothing.
+/// A document of about `bytes` bytes: an id, a counter and random text that resists compression.
 pub(super) fn document(id: i64, bytes: usize) -> RawDocumentBuf {
     let bare = rawdoc! { "_id": id, "n": 0, "text": "" };
     let mut random = Random::new(7);

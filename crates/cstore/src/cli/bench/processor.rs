@@ -1,4 +1,4 @@
-//! Processor time that members have used, where they run on this machine.
+//! CPU time used by members that run on this machine.
 
 use bson::{Bson, Document};
 
@@ -7,8 +7,7 @@ use super::super::status;
 /// Units of /proc/PID/stat: USER_HZ, 100 on every Linux that Rust builds for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Seconds that all members together have used; `None` if one of them is elsewhere, or this system
-/// does not tell.
+/// Total CPU seconds of all members; `None` if a member is remote or `/proc` is unavailable.
 pub(super) fn seconds(status: &Document) -> Option<f64> {
     let members = status.get_array("members").ok()?;
     members.iter().map(of_member).sum()
@@ -22,7 +21,7 @@ fn of_member(member: &Bson) -> Option<f64> {
     in_stat(&std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?)
 }
 
-/// User and system time. The program's name before them may hold anything, spaces and brackets too.
+/// User plus system time. The preceding program name may contain spaces and parentheses.
 fn in_stat(stat: &str) -> Option<f64> {
     let (_, numbers) = stat.rsplit_once(')')?;
     let mut numbers = numbers.split_ascii_whitespace().skip(11);

@@ -1,4 +1,4 @@
-//! The result of a bench run, for people and as JSON.
+//! The result of a bench run, as text and as JSON.
 
 use serde_json::json;
 
@@ -56,7 +56,7 @@ pub(super) fn as_json(args: &BenchArgs, outcome: &Outcome, cost: Option<&Cost>) 
     )
 }
 
-/// What the transactions are held against.
+/// The single-update baseline that transactions are compared with.
 fn beside_as_json(args: &BenchArgs, outcome: &Outcome) -> Option<serde_json::Value> {
     let updates = &outcome.beside.update_us;
     (args.workload == Workload::Transaction).then(|| {
@@ -71,13 +71,13 @@ fn beside_as_json(args: &BenchArgs, outcome: &Outcome) -> Option<serde_json::Val
     })
 }
 
-/// A transaction's latency in single updates.
+/// Median transaction latency as a multiple of the median single-update latency.
 fn p50_ratio(outcome: &Outcome) -> f64 {
     let update_us = outcome.beside.update_us.value_at_quantile(0.5).max(1);
     outcome.latency_us.value_at_quantile(0.5) as f64 / update_us as f64
 }
 
-/// The line under a picture's title.
+/// The plot's subtitle.
 pub(super) fn figures(outcome: &Outcome) -> String {
     let (operations_per_second, _) = rates(outcome);
     let latency = &outcome.latency_us;
@@ -91,7 +91,7 @@ pub(super) fn figures(outcome: &Outcome) -> String {
     )
 }
 
-/// What a picture is of.
+/// The plot's title.
 pub(super) fn title(args: &BenchArgs) -> String {
     let paced = args.rate.map_or(String::new(), |rate| {
         format!(", target rate {rate} operations/s")

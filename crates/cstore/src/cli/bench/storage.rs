@@ -1,8 +1,8 @@
-//! What a run cost in syncs, bytes and processor time: the members' counters (`cstoreStatus`,
-//! "space") before and after, and what the system says of their processes.
+//! The cost of a run in syncs, bytes and CPU time, from the members' counters (`space` in
+//! `cstoreStatus`) and process statistics before and after it.
 //!
-//! The leader's numbers stand for a member: all of them write the same. A member that restarted in
-//! between has counted anew: then nothing is said.
+//! The leader's counters represent any member, since all write the same data. If the leader changed
+//! or restarted during the run, the counters are not comparable and no cost is reported.
 
 use bson::Document;
 use client::{Access, ClientError};
@@ -25,12 +25,12 @@ pub(super) struct Counters {
     compacted: u64,
     memtables: u64,
     tables: u64,
-    /// Of all members together, where they run on this machine.
+    /// Total of all members, if they run on this machine.
     processor_seconds: Option<f64>,
 }
 
 impl Counters {
-    /// The leader's; `None` if the server is MongoDB, or this user may not see them.
+    /// The leader's counters; `None` if the server is MongoDB or the user is not authorized.
     pub fn of_leader(access: &Access) -> Result<Option<Counters>, CliError> {
         match status::fetch(access) {
             Ok(status) => Ok(Self::read(&status)),
@@ -67,7 +67,7 @@ impl Counters {
     }
 }
 
-/// What a member did during a run.
+/// One member's resource usage during a run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Cost {
     fsyncs_per_second: f64,
@@ -79,14 +79,14 @@ pub(super) struct Cost {
     compacted_bytes: u64,
     /// Written bytes that are still in memory, and will be flushed.
     pending_bytes: u64,
-    /// Growth of the tables and of memory per document that was inserted.
+    /// Growth of SSTables and memtables per inserted document.
     bytes_per_document: Option<f64>,
-    /// Of all members together.
+    /// Total of all members.
     processor_us_per_operation: Option<f64>,
 }
 
 impl Cost {
-    /// From the counters around the whole load, warming up included.
+    /// Computed from the counters before and after the run, including warm-up.
     pub fn between(
         before: Option<Counters>,
         after: Option<Counters>,
@@ -119,7 +119,7 @@ impl Cost {
         })
     }
 
-    /// Bytes written, or sure to be, per byte of documents.
+    /// Write amplification, including bytes that are not yet flushed.
     fn amplification(&self) -> Option<f64> {
         let written =
             self.log_bytes + self.flushed_bytes + self.compacted_bytes + self.pending_bytes;

@@ -1,6 +1,6 @@
-//! Latency second by second. Each thread fills a histogram for the second that its operations end
-//! in and hands it over when the next second begins; a second that all threads have left becomes
-//! one point.
+//! Per-second latency. Each thread records into a histogram for the second in which its operations
+//! complete, and submits it when the next second begins. A second becomes a point once all threads
+//! have moved past it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::load::LATENCY_US_MAX;
 
-/// Digits that the histograms of single seconds keep.
+/// Significant digits of the per-second histograms.
 const DIGITS: u8 = 2;
 
 /// One second of the measurement.
@@ -19,7 +19,7 @@ const DIGITS: u8 = 2;
 pub(super) struct Point {
     /// Since the measurement began.
     pub second: u64,
-    /// Operations that ended in it.
+    /// Operations completed in this second.
     pub operations: u64,
     pub p50_us: u64,
     pub p99_us: u64,
@@ -33,11 +33,11 @@ impl Point {
     }
 }
 
-/// The seconds of all threads.
+/// The per-second histograms of all threads.
 pub(super) struct Timeline(Mutex<Seconds>);
 
 struct Seconds {
-    /// The second each thread is in; `None` once it has ended.
+    /// Each thread's current second; `None` once the thread has finished.
     threads: Vec<Option<u64>>,
     open: BTreeMap<u64, Histogram<u64>>,
     points: Vec<Point>,
@@ -52,7 +52,7 @@ impl Timeline {
         }))
     }
 
-    /// What a thread records into.
+    /// The recorder for one thread.
     pub fn recorder(self: &Arc<Self>, thread: usize) -> Recorder {
         Recorder {
             timeline: Arc::clone(self),
@@ -62,12 +62,12 @@ impl Timeline {
         }
     }
 
-    /// Operations that ended in seconds that are over, and the last of these seconds.
+    /// The point of the latest complete second.
     pub fn latest(&self) -> Option<Point> {
         self.0.lock().points.last().copied()
     }
 
-    /// All points, also those of seconds in which nothing ended. Threads must have ended.
+    /// All points, including seconds without completions. The threads must have finished.
     pub fn points(&self) -> Vec<Point> {
         self.0.lock().points.clone()
     }
@@ -84,7 +84,7 @@ impl Timeline {
 }
 
 impl Seconds {
-    /// Makes points of the seconds that nobody adds to any more.
+    /// Converts the seconds that all threads have moved past into points.
     fn close(&mut self) {
         let behind = self.threads.iter().flatten().min().copied();
         while let Some(first) = self.open.first_entry() {
@@ -109,7 +109,7 @@ impl Seconds {
     }
 }
 
-/// One thread's part.
+/// One thread's histogram for the current second.
 pub(super) struct Recorder {
     timeline: Arc<Timeline>,
     thread: usize,
@@ -118,7 +118,7 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    /// An operation that ended in this second; seconds never go back.
+    /// Records an operation that completed in `second`, which must not decrease.
     pub fn record(&mut self, second: u64, latency_us: u64) {
         if second > self.second {
             let filled = (self.second, &self.latency_us);

@@ -1,8 +1,7 @@
-//! The transaction workload: one unit goes from one account to another, as drivers send it: two
-//! updates and the commit, each after the answer to the last, and all of it again where the server
-//! says so.
+//! The transaction workload: transfers one unit between two accounts as a driver would, with two
+//! updates and a commit in sequence, and retries the transaction on a transient error.
 //!
-//! Whatever happens meanwhile, the accounts' sum stays what it was; that is looked at in the end.
+//! The sum of the balances is invariant, and is verified at the end of the run.
 
 use bson::raw::cstr;
 use bson::{RawDocumentBuf, rawdoc};
@@ -23,7 +22,7 @@ pub(crate) enum Level {
     Strict,
 }
 
-/// The messages of one transfer after another.
+/// The reusable messages of a transfer.
 pub(super) struct Transfer {
     pub statements: [Template; 2],
     pub commit: Template,
@@ -59,7 +58,7 @@ impl Transfer {
     }
 }
 
-/// Two accounts that are not the same.
+/// Two distinct random accounts.
 pub(super) fn accounts(random: &mut Random, documents: u32) -> [i64; 2] {
     let documents = u64::from(documents);
     let from = random.below(documents);
@@ -67,7 +66,7 @@ pub(super) fn accounts(random: &mut Random, documents: u32) -> [i64; 2] {
     [from, to].map(|account| i64::try_from(account).unwrap_or(0))
 }
 
-/// Fails unless nothing was lost and nothing came from nowhere.
+/// Fails unless the balances sum to zero.
 pub(super) fn check_sum(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
     let group = rawdoc! { "$group": { "_id": null, "sum": { "$sum": "$balance" } } };
     let command = rawdoc! {

@@ -1,8 +1,6 @@
-//! `cstore dev`: a local cluster, one process per node, on loopback. Stops them all when it is
-//! stopped.
+//! `cstore dev`: a local cluster on loopback, with one process per node. Stops all nodes on exit.
 //!
-//! The data directory may be used again: nodes that have an identity start with it, new ones join
-//! them.
+//! The data directory can be reused: nodes that have an identity restart, and new nodes join them.
 
 mod processes;
 
@@ -21,14 +19,14 @@ use processes::{Death, Node, Plan};
 
 const PEER_PORT_OFFSET: u16 = 10_000;
 const ADMIN_PORT_OFFSET: u16 = 1_000;
-/// Looking after the children is not urgent; Ctrl-C interrupts the wait.
+/// Interval for polling the child processes; Ctrl-C interrupts the wait.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// A signal repeated this soon is the same one.
+/// A signal repeated within this time counts as a duplicate.
 const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const URI_RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-/// The WAL that a node keeps for one that is stopped.
+/// WAL that a node retains for a stopped member.
 const LOG_RETAINED_MIB: u64 = 512;
 
 /// The flags of `dev`.
@@ -71,7 +69,7 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
         outcome = look_after(&mut nodes, &args) => Some(outcome),
     };
     eprintln!("stopping {} nodes", nodes.len());
-    // A second Ctrl-C does not wait.
+    // A second Ctrl-C kills the nodes immediately.
     tokio::select! {
         biased;
         () = stop.asked_again() => processes::kill_all(&mut nodes),
@@ -83,7 +81,8 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Waits until all nodes serve, says so, and reports deaths. Ends only with an error.
+/// Waits until all nodes are ready, prints their addresses and reports exits. Returns only on
+/// error.
 async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
     let replica_set = wait_until_ready(nodes, args.auth).await?;
     super::print(&describe(nodes, &replica_set, args.auth))?;
@@ -184,15 +183,14 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
     let Some((primary, hosts, replica_set)) = primary else {
         return Err("no primary has been elected yet".to_owned());
     };
-    // Who has not logged in is told no more than the voters' addresses.
+    // An unauthenticated client sees only the voters' addresses.
     let voters = if auth {
         Ok(hosts)
     } else {
         count_voters(primary)
     };
     match voters {
-        // More, where a node was started anew on an empty directory: its former self is still a
-        // member.
+        // There are more if a node restarted on an empty directory: its old ID is still a member.
         Ok(voters) if voters >= addresses.len() => Ok(replica_set),
         Ok(voters) => Err(format!("{voters} of {} nodes are voters", addresses.len())),
         Err(error) => Err(error.to_string()),
@@ -202,7 +200,7 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
 fn count_voters(primary: &str) -> Result<usize, CliError> {
     let mut connection = Connection::open(primary, None, CONNECT_TIMEOUT, CONNECT_TIMEOUT * 4)?;
     let reply = match connection.run("admin", rawdoc! { "cstoreStatus": 1 }) {
-        // With `--auth` strangers are told only who votes, not who answers.
+        // With `--auth`, an unauthenticated client sees the voters but not their reachability.
         Err(ClientError::Unauthorized { .. }) => {
             let hello = connection.hello()?;
             return Ok(hello.get_array("hosts").into_iter().flatten().count());
@@ -238,8 +236,8 @@ fn describe(nodes: &[Node], replica_set: &str, auth: bool) -> String {
     text
 }
 
-/// What each node is started with. Checks that the ports are free, since a child could only say so
-/// in its log.
+/// The launch parameters of each node. Checks that the ports are free, since a child would report a
+/// conflict only in its log.
 fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     crate::serve::reject_mongodb(&args.data_dir)
         .map_err(|error| CliError::Failed(error.to_string()))?;
@@ -248,8 +246,8 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     })?;
     let directory = |number: u16| args.data_dir.join(format!("node{number}"));
     let peer = |number: u16| format!("127.0.0.1:{}", args.base_port + number + PEER_PORT_OFFSET);
-    // Node 0 founds the cluster, unless another one has lived before: then everyone new joins
-    // those.
+    // Node 0 bootstraps the cluster, unless a node already has an identity: then all new nodes
+    // join.
     let founded = (0..args.nodes).any(|number| has_identity(&directory(number)));
     let mut further_flags = with_small_defaults(&args.serve_flags);
     if args.auth {
@@ -323,7 +321,7 @@ fn require_free(port: u16) -> Result<(), CliError> {
         })
 }
 
-/// Ctrl-C, SIGTERM, or the terminal's end.
+/// Handlers for SIGINT, SIGTERM and SIGHUP.
 struct Stop {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
@@ -353,7 +351,7 @@ impl Stop {
         }
     }
 
-    /// Asked once more, by someone who has waited: wrappers often deliver one wish twice.
+    /// Waits for a deliberate second signal. Wrappers often deliver the same signal twice.
     async fn asked_again(&mut self) {
         let first = Instant::now();
         loop {

@@ -18,24 +18,23 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Lines of a dead node's log that are shown.
 const LAST_WORDS_LINES: usize = 8;
 
-/// What a node says that ends because it was removed ([`node::removed_text`]).
+/// Logged by a node that exits because it was removed ([`node::removed_text`]).
 const REMOVED: &str = "was removed from the cluster";
 
-/// Tells a child that it is one.
+/// Environment variable that marks a child of `dev`.
 const STOP_WITH_PARENT: &str = "CSTORE_STOP_WITH_PARENT";
 
-/// In a child of `dev`: asks the system to end this process when `dev` ends, even if that is
-/// killed.
+/// In a child of `dev`, arranges for SIGTERM when the parent exits, even if the parent is killed.
 pub(crate) fn stop_with_parent() {
     use rustix::process::{self, Signal};
 
     if std::env::var_os(STOP_WITH_PARENT).is_none() {
         return;
     }
-    // Where the system cannot, the node lives on as any other does.
+    // If this fails, the node merely outlives its parent.
     #[cfg(target_os = "linux")]
     let _ = process::set_parent_process_death_signal(Some(Signal::TERM));
-    // macOS has no such signal, but gives an orphan to process 1.
+    // macOS has no parent-death signal, but reparents orphans to process 1.
     #[cfg(not(target_os = "linux"))]
     std::thread::spawn(|| {
         while process::getppid() != Some(process::Pid::INIT) {
@@ -45,7 +44,7 @@ pub(crate) fn stop_with_parent() {
     });
 }
 
-/// What a node is started with.
+/// A node's launch parameters.
 pub(super) struct Plan {
     pub executable: PathBuf,
     pub directory: PathBuf,
@@ -99,8 +98,8 @@ impl Plan {
         for variable in crate::serve::initdb::VARIABLES {
             command.env_remove(variable);
         }
-        // A new one asks the founder alone: others that are being admitted themselves take its
-        // connection and cannot answer.
+        // A new node contacts only the first member: nodes that are still joining would accept its
+        // connection but could not reply.
         let known = self.directory.join("identity").exists();
         let join = if known {
             &self.join[..]
@@ -114,14 +113,14 @@ impl Plan {
     }
 }
 
-/// How a process ended, in a sentence.
+/// How a process exited, with a message.
 pub(super) enum Death {
-    /// By itself, as it was removed from the cluster.
+    /// It exited because it was removed from the cluster.
     Removed(String),
     Died(String),
 }
 
-/// One node's process, while it lives.
+/// A node and its process, if running.
 pub(super) struct Node {
     pub plan: Plan,
     child: Option<Child>,
@@ -141,12 +140,12 @@ impl Node {
         Ok(())
     }
 
-    /// The process's id; 0 when it has died.
+    /// The process ID, or 0 if the node is not running.
     pub fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
 
-    /// Says once that, and how, the process has ended.
+    /// Reports the process's exit, once.
     pub fn has_died(&mut self) -> Result<Option<Death>, CliError> {
         let Some(child) = &mut self.child else {
             return Ok(None);
@@ -182,14 +181,14 @@ impl Node {
             .ok()
             .and_then(rustix::process::Pid::from_raw);
         if let Some(pid) = pid {
-            // A process that is gone already needs no signal.
+            // The process may have exited already.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
     }
 }
 
 impl Drop for Node {
-    /// Whatever happens to `dev`, no node outlives it unnoticed.
+    /// Kills the process, so that an early exit of `dev` leaves no node running.
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
@@ -198,7 +197,7 @@ impl Drop for Node {
     }
 }
 
-/// Asks all nodes to stop and waits for them; those that do not are killed.
+/// Sends SIGTERM to all nodes and waits; kills those that do not exit in time.
 pub(super) async fn stop_all(nodes: &mut [Node]) {
     for node in nodes.iter() {
         node.signal_stop();
@@ -218,7 +217,7 @@ pub(super) async fn stop_all(nodes: &mut [Node]) {
     kill_all(nodes);
 }
 
-/// Ends what still runs.
+/// Kills the nodes that are still running.
 pub(super) fn kill_all(nodes: &mut [Node]) {
     for node in nodes {
         if let Some(mut child) = node.child.take() {

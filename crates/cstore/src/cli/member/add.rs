@@ -1,8 +1,9 @@
-//! `cstore member add [HOST:PEERPORT]`: follows a node that joins, from its first word to its vote.
+//! `cstore member add [HOST:PEERPORT]`: monitors a joining node until it becomes a voter.
 //!
-//! A node asks for itself, by `cstore serve --join`: only it knows its data directory. So this says
-//! how to start it, waits for it, and shows how it catches up; it may be stopped and run again at
-//! any moment. Its only change is with `--learner`: it demotes a node that joins without that flag.
+//! The node itself requests to join, with `cstore serve --join`, since only it knows its data
+//! directory. This command prints how to start it, waits for it and shows its progress, and is safe
+//! to interrupt and repeat. It changes the cluster only with `--learner`, by demoting a node that
+//! joined without that flag.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -17,9 +18,9 @@ use super::super::CliError;
 use super::super::status::MemberStatus;
 use super::{ChangeArgs, Cluster, Conversation, demote};
 
-/// Between two looks at the cluster.
+/// Interval between status polls.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
-/// Between two lines about a learner's progress, where there is no terminal.
+/// Interval between progress lines when there is no terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The flags of `member add`.
@@ -98,7 +99,7 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
 /// Watches one node.
 struct Follower {
     peer: Option<String>,
-    /// Members when this began: none of them is the one waited for, unless it is named.
+    /// The members at the start. They match only if `peer` names them.
     known: BTreeSet<i64>,
     /// Whether it is meant to be non-voting.
     non_voting: bool,
@@ -109,7 +110,7 @@ struct Follower {
 
 impl Follower {
     fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a MemberStatus> {
-        // At one address there may be a member that is gone and the one that takes its place.
+        // Newest first: a dead member and its replacement may share an address.
         let mut candidates = cluster.members.iter().rev();
         match &self.peer {
             Some(peer) => candidates.find(|it| it.addresses().contains(&&**peer)),
@@ -117,7 +118,7 @@ impl Follower {
         }
     }
 
-    /// Says what is new. Returns the member's id once it votes or, if non-voting, serves reads.
+    /// Reports progress. Returns the member's id once it votes or, if non-voting, serves reads.
     fn look(
         &mut self,
         conversation: &Conversation,
@@ -172,7 +173,7 @@ impl Follower {
         let number = |value| u64::try_from(value).unwrap_or(0);
         match member.snapshot_bytes.map(number) {
             Some(bytes) => {
-                // About as much as the engines of the others hold.
+                // Estimate the snapshot's size from the members' engine sizes.
                 let held = cluster.members.iter().map(|it| it.space.engine_bytes).max();
                 let held = number(held.unwrap_or(0));
                 self.bar.count(Unit::Bytes);
@@ -220,7 +221,7 @@ impl Follower {
     }
 }
 
-/// How to start the node that is waited for.
+/// Instructions for starting the joining node.
 fn instruction(cluster: &Cluster, peer: Option<&str>, non_voting: bool) -> String {
     let contacts: Vec<&str> = cluster
         .members

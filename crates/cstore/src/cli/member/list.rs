@@ -1,4 +1,4 @@
-//! `cstore member list`: who belongs to the cluster, in which role, and how far a learner has come.
+//! `cstore member list`: the members, their roles and the learners' progress.
 
 use std::process::ExitCode;
 

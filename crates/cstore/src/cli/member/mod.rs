@@ -1,8 +1,8 @@
-//! `cstore member`: who belongs to the cluster, and changes of it; one file per change.
+//! `cstore member`: lists and changes the membership; one file per subcommand.
 //!
-//! Promises: a change goes to the leader, wherever it moves meanwhile; to ask for it again is safe.
-//! What happens is said as it happens, or, with `--json`, in one document at the end. A refusal
-//! says why and what to do.
+//! A change is sent to the leader, follows leader changes, and is safe to repeat. Progress is
+//! printed as it happens or, with `--json`, as one document at the end. An error gives the reason
+//! and the remedy.
 
 mod add;
 mod demote;
@@ -58,16 +58,16 @@ pub(crate) fn run(command: &MemberCommand) -> Result<ExitCode, CliError> {
     }
 }
 
-/// The codes of refusals, whose message is a sentence for the operator: no such member, not with
-/// this membership.
+/// Error codes whose message is meant for the operator: unknown member, and a change that the
+/// current membership does not allow.
 const REFUSALS: [i32; 2] = [74, 103];
-/// The code of an answer that says: under way, ask again.
+/// The error code for a change that is still in progress; the command should be retried.
 const UNDER_WAY: i32 = 262;
-/// The leader answers sooner, be it that the change is under way; one that does not is cut off or
-/// frozen.
+/// A leader replies sooner, even if the change is still in progress, unless it is partitioned or
+/// hung.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The conversation with the leader that one change is.
+/// The client session with the leader for one membership change.
 struct Conversation {
     access: Access,
     client: Client,
@@ -94,12 +94,12 @@ impl Conversation {
         })
     }
 
-    /// Forgets who led.
+    /// Discards the cached leader.
     fn begin_again(&mut self) {
         self.client = Client::new(&self.access).with_reply_timeout(REPLY_TIMEOUT);
     }
 
-    /// Says what happens, as it happens.
+    /// Prints a progress line, except with `--json`.
     fn say(&self, text: &str) -> Result<(), CliError> {
         match self.json {
             true => Ok(()),
@@ -107,7 +107,7 @@ impl Conversation {
         }
     }
 
-    /// Says how it ended to a program.
+    /// Prints the outcome if `--json` was given.
     fn conclude(&self, outcome: &Document) -> Result<ExitCode, CliError> {
         if self.json {
             super::print(&status::as_json(outcome))?;
@@ -115,8 +115,7 @@ impl Conversation {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Runs a command on the leader, asking again for as long as members change roles and while it
-    /// is under way.
+    /// Runs a command on the leader, retrying across leader changes and while it is in progress.
     fn ask(&mut self, command: &RawDocument) -> Result<RawDocumentBuf, CliError> {
         let deadline = Instant::now() + self.patience;
         loop {
@@ -156,7 +155,7 @@ impl Cluster {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// An older leader does not know the commands for non-voting members, and cannot say why.
+    /// An older leader lacks the commands for non-voting members and would give no useful error.
     fn require_non_voting_level(&self) -> Result<(), CliError> {
         let (level, needed) = (self.feature_level, node::FEATURE_LEVEL_NON_VOTING);
         if level >= i64::from(needed) {
@@ -168,7 +167,7 @@ impl Cluster {
         )))
     }
 
-    /// A member with its address, for people.
+    /// A member's ID and address, for messages.
     fn name(&self, id: i64) -> String {
         match self.member(id) {
             Some(member) if !member.listen.is_empty() => {
@@ -178,8 +177,8 @@ impl Cluster {
         }
     }
 
-    /// The member that an operator names by its id or one of its addresses. An id need not be a
-    /// member's: the leader knows which ever were.
+    /// Resolves a member ID or address. IDs are not validated here, because only the leader knows
+    /// the former members.
     fn resolve(&self, named: &str) -> Result<i64, CliError> {
         if let Ok(id) = named.parse::<i64>() {
             return Ok(id);
@@ -198,7 +197,7 @@ impl Cluster {
         })
     }
 
-    /// How many voters there are and what they survive.
+    /// Describes the number of voters and how many failures they tolerate.
     fn strength(&self) -> String {
         let voters = self.members.iter().filter(|member| member.voter).count();
         let losses = voters.saturating_sub(1) / 2;

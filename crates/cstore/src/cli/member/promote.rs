@@ -1,4 +1,4 @@
-//! `cstore member promote ID`: a learner votes, without waiting for the cluster to do it by itself.
+//! `cstore member promote ID`: makes a learner a voter without waiting for automatic promotion.
 
 use std::process::ExitCode;
 

@@ -1,5 +1,5 @@
-//! `cstore member remove ID|ADDRESS…`: takes members out, dead or alive, the leader among them,
-//! several at once.
+//! `cstore member remove ID|ADDRESS…`: removes one or more members, which may be unreachable or
+//! include the leader.
 
 use std::process::ExitCode;
 
@@ -39,7 +39,7 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
     let mut members = bson::RawArrayBuf::new();
     named.iter().for_each(|id| members.push(*id));
     let reply = conversation.ask(&rawdoc! { "cstoreRemoveMembers": 1, "members": members })?;
-    // What an answer that got lost had done shows as gone.
+    // After a lost reply, the retry does not list the members that the first attempt removed.
     for id in &named {
         let removed = ids(&reply, "removed").contains(id) || before.member(*id).is_some();
         conversation.say(&match removed {

@@ -1,4 +1,4 @@
-//! `cstore member transfer-leader [ID]`: another member leads, and no operation fails by it.
+//! `cstore member transfer-leader [ID]`: transfers leadership without failing any operation.
 
 use std::process::ExitCode;
 
@@ -39,7 +39,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, CliError> {
         command.append(bson::raw::cstr!("to"), to);
     }
     conversation.ask(&command)?;
-    // Asked of whoever leads now.
+    // Rediscover the leader.
     conversation.begin_again();
     let after = conversation.cluster()?;
     let leads = after

@@ -1,4 +1,4 @@
-//! The flags of `restore`: the program's own, and mongorestore's by their names there.
+//! The flags of `restore`, including those compatible with mongorestore.
 
 use std::path::{Path, PathBuf};
 
@@ -80,7 +80,7 @@ pub(crate) struct NewClusterArgs {
 }
 
 impl RestoreArgs {
-    /// What to restore.
+    /// The path to restore from.
     pub fn from(&self) -> &Path {
         let given = self
             .from

@@ -1,4 +1,4 @@
-//! `cstore restore`: a backup into a new cluster, or a dump into one that runs.
+//! `cstore restore`: restores a backup as a new cluster, or a dump into a running one.
 
 mod arguments;
 mod new_cluster;

@@ -1,5 +1,5 @@
-//! `cstore restore --data-dir`: the first member of a new cluster from a backup; with an archive, as it was at
-//! an index or a time.
+//! `cstore restore --data-dir`: creates the first member of a new cluster from a backup, optionally
+//! replaying a WAL archive up to an index or a time.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use super::super::backup::{describe, open, time};
 use super::super::{CliError, print};
 use super::RestoreArgs;
 
-/// A time as `--to-time` takes it.
+/// Parses the value of `--to-time` into milliseconds since the epoch.
 pub(super) fn parse_time(text: &str) -> Result<i64, String> {
     bson::DateTime::parse_rfc3339_str(text)
         .map(bson::DateTime::timestamp_millis)
@@ -60,7 +60,7 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what to do with a dump, which makes no cluster.
+/// Rejects a dump, which cannot initialize a cluster, with a hint.
 fn refuse_dump(path: &Path) -> Result<(), CliError> {
     match data_transfer::restore::is_dump(path)? {
         false => Ok(()),
@@ -122,7 +122,7 @@ fn conclusion(
     text
 }
 
-/// One word of a shell command.
+/// Quotes a word for the shell if necessary.
 fn quoted(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+:@".contains(letter);
     if word.chars().all(is_plain) {
@@ -131,7 +131,7 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// How many could log in to the old cluster, if any.
+/// The number of users in the backup, if there are any.
 fn users(summary: &BackupSummary) -> Option<u64> {
     let mut collections = summary.collections.iter();
     let users = collections.find(|it| it.namespace.to_string() == "admin.system.users")?;

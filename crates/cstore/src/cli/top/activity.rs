@@ -1,4 +1,4 @@
-//! What `cstoreActivity` answers, as far as `cstore top` shows it.
+//! The parts of the `cstoreActivity` reply that `cstore top` shows.
 
 use bson::Document;
 use serde::Deserialize;
@@ -11,7 +11,7 @@ use crate::cli::status::MemberStatus;
 pub(super) struct Activity {
     /// Milliseconds since 1970, as are all times.
     pub now_ms: i64,
-    /// The member that has answered.
+    /// The member that replied.
     pub member: i64,
     pub replica_set: String,
     pub term: i64,
@@ -41,7 +41,7 @@ pub(super) struct Member {
     pub change_streams: i64,
 }
 
-/// Second after second.
+/// Time series with one value per second.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Course {
@@ -72,7 +72,7 @@ pub(super) struct SlowCommand {
     pub command: String,
     pub namespace: String,
     pub took_ms: i64,
-    /// How many like it there were.
+    /// The number of similar commands.
     pub times: i64,
     pub plan: Option<String>,
     pub documents_examined: Option<i64>,
@@ -106,7 +106,7 @@ pub(super) struct Event {
     pub at_ms: i64,
     pub severity: String,
     pub sentence: String,
-    /// Who has told of it.
+    /// The members that reported it.
     pub members: Vec<i64>,
 }
 

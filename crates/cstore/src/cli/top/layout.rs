@@ -1,6 +1,6 @@
-//! Lines of styled text, tables that leave out what does not fit, and pages that do.
+//! Styled text, and tables and pages that are truncated to fit the terminal.
 //!
-//! Names come from users: what would move the cursor or turn the text around is shown as a dot.
+//! Names are untrusted input, so control and bidirectional formatting characters are shown as dots.
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
@@ -26,7 +26,7 @@ pub(super) struct Piece {
     pub style: Style,
 }
 
-/// One line: pieces one after the other.
+/// A sequence of styled pieces.
 pub(super) type Line = Vec<Piece>;
 
 pub(super) fn piece(text: impl AsRef<str>, style: Style) -> Piece {
@@ -46,7 +46,7 @@ pub(super) struct Column {
     pub head: &'static str,
     pub cells: Vec<Piece>,
     pub is_number: bool,
-    /// Where there is too little width, those with the highest go first; 0 stays, cut if need be.
+    /// In a narrow terminal, the highest values are dropped first. 0 is kept, truncated if needed.
     pub spare: u8,
 }
 
@@ -75,7 +75,7 @@ impl Column {
 
 const GAP: usize = 2;
 
-/// The heads and a line for each row, no wider than `width`.
+/// The header and one line per row, no wider than `width`.
 pub(super) fn table(mut columns: Vec<Column>, width: usize) -> Vec<Line> {
     let needed = |columns: &[Column]| {
         columns
@@ -125,7 +125,7 @@ fn pad(text: &str, width: usize, to_the_right: bool) -> String {
     }
 }
 
-/// The text within so many columns; an ellipsis ends one that was longer.
+/// Truncates text to `width` columns, with an ellipsis.
 pub(super) fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -142,7 +142,7 @@ pub(super) fn cut(text: &str, width: usize) -> String {
     cut
 }
 
-/// A line within so many columns.
+/// Truncates a line to `width` columns.
 pub(super) fn fit(line: &Line, width: usize) -> Line {
     let mut left = width;
     let mut fitting = Line::new();
@@ -174,7 +174,7 @@ pub(super) fn stack(mut sections: Vec<Vec<Line>>, pinned: usize, size: Size) -> 
             .saturating_sub(1)
     };
     while rows(&sections) > size.height && sections.len() > pinned {
-        // A head without a row says nothing.
+        // Keep at least one row below a section's title and header.
         const LEAST: usize = 3;
         let longest = sections[pinned..]
             .iter_mut()

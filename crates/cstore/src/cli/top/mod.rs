@@ -1,7 +1,8 @@
-//! `cstore top`: what goes on in a cluster, in a terminal, refreshed every second: the dashboard for
-//! people who have a shell. Into a pipe, or with `--once`, it writes one page and ends.
+//! `cstore top`: a terminal dashboard of cluster activity, refreshed every second. With `--once`,
+//! or if stdout is not a terminal, it prints one page and exits.
 //!
-//! Any member answers for all (`cstoreActivity`); when the one that was asked is lost, another is.
+//! Any member reports on the whole cluster (`cstoreActivity`); if it becomes unreachable, another
+//! one is used.
 
 mod activity;
 mod layout;
@@ -20,11 +21,11 @@ use self::activity::Activity;
 use self::layout::Size;
 use super::{CliError, ClusterArgs, status};
 
-/// How long a member has to answer; it asks the others meanwhile.
+/// Reply timeout, which includes the time the member needs to query the others.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-/// Seconds of the past that are shown.
+/// Seconds of history shown.
 const SECONDS_SHOWN: i64 = 120;
-/// A page that goes into a file or a pipe is as wide as its names need.
+/// The page size for a file or a pipe, wide enough for long names.
 const PIPE: Size = Size {
     width: 200,
     height: usize::MAX,
@@ -57,7 +58,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 
 pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
     let mut source = Source::new(args.cluster.access()?);
-    // What is wrong from the start is said as any other command says it.
+    // An error in the first poll is reported like that of any other command.
     let first = source.look()?;
     if args.json {
         let json = Bson::Document(first).into_relaxed_extjson();
@@ -74,7 +75,7 @@ pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Looks again and again, on a thread of its own, until nobody listens.
+/// Polls on a dedicated thread until the receiver is dropped.
 fn look_on(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Activity, CliError>> {
     let (sender, looks) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
@@ -89,11 +90,11 @@ fn look_on(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Acti
     looks
 }
 
-/// Any member that answers.
+/// A connection to any reachable member.
 struct Source {
     access: Access,
     connection: Option<Connection>,
-    /// The second, by the members' clocks, from which on the course is asked for.
+    /// Start of the requested time series, in seconds by the members' clocks.
     since: i64,
 }
 
@@ -106,7 +107,7 @@ impl Source {
         }
     }
 
-    /// What goes on; asks another member if this one has gone.
+    /// Fetches the activity, switching to another member if this one is unreachable.
     fn look(&mut self) -> Result<Document, CliError> {
         if let Some(connection) = &mut self.connection {
             match ask(connection, self.since) {
@@ -126,7 +127,7 @@ impl Source {
         Ok(found)
     }
 
-    /// The members of a cluster that is known by one of them: should that one be lost.
+    /// Adds the discovered members to the seed list, in case the current one becomes unreachable.
     fn remember(&mut self, found: &Document) {
         for member in status::members(found).unwrap_or_default() {
             if !member.listen.is_empty() && !self.access.hosts.contains(&member.listen) {

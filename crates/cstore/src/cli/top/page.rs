@@ -1,4 +1,5 @@
-//! The page of `cstore top`: what is most urgent stands on top, for a low terminal shows only that.
+//! The page of `cstore top`. The most urgent sections come first, since a short terminal shows only
+//! the top.
 
 use std::time::Duration;
 
@@ -8,10 +9,10 @@ use super::activity::{Activity, Course, Member};
 use super::layout::{Column, Line, Piece, Size, Style, piece, stack, table};
 use crate::cli::status::integer;
 
-/// Rows of a list that are worth reading.
+/// Maximum rows per list.
 const ROWS_MAX: usize = 10;
 
-/// All of it, within the size.
+/// Renders the page to fit `size`.
 pub(super) fn lines(activity: &Activity, size: Size) -> Vec<Line> {
     let mut sections = vec![vec![state(activity)], members(activity, size.width)];
     let pinned = sections.len();
@@ -126,7 +127,7 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
     lines
 }
 
-/// Writes and reads a second with what they took, and their course.
+/// Write and read rates, with latencies and sparklines.
 fn course(course: &Course, width: usize) -> Vec<Line> {
     let last = |times: &[Option<f64>]| piece(millis(times.last().copied().flatten()), Style::Plain);
     let rates = [&course.writes, &course.reads];
@@ -162,7 +163,7 @@ fn course(course: &Course, width: usize) -> Vec<Line> {
     lines
 }
 
-/// A letter for each number, as high as it is large.
+/// A sparkline with one character per number.
 fn bars(numbers: &[i64]) -> String {
     const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let most = numbers.iter().copied().max().unwrap_or(0).max(1);
@@ -183,7 +184,7 @@ fn events(activity: &Activity) -> Vec<Line> {
             piece(format!("{}  ", time(event.at_ms)), Style::Quiet),
             piece(&event.sentence, style),
         ];
-        // What several tell is about the cluster; what one tells may be about itself.
+        // Name the member if only one reported the event, which may then be local to it.
         if let [member] = event.members[..]
             && activity.members.len() > 1
         {
@@ -206,7 +207,7 @@ fn titled(title: &str, rows: Vec<Line>) -> Vec<Line> {
     }
 }
 
-/// A table of what there is; nothing if there is none.
+/// A table of up to `ROWS_MAX` rows; empty if there are none.
 fn list<T>(
     rows: &[T],
     width: usize,
@@ -328,7 +329,7 @@ fn bytes(numbers: &Document, field: &str) -> String {
     })
 }
 
-/// The time of day as the members' logs have it, in UTC.
+/// The time of day in UTC, as in the server log.
 fn time(at_ms: i64) -> String {
     let at = jiff::Timestamp::from_millisecond(at_ms).unwrap_or_default();
     at.strftime("%H:%M:%S").to_string()

@@ -1,5 +1,5 @@
-//! The terminal while `cstore top` has it: a screen of its own, so that what stood there before stands
-//! there again afterwards, however the command ends.
+//! Terminal handling for `cstore top`. It draws on the alternate screen, and restores the terminal
+//! however the command exits.
 
 use std::io::{Stdout, Write, stdout};
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use super::layout::{Line, Piece, Size, Style, fit, piece};
 use super::page;
 use crate::cli::CliError;
 
-/// How soon a key is noticed.
+/// Keyboard polling interval.
 const KEY_PERIOD: Duration = Duration::from_millis(50);
 
-/// Draws what is found out until the user has seen enough.
+/// Draws each update until the user quits.
 pub(super) fn show(
     first: Activity,
     looks: &Receiver<Result<Activity, CliError>>,
@@ -59,7 +59,7 @@ pub(super) fn show(
     Ok(())
 }
 
-/// Asking again changes nothing.
+/// Whether a retry cannot succeed.
 fn is_final(error: &CliError) -> bool {
     match error {
         CliError::Client(error) => error.is_refusal(),
@@ -76,7 +76,7 @@ fn ends(key: KeyEvent) -> bool {
     }
 }
 
-/// Becomes true when the process is told to end.
+/// Returns a flag that is set on SIGTERM or SIGHUP.
 fn watch_for_signals() -> Result<Arc<AtomicBool>, CliError> {
     use tokio::signal::unix::{SignalKind, signal};
     let failed = |error| CliError::Failed(format!("cannot install signal handlers: {error}"));
@@ -107,7 +107,7 @@ struct Screen(Stdout);
 
 impl Screen {
     fn open() -> std::io::Result<Self> {
-        // A panic ends the process without dropping anything.
+        // A panic exits the process without running destructors.
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             give_back();
@@ -149,7 +149,7 @@ impl Screen {
         self.paint(&lines, size.height)
     }
 
-    /// Writes over what stands there, line by line, so that nothing flickers.
+    /// Overwrites the screen line by line, to avoid flicker.
     fn paint(&mut self, lines: &[Line], height: usize) -> std::io::Result<()> {
         let out = &mut self.0;
         for (row, line) in lines.iter().take(height).enumerate() {
@@ -183,7 +183,7 @@ impl Drop for Screen {
     }
 }
 
-/// The terminal as it was. One that is gone needs nothing.
+/// Restores the terminal. Errors are ignored, because it may have been closed.
 fn give_back() {
     let mut out = stdout();
     let _ = queue!(out, cursor::Show, EnableLineWrap, LeaveAlternateScreen);

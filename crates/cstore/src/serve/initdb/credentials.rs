@@ -18,7 +18,7 @@ pub(crate) const VARIABLES: [&str; 4] = [
     "MONGO_INITDB_ROOT_USERNAME_FILE",
     "MONGO_INITDB_ROOT_PASSWORD_FILE",
 ];
-/// A longer file was named by mistake.
+/// A longer file was probably specified by mistake.
 const FILE_BYTES_MAX: u64 = 4096;
 
 /// The name and password of the root user.
@@ -28,7 +28,7 @@ pub(crate) struct RootCredentials {
     pub password: Password,
 }
 
-/// Why the variables do not describe a user.
+/// An invalid or unreadable root user variable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CredentialsError {
     #[error("{0} and {0}_FILE are both set; remove one")]

@@ -30,7 +30,7 @@ use scripts::{Script, ScriptError};
 /// Names the directory of the scripts. Only the container's entry point sets it.
 pub(crate) const SCRIPTS_VARIABLE: &str = "CSTORE_INITDB_DIR";
 
-/// What this start has to do before it serves clients.
+/// The initialization to run before serving clients.
 #[derive(Default)]
 pub(crate) struct Initialization {
     root: Option<(RootCredentials, RootUser)>,
@@ -39,7 +39,7 @@ pub(crate) struct Initialization {
     remarks: Vec<String>,
 }
 
-/// Why the first initialization cannot start, or did not finish.
+/// A failure of the first initialization.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InitdbError {
     #[error(transparent)]
@@ -212,8 +212,8 @@ pub(super) fn defer(mut options: ServeOptions) -> Result<(), InitdbError> {
     }
 }
 
-/// Whether this start creates a cluster, or is the first since that. A directory that is damaged
-/// or not ours is left to the node, which says what is wrong with it.
+/// Whether this start bootstraps a cluster, or is the first since the bootstrap. Returns false for
+/// a corrupt or foreign directory, which the node then reports.
 fn is_first_start(options: &ServeOptions) -> bool {
     let Some(data_dir) = &options.data_dir else {
         return false;

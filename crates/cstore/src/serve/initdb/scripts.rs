@@ -28,7 +28,7 @@ pub(super) struct Script {
     command: Command,
 }
 
-/// Why a script was not run to its end.
+/// A script that cannot be run or has failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScriptError {
     #[error("cannot read {}: {source}", path.display())]

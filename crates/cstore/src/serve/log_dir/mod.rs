@@ -1,13 +1,13 @@
-//! `--log-dir`: the write-ahead log in a directory of its own, on a disk of its own.
+//! `--log-dir`: keeps the WAL in a separate directory, usually on its own disk.
 //!
-//! The data directory keeps a link to it, `wal`, so that the member finds its log whether the option
-//! is given again or not, and knows that a log which is not there is not lost. The log's directory
-//! names the data directory in turn, in the file `owner`: a copy of the data directory has the same
-//! link, and must not write to the log of its original.
+//! The data directory has a symlink `wal` to it, so the member finds its WAL even without the
+//! option, and can distinguish an unmounted WAL from a lost one. The `owner` file in the WAL
+//! directory points back to the data directory: a copy of the data directory has the same symlink,
+//! and must not write to the original's WAL.
 //!
-//! A log that lies elsewhere is moved at the start: copied and synced first, then the link takes its
-//! place in one step, then the old files go. A crash on the way leaves one whole log in force, and no
-//! other that names the same owner.
+//! A WAL in another location is moved at startup: it is copied and synced, the symlink replaces it
+//! atomically, and the old files are deleted. A crash leaves one complete WAL in use, and no other
+//! with the same owner.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -19,19 +19,19 @@ use std::path::{Path, PathBuf};
 use node::{Notices, Part};
 use platform::{Disk, OsDisk};
 
-/// The log's name in a data directory.
+/// The WAL's name in a data directory.
 const LOG: &str = "wal";
-/// While the log is moved, a link to where: what lies there is a copy that was begun. It takes the log's place, and then
-/// this is what it replaced.
+/// During a move, a symlink to the destination, which holds a partial copy. After the exchange with
+/// `wal`, it is the old WAL.
 const NEW: &str = "wal.new";
-/// In the log's directory: the path of the data directory, and a newline.
+/// The file in the WAL directory that holds the data directory's path and a newline.
 const OWNER: &str = "owner";
 const OWNER_NEW: &str = "owner.new";
-/// Before the number of a directory in which a repair, or a join, has put things aside.
+/// Prefixes of the numbered directories in which a repair or a join quarantines files.
 const ASIDE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
-/// Where the process that has a data directory open holds it.
+/// The data directory's lock file.
 const LOCK: &str = "LOCK";
-/// Why a log is not where it was asked for.
+/// A failure to place the WAL in `--log-dir`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogDirError {
     #[error(
@@ -79,8 +79,8 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LogDir
     }
 }
 
-/// Has the log of `data_dir` lie in `log_dir`. Leaves it to the node's start to say that a disk is not
-/// mounted, or that the data directory is a stranger's.
+/// Places the WAL of `data_dir` in `log_dir`. An unmounted disk or a foreign data directory is left
+/// for the node's startup to report.
 pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Result<(), LogDirError> {
     let wanted = std::path::absolute(log_dir).map_err(failed("find", log_dir))?;
     OsDisk
@@ -107,7 +107,7 @@ pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Resul
     let is_own = owner(&wanted).as_ref() == Some(&data_dir);
     if is_unmounted(&log) {
         if is_own {
-            // The same disk, mounted in another place.
+            // The same disk at another mount point.
             begin(&data_dir, &wanted)?;
             replace(&data_dir, &[])?;
         }
@@ -123,14 +123,14 @@ pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Resul
     finish(&data_dir)
 }
 
-/// Whether the log of `data_dir` lies in `log_dir`, by whichever name.
+/// Whether the WAL of `data_dir` is in `log_dir`, compared by inode.
 pub(super) fn is_in(data_dir: &Path, log_dir: &Path) -> bool {
     let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
     identity(&data_dir.join(LOG)).is_some_and(|log| Some(log) == identity(log_dir))
 }
 
-/// Refuses a data directory whose log belongs to another one; one that was renamed takes its log
-/// along. To be called before anything writes to the log.
+/// Rejects a data directory whose WAL belongs to another one; a renamed directory keeps its WAL.
+/// Must be called before anything writes to the WAL.
 pub(crate) fn check_owner(data_dir: &Path) -> Result<(), LogDirError> {
     let log = data_dir.join(LOG);
     let Some(owner) = owner(&log).filter(|_| log.is_symlink()) else {
@@ -148,7 +148,7 @@ pub(crate) fn check_owner(data_dir: &Path) -> Result<(), LogDirError> {
     claim(&log, &data_dir)
 }
 
-/// The data directory that a log's directory names.
+/// The data directory recorded in a WAL directory.
 fn owner(log_dir: &Path) -> Option<PathBuf> {
     let line = fs::read(log_dir.join(OWNER)).ok()?;
     Some(OsStr::from_bytes(line.strip_suffix(b"\n")?).into())
@@ -173,12 +173,12 @@ fn disown(log_dir: &Path) -> Result<(), LogDirError> {
     sync_directory(log_dir)
 }
 
-/// Whether the log is a link to nothing, or to a bare mount point.
+/// Whether the WAL is a dangling symlink, or points to an empty mount point.
 fn is_unmounted(log: &Path) -> bool {
     log.is_symlink() && all_names(log).unwrap_or_default().is_empty()
 }
 
-/// A repair puts the link aside, not what it names: that follows here, on its own disk.
+/// A repair quarantines only the symlink. This quarantines the WAL files too, on their own disk.
 fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     let mut asides = all_names(data_dir)?;
     asides.retain(|name| is_aside(name) && is_in(&data_dir.join(name), wanted));
@@ -222,7 +222,7 @@ fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), Log
         notices.warn(Part::Storage, sentence);
     }
     if !log.exists() {
-        // A new member, or one that has lost its log, which is the node's affair.
+        // A new member, or one that has lost its WAL; the node handles both.
         symlink(wanted, &log).map_err(failed("create the symlink", &log))?;
         return sync_directory(data_dir);
     }
@@ -244,19 +244,19 @@ fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), Log
     Ok(())
 }
 
-/// Where a log really is.
+/// The WAL's location, following the symlink.
 fn place_of(log: &Path) -> PathBuf {
     fs::read_link(log).unwrap_or_else(|_| log.to_owned())
 }
 
-/// What a log consists of.
+/// The names of the WAL's files.
 fn names(log_dir: &Path) -> Result<Vec<String>, LogDirError> {
     let mut names = all_names(log_dir)?;
     names.retain(|name| ![OWNER, OWNER_NEW].contains(&&**name) && !is_aside(name));
     Ok(names)
 }
 
-/// What lies in a directory, but for what the file system puts there.
+/// The sorted entries of a directory, except those that the file system creates.
 fn all_names(directory: &Path) -> Result<Vec<String>, LogDirError> {
     let unreadable = || failed("read", directory);
     let mut names = Vec::new();
@@ -269,12 +269,12 @@ fn all_names(directory: &Path) -> Result<Vec<String>, LogDirError> {
     Ok(names)
 }
 
-/// Makes the new directory, which has to be empty but for a copy of `log` that was begun there.
+/// Creates the destination, which must be empty except for a partial copy of `log`.
 fn prepare(wanted: &Path, log: &Path, was_begun: bool) -> Result<(), LogDirError> {
     OsDisk
         .create_dir_all(wanted)
         .map_err(failed("create", wanted))?;
-    // Another member may have come there since.
+    // Another member may have claimed the directory in the meantime.
     let was_begun = was_begun && owner(wanted).is_none();
     let is_copied = |name: &str| name.ends_with(".wal") || log.join(name).exists();
     let mut found = names(wanted)?;
@@ -289,7 +289,7 @@ fn prepare(wanted: &Path, log: &Path, was_begun: bool) -> Result<(), LogDirError
     found.iter().try_for_each(|name| remove(&wanted.join(name)))
 }
 
-/// A file, or a directory with all that is in it.
+/// Copies and syncs a file or a directory tree.
 fn copy_whole(from: &Path, to: &Path) -> Result<(), LogDirError> {
     if from.is_dir() {
         fs::create_dir_all(to).map_err(failed("create", to))?;
@@ -302,7 +302,7 @@ fn copy_whole(from: &Path, to: &Path) -> Result<(), LogDirError> {
     copied.map_err(failed("copy the WAL to", to))
 }
 
-/// Makes the link that is to take the log's place.
+/// Creates the symlink that will replace the WAL.
 fn begin(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     finish(data_dir)?;
     let new = data_dir.join(NEW);
@@ -310,7 +310,7 @@ fn begin(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     sync_directory(data_dir)
 }
 
-/// The link takes the log's place in one step; `files` go from the old place.
+/// Atomically replaces the WAL with the symlink, and deletes `files` from the old location.
 fn replace(data_dir: &Path, files: &[String]) -> Result<(), LogDirError> {
     let (log, new) = (data_dir.join(LOG), data_dir.join(NEW));
     let old_link = fs::read_link(&log).ok();
@@ -329,12 +329,12 @@ fn replace(data_dir: &Path, files: &[String]) -> Result<(), LogDirError> {
     finish(data_dir)
 }
 
-/// Removes what a move has left behind.
+/// Removes the leftovers of a move.
 fn finish(data_dir: &Path) -> Result<(), LogDirError> {
     remove(&data_dir.join(NEW))
 }
 
-/// Removes what has this name, if anything has; of a link only the link.
+/// Removes `path` if it exists, without following a symlink.
 fn remove(path: &Path) -> Result<(), LogDirError> {
     let removed = match fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => fs::remove_dir_all(path),

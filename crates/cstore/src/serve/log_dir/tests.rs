@@ -1,4 +1,4 @@
-//! Moves of a log between directories, whole and cut short, and whose log it is.
+//! Tests complete and interrupted moves of a WAL, and its ownership.
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn an_attempt_that_was_cut_short_is_made_again() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, wanted) = (disk.path().join("data"), disk.path().join("log"));
     written(&data.join(LOG), &[("1.wal", "one"), ("prepare.tmp", "")]);
-    // Of a segment that the log does not have any more, too.
+    // The partial copy includes a segment that the WAL no longer has.
     written(
         &wanted,
         &[("0.wal", "zero"), ("1.wal", "o"), ("prepare.tmp", "")],

@@ -1,4 +1,4 @@
-//! What stands under `deploy/` and starts a node says only what this version understands.
+//! Checks that this version accepts the options in the files under `deploy/`.
 
 use super::super::options::ServeOptions;
 use super::*;
@@ -8,7 +8,7 @@ fn shipped(path: &str) -> String {
     std::fs::read_to_string(root.join(path)).expect(path)
 }
 
-/// The settings that a configuration file mentions without giving them.
+/// The commented-out settings of a configuration file.
 fn mentioned(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().filter_map(|line| line.strip_prefix('#'));
     lines.filter(|line| line.starts_with(|first: char| first.is_ascii_lowercase()))
@@ -29,7 +29,7 @@ fn the_configuration_file_works_as_it_is_and_with_all_that_it_mentions() {
     assert!(options.auth && options.join.len() == 3, "{options:?}");
 }
 
-/// Whoever removes the `#` of a number, and changes nothing else, changes nothing.
+/// Uncommenting a numeric setting has no effect.
 #[test]
 fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
     let text = shipped("service/cstore.toml");

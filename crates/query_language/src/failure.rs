@@ -1,6 +1,6 @@
-//! Errors of code that cannot return one.
+//! Error reporting from code that cannot return a `Result`.
 //!
-//! Predicates answer only yes or no, also when a search exceeds its limit or the operation is
+//! Predicates return only a boolean, even when a search exceeds its limit or the operation is
 //! interrupted. They record the error here, and the enclosing [`checked`] discards their answer.
 
 use std::cell::Cell;

@@ -1,16 +1,15 @@
-//! Named things in the order they were added, found by name in a time that hardly grows with their
-//! number.
+//! An insertion-ordered map from field names to values, with logarithmic lookup.
 
 use std::collections::BTreeMap;
 
-/// Up to here looking at one name after the other is quickest.
+/// Up to this length a linear search is fastest.
 const SHORT: usize = 16;
 
-/// The list. Each name stands in it once.
+/// Entries with unique names, in insertion order.
 #[derive(Debug, Clone)]
 pub(crate) struct FieldList<T> {
     entries: Vec<(String, T)>,
-    /// Where each name stands; empty while the list is short.
+    /// The index of each name; empty while the list is short.
     places: BTreeMap<String, usize>,
 }
 
@@ -32,7 +31,7 @@ impl<T> FieldList<T> {
         self.entries.is_empty()
     }
 
-    /// Where the name stands.
+    /// The index of the name.
     pub fn position(&self, name: &str) -> Option<usize> {
         match self.places.is_empty() {
             true => self.entries.iter().position(|(known, _)| known == name),
@@ -49,12 +48,12 @@ impl<T> FieldList<T> {
         Some(&mut self.entries[position].1)
     }
 
-    /// The thing that stands at a position.
+    /// The value at an index.
     pub fn at(&self, position: usize) -> &T {
         &self.entries[position].1
     }
 
-    /// Adds a name that is not there yet.
+    /// Appends an entry; the name must not be present.
     pub fn push(&mut self, name: &str, thing: T) {
         debug_assert!(self.position(name).is_none());
         if self.entries.len() == SHORT {
@@ -67,7 +66,7 @@ impl<T> FieldList<T> {
         self.entries.push((name.to_owned(), thing));
     }
 
-    /// All, in the order they were added.
+    /// The entries in insertion order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &T)> {
         self.entries
             .iter()
@@ -85,7 +84,7 @@ impl<T> IntoIterator for FieldList<T> {
 }
 
 impl<T> FromIterator<(String, T)> for FieldList<T> {
-    /// Of several things with one name, the first.
+    /// Keeps the first entry of each name.
     fn from_iter<I: IntoIterator<Item = (String, T)>>(things: I) -> Self {
         let mut list = FieldList::default();
         for (name, thing) in things {

@@ -1,22 +1,21 @@
-//! What a path must look like where it is no condition of a filter: in sorts, projections,
-//! expressions and stages.
+//! Validation of field paths in sorts, projections, expressions and stages, but not in filters.
 
 use document::validate::check_field_name;
 use document::{DocumentError, Edition, ErrorKind};
 
 use crate::interruption;
 
-/// Names of one path at most: whatever follows it may go one call deeper for each. MongoDB's bound.
+/// MongoDB's limit on path components. It bounds the recursion depth of traversals.
 const PATH_NAMES_MAX: usize = 200;
 
-/// What a path used outside of filters must look like.
+/// Validates a path that is used outside a filter.
 pub fn check_path(path: &str) -> Result<(), DocumentError> {
     check_field_name(path)?;
     check_names(path)
 }
 
-/// The same for what is parsed again when entries of the log are applied: the first edition took
-/// any string.
+/// Like `check_path`, for paths that apply parses again: the first edition skips the field name
+/// check.
 pub(crate) fn check_path_in(path: &str, edition: Edition) -> Result<(), DocumentError> {
     match edition {
         Edition::First => check_names(path),
@@ -112,7 +111,7 @@ mod tests {
         assert_eq!(code(check_path_in("a\0", Edition::First)), None);
     }
 
-    /// What stands in the log already is applied, however long its paths are.
+    /// Log entries are applied regardless of their path length.
     #[test]
     fn only_clients_are_held_to_the_length_of_paths() {
         let longest = vec!["a"; PATH_NAMES_MAX].join(".");

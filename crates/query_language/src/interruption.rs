@@ -1,9 +1,9 @@
-//! Long work that ends early when nobody waits for it any more.
+//! Cooperative interruption of long evaluations.
 //!
-//! One evaluation can take as long as its client likes: thousands of groups in a regular
-//! expression, arrays of millions of members. Such work asks here every so many steps. Whoever runs
-//! it for a client says first whom to ask ([`during`]). What every member must do alike, the
-//! application of the log, asks nobody, and so never ends early.
+//! A client can make one evaluation arbitrarily long, with thousands of groups in a regular
+//! expression or arrays of millions of members. Such code counts steps here, which periodically
+//! polls the requester that the caller installed with [`during`]. Apply must be deterministic, so
+//! it has no requester and is never interrupted.
 //!
 //! Code that cannot return the error may stop with any answer: the interruption also fails the
 //! enclosing `try_matches`, `validates` or update.
@@ -15,14 +15,14 @@ use document::{DocumentError, ErrorKind};
 
 use crate::failure;
 
-/// Whoever work is done for.
+/// The client operation on whose behalf work is done.
 pub trait Requester: Send + Sync {
-    /// Whether the work is to end. Asked about once a millisecond; whatever the work still gives
-    /// after a yes is of no use.
+    /// Whether the work should stop. Polled about once a millisecond; any result computed after it
+    /// returns true must be discarded.
     fn has_given_up(&self) -> bool;
 }
 
-/// Steps between two questions. One is what it takes to look at a small value.
+/// Steps between two polls. A step is roughly the cost of reading a small value.
 const STEPS_PER_QUESTION: u32 = 1 << 14;
 /// Bytes of a value for each step of [`count_bytes`]. Most operations read only a part of it.
 const BYTES_PER_STEP: usize = 256;
@@ -32,7 +32,7 @@ thread_local! {
     static STEPS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Puts back whom the work before was done for, also when this work panics.
+/// Restores the previous requester on drop, including during a panic.
 struct Restore(Option<Arc<dyn Requester>>);
 
 impl Drop for Restore {
@@ -41,9 +41,9 @@ impl Drop for Restore {
     }
 }
 
-/// Does work on this thread for `requester`.
+/// Runs `work` on this thread, interruptible by `requester`.
 pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
-    // A question that is due belongs to the previous work on this thread.
+    // A pending poll belongs to the previous work on this thread.
     if STEPS.get() >= STEPS_PER_QUESTION {
         STEPS.set(0);
     }
@@ -57,7 +57,7 @@ pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Counts steps that were done or are about to be; fails once the work is to end.
+/// Counts completed or upcoming steps; fails once the operation is interrupted.
 #[inline]
 pub fn count(steps: usize) -> Result<(), DocumentError> {
     let counted = u32::try_from(steps).map_or(u32::MAX, |steps| STEPS.get().saturating_add(steps));
@@ -74,20 +74,19 @@ pub(crate) fn count_bytes(bytes: usize) -> Result<(), DocumentError> {
     count(1 + bytes / BYTES_PER_STEP)
 }
 
-/// [`note`] for the same.
+/// [`note`] for an operation that may read all of a value of `bytes`.
 #[inline]
 pub(crate) fn note_bytes(bytes: usize) {
     note(bytes / BYTES_PER_STEP);
 }
 
-/// Whether the work is done for a client: reading, planning or answering a command. What is refused
-/// only then is refused before it reaches the log, so it may differ between versions of the
-/// program.
+/// Whether the work is done for a client: reading, planning or answering a command. Checks that
+/// depend on this reject input before it reaches the log, so they may differ between releases.
 pub fn is_for_client() -> bool {
     REQUESTER.with_borrow(Option::is_some)
 }
 
-/// Counts steps that were done where nothing can fail: the next [`count`] learns of them.
+/// Counts steps in code that cannot fail; the next [`count`] includes them.
 #[inline]
 pub fn note(steps: usize) {
     let steps = u32::try_from(steps).unwrap_or(u32::MAX);

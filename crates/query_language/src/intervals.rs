@@ -1,8 +1,7 @@
 //! Intervals of index values.
 //!
-//! Comparison operators match within one class of types only, so their intervals end where the
-//! class does: at the least value of the class on one side and before the least of the next on the
-//! other.
+//! Comparison operators match only within one type class, so their intervals are bounded by the
+//! class: from its least value up to, but excluding, the least value of the next class.
 
 use std::cmp::Ordering;
 use std::ops::Bound;
@@ -16,23 +15,23 @@ use document::order::{self, Number, TypeClass, type_class};
 /// A contiguous range of values in `order::compare`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Interval {
-    /// Where it starts.
+    /// The lower bound.
     pub lower: Bound<RawBson>,
-    /// Where it ends.
+    /// The upper bound.
     pub upper: Bound<RawBson>,
 }
 
-/// Where the values that satisfy a predicate stand in an index.
+/// The index intervals that contain the values satisfying a predicate.
 #[derive(Debug, Clone, PartialEq)]
 pub struct IndexBounds {
     /// Ascending and disjoint.
     pub intervals: Vec<Interval>,
-    /// Without arrays in the way, the values in the intervals all satisfy the predicate.
+    /// In the absence of arrays, every value in the intervals satisfies the predicate.
     pub exact: bool,
 }
 
 impl Interval {
-    /// Just `value`.
+    /// The interval that contains only `value`.
     pub fn point(value: RawBson) -> Interval {
         Interval {
             lower: Bound::Included(value.clone()),
@@ -55,7 +54,7 @@ impl Interval {
             }
     }
 
-    /// Whether it is a single value.
+    /// The value, if the interval contains exactly one.
     pub fn as_point(&self) -> Option<RawBsonRef<'_>> {
         match (&self.lower, &self.upper) {
             (Bound::Included(lower), Bound::Included(upper)) => {
@@ -67,9 +66,8 @@ impl Interval {
     }
 }
 
-/// The index entries of values equal to `value`. An array is looked up by its first member
-/// (undefined if it has none), as an index holds its members, and as a whole, as it may be a member
-/// itself.
+/// The bounds for equality with `value`. An array is looked up by its first member (undefined if it
+/// is empty), because an index stores members, and as a whole, because it may be a member itself.
 pub(crate) fn equal_to(value: RawBsonRef<'_>) -> IndexBounds {
     match value {
         RawBsonRef::Null => IndexBounds {
@@ -91,7 +89,7 @@ pub(crate) fn equal_to(value: RawBsonRef<'_>) -> IndexBounds {
     }
 }
 
-/// Sorts and merges.
+/// Sorts the intervals and merges those that overlap or touch.
 pub(crate) fn union(mut intervals: Vec<Interval>, exact: bool) -> IndexBounds {
     intervals.sort_by(|l, r| compare_lower(&l.lower, &r.lower));
     let mut merged: Vec<Interval> = Vec::with_capacity(intervals.len());
@@ -111,9 +109,9 @@ pub(crate) fn union(mut intervals: Vec<Interval>, exact: bool) -> IndexBounds {
     }
 }
 
-/// Where a document has an index value that does not satisfy a predicate with these bounds: a
-/// superset. `None` if it may be none. `below_arrays`: the path may lead through arrays, whose
-/// members an index shows as null where it ends early, though a filter does not look at them.
+/// Bounds for the negation of a predicate with these bounds: a superset, or `None` if there are
+/// none. `below_arrays` means that the path may traverse arrays. An index stores null for members
+/// in which the path ends early, although a filter ignores them.
 pub(crate) fn outside(bounds: IndexBounds, below_arrays: bool) -> Option<IndexBounds> {
     let holds_null = |interval: &Interval| interval.contains(RawBsonRef::Null);
     if !bounds.exact {
@@ -125,7 +123,7 @@ pub(crate) fn outside(bounds: IndexBounds, below_arrays: bool) -> Option<IndexBo
     }
     let mut intervals = complement(bounds.intervals);
     if has_null {
-        // An empty array stands as undefined, and is not null.
+        // An empty array is indexed as undefined, and does not equal null.
         intervals.push(Interval::point(RawBson::Undefined));
     }
     Some(union(intervals, !has_null))
@@ -182,7 +180,7 @@ fn is_void(lower: &Bound<RawBson>, upper: &Bound<RawBson>) -> bool {
 /// Whether every value of `inner` lies in `outer`; both ascending and disjoint.
 pub(crate) fn lie_in(inner: &[Interval], outer: &[Interval]) -> bool {
     inner.iter().all(|inner| {
-        // The last one that begins no later is the only one that can hold it.
+        // Only the last outer interval that starts no later can contain it.
         let begun =
             outer.partition_point(|outer| compare_lower(&outer.lower, &inner.lower).is_le());
         begun > 0 && compare_upper(&inner.upper, &outer[begun - 1].upper).is_le()
@@ -197,8 +195,8 @@ fn compare_upper(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
     compare_bounds(left, right, Ordering::Greater)
 }
 
-/// `unbounded` is where an open end lies; an excluded value lies on the other side of the same
-/// value included.
+/// `unbounded` is how an open end compares to any value. An excluded bound sorts on the opposite
+/// side of the same value included.
 fn compare_bounds(left: &Bound<RawBson>, right: &Bound<RawBson>, unbounded: Ordering) -> Ordering {
     match (value_of(left), value_of(right)) {
         (None, None) => Ordering::Equal,
@@ -335,7 +333,7 @@ fn prefix_end(prefix: &str) -> Option<String> {
 }
 
 /// The bounds of a class, without NaN among the numbers, which satisfies no inequality. None for
-/// classes that are not worth the trouble or that arrays make inexact in both directions.
+/// classes that are not worth supporting or that arrays make inexact in both directions.
 fn class_range(value: RawBsonRef<'_>) -> Option<(Bound<RawBson>, Bound<RawBson>)> {
     use Bound::{Excluded, Included};
     let (least, end) = match type_class(value) {

@@ -1,16 +1,16 @@
 //! A hash table that numbers byte strings in the order of their insertion.
 //!
-//! The hash function is fixed, so that nothing depends on chance. Keys that collide too often go to
-//! an ordered map instead, which keeps every operation logarithmic whatever the keys are.
+//! The hash function is fixed, for determinism. Keys that collide too often go to an ordered map
+//! instead, which keeps every operation logarithmic whatever the keys are.
 
 use std::collections::BTreeMap;
 
-/// Slots that are tried for a key before it goes to the ordered map.
+/// The number of slots probed before a key goes to the ordered map.
 const PROBES_MAX: usize = 24;
 /// A power of two.
 const SLOTS_MIN: usize = 32;
 
-/// See the module documentation.
+/// Maps distinct byte strings to their insertion numbers.
 #[derive(Debug, Default)]
 pub struct KeyTable {
     /// All keys, concatenated.

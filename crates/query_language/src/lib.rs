@@ -1,20 +1,20 @@
-//! The language of queries as pure functions: filters and their bounds, updates, projections,
+//! The query language as pure functions: filters and their bounds, updates, projections,
 //! expressions and aggregation stages over documents.
 //!
 //! Every function is deterministic: no clock, no randomness, no I/O; time, random numbers, other
-//! collections and resources come in through a [`Context`]. Documents handed in are expected to
-//! have passed [`document::validate::document`] or [`document::validate::well_formed`].
+//! collections and resources come in through a [`Context`]. Input documents are expected to have
+//! passed [`document::validate::document`] or [`document::validate::well_formed`].
 //!
-//! The parts use each other one way, from the last to the first:
+//! The modules are layered; each depends only on those listed before it:
 //!
-//! - [`interruption`], [`resources`] and [`context`]: what work may take and what it may know;
-//! - [`sort`], with [`spill`] for more than memory holds, and `accumulators`;
+//! - [`interruption`], [`resources`] and [`context`]: cancellation, limits and external inputs;
+//! - [`sort`], with [`spill`] for data that exceeds memory, and `accumulators`;
 //! - [`expression`]: values computed from a document;
-//! - [`filter`]: which documents match, and where an index has them;
-//! - [`projection`], [`aggregation`] and [`update`]: what becomes of documents.
+//! - [`filter`]: predicates and their index bounds;
+//! - [`projection`], [`aggregation`] and [`update`]: transformations of documents.
 //!
-//! What is in here knows nothing of indexes on disk, log positions or wire error numbers other than
-//! the names in [`document::ErrorKind`].
+//! This crate knows nothing of indexes on disk, log positions or wire error numbers other than the
+//! names in [`document::ErrorKind`].
 #![forbid(unsafe_code)]
 
 mod accumulators;

@@ -39,7 +39,7 @@ impl Math {
         }
     }
 
-    /// A computed value as it may be stored.
+    /// Canonicalizes a computed NaN for storage.
     #[inline]
     pub fn canonical(self, value: RawBson) -> RawBson {
         match value {

@@ -30,7 +30,7 @@ pub struct NearestLocation<'d> {
     pub location: RawBsonRef<'d>,
 }
 
-/// The parts of a query as they are read.
+/// The parsed arguments of a query.
 #[derive(Default)]
 struct Arguments {
     /// The coordinates, and whether they were GeoJSON.
@@ -97,7 +97,7 @@ impl Near {
         &self.distances
     }
 
-    /// What a distance from [`Near::center`] is multiplied by to get the unit of the query.
+    /// The factor that converts a distance from [`Near::center`] to the unit of the query.
     pub fn scale(&self) -> f64 {
         if self.is_geojson {
             EARTH_RADIUS_METERS
@@ -142,7 +142,7 @@ pub(crate) fn not_top_level() -> DocumentError {
 }
 
 impl Arguments {
-    /// `{$near: point, $maxDistance: …}`. Leaves the center out if the operand is no point.
+    /// `{$near: point, $maxDistance: …}`. Leaves the center out if the operand is not a point.
     fn parse_legacy(operators: &RawDocument) -> Result<Arguments, DocumentError> {
         let mut arguments = Arguments::default();
         for element in raw::elements(operators) {
@@ -237,7 +237,7 @@ fn parse_point(value: RawBsonRef<'_>) -> Result<(FlatPoint, bool), DocumentError
     Ok((point, true))
 }
 
-/// `codes` are those for a value that is no number, and for a negative one.
+/// `codes` are the error codes for a non-numeric and a negative value.
 fn distance(name: &str, value: RawBsonRef<'_>, codes: [i32; 2]) -> Result<f64, DocumentError> {
     let (code, rule) = match Numeric::of(value).map(Numeric::as_double) {
         Some(distance) if distance >= 0.0 => return Ok(distance),

@@ -3,13 +3,13 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, raw};
 
-/// What an evaluation gives: `None` is "missing".
+/// The result of an evaluation; `None` is a missing value.
 pub type Evaluation<'a> = Result<Option<Value<'a>>, DocumentError>;
 
 /// A computed value; `None` is "missing".
 pub(crate) type Computation = Result<Option<RawBson>, DocumentError>;
 
-/// A value an expression gave: borrowed from the document where possible.
+/// The value of an expression, borrowed from the document where possible.
 #[derive(Debug, Clone)]
 pub enum Value<'a> {
     /// Part of the document or of the expression.
@@ -19,7 +19,7 @@ pub enum Value<'a> {
 }
 
 impl Value<'_> {
-    /// The value itself.
+    /// A borrowed view of the value.
     #[allow(clippy::should_implement_trait)]
     pub fn as_ref(&self) -> RawBsonRef<'_> {
         match self {
@@ -36,7 +36,7 @@ impl Value<'_> {
         }
     }
 
-    /// What counts as true: all but false, null, undefined and zeros.
+    /// Truthiness: everything is true except false, null, undefined and zero.
     pub fn is_true(&self) -> bool {
         let value = self.as_ref();
         match value {

@@ -1,4 +1,4 @@
-//! What the conditions of a filter say about index keys.
+//! Derives index bounds from the conditions of a filter.
 //!
 //! Bounds are derived on request from the parsed filter and never change how it is evaluated, so
 //! they have no effect on the work that apply charges.
@@ -21,7 +21,7 @@ pub struct FilterBounds<'a> {
     pub paths: Vec<PathBounds<'a>>,
     /// From `$exists` and `$ne: null`.
     pub present: Vec<Presence<'a>>,
-    /// Whether every condition has bounds. If these are exact too, keys decide what matches.
+    /// Whether every condition has bounds. If these are exact too, index keys alone decide a match.
     pub is_complete: bool,
     /// Whether there is a disjunction that `paths` does not express.
     pub has_disjunction: bool,
@@ -197,7 +197,8 @@ fn add_member<'a>(
         };
         let whole = match form {
             ValueForm::Operators => path.clone(),
-            // Members that are no documents have neither the field nor a key that says so.
+            // A member that is not a document has neither the field nor an index key for its
+            // absence.
             ValueForm::Fields if predicate.matches(None) => continue,
             ValueForm::Fields => Path::parse(format!("{}.{}", path.as_str(), below.as_str())),
         };

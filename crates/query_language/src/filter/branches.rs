@@ -1,6 +1,5 @@
-//! The branches of a disjunction. Where there are many, and a document needs one of some values at
-//! a path to satisfy one of them, the branches are found by the values it has there: what a
-//! document costs does not grow with their number.
+//! The branches of a disjunction. If many branches test one path for equality, they are indexed by
+//! value, so the cost per document does not grow with their number.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -13,24 +12,24 @@ use document::path::{LeafArrays, Path};
 
 use super::node::{Node, Predicate};
 
-/// Fewer are tried one by one.
+/// Fewer branches are tested sequentially.
 const INDEXED_BRANCHES_MIN: usize = 16;
 
-/// Conditions of which one has to hold.
+/// Conditions of which at least one must hold.
 #[derive(Debug)]
 pub(super) struct Branches {
     all: Vec<Node>,
     by_value: Option<ByValue>,
 }
 
-/// Which branches the values at one path can satisfy.
+/// Maps the values at one path to the branches that they can satisfy.
 #[derive(Debug)]
 struct ByValue {
     path: Path,
-    /// Positions by the keys of the values, as the collation sees them.
+    /// Branch positions by the collation key of each value.
     positions: BTreeMap<Vec<u8>, Vec<usize>>,
     collation: Option<Collation>,
-    /// Branches that can hold for other values, too.
+    /// Branches that are not indexed and must always be tested.
     others: Vec<usize>,
 }
 
@@ -53,7 +52,7 @@ impl Deref for Branches {
 }
 
 impl Branches {
-    /// Whether one of them holds for the document.
+    /// Whether any branch matches the document.
     pub(super) fn any(&self, document: &RawDocument) -> Result<bool, DocumentError> {
         let Some(by_value) = &self.by_value else {
             return any_of(self.all.iter(), document);
@@ -87,7 +86,7 @@ fn any_of<'n>(
 }
 
 impl ByValue {
-    /// By the path that most branches need a value at; `None` if that are few.
+    /// Indexes the path that the most branches test for equality; `None` if too few do.
     fn new(branches: &[Node]) -> Option<ByValue> {
         let mut needing: BTreeMap<&str, usize> = BTreeMap::new();
         for branch in branches {
@@ -113,7 +112,7 @@ impl ByValue {
             })
             .map(|test| test.map(|(_, predicate)| predicate))
             .collect();
-        // One filter knows one collation.
+        // All predicates of a filter share one collation.
         found.collation = tests
             .iter()
             .flatten()
@@ -142,7 +141,7 @@ impl ByValue {
     }
 }
 
-/// The tests of a branch that hold only where a document has one of some values.
+/// The conjuncts of a branch that require one of a finite set of values.
 fn needed_values(branch: &Node) -> Vec<(&Path, &dyn Predicate)> {
     let mut conjuncts = Vec::new();
     branch.collect_conjuncts(&mut conjuncts);
@@ -155,7 +154,8 @@ fn needed_values(branch: &Node) -> Vec<(&Path, &dyn Predicate)> {
         .collect()
 }
 
-/// The values that can satisfy it, unless a missing field can, too.
+/// The values that satisfy the predicate; `None` if they cannot be listed or a missing field
+/// matches.
 fn values_of(predicate: &dyn Predicate) -> Option<Vec<RawBsonRef<'_>>> {
     if predicate.matches(None) {
         return None;
@@ -166,7 +166,7 @@ fn values_of(predicate: &dyn Predicate) -> Option<Vec<RawBsonRef<'_>>> {
     }
 }
 
-/// Whether it may end in an error: then it matters which branches are tried.
+/// Whether evaluation can fail, in which case skipping a branch could change the outcome.
 fn can_fail(node: &Node) -> bool {
     match node {
         Node::Expression(_) | Node::Text(_) => true,

@@ -1,4 +1,5 @@
-//! A filter with a disjunction as one conjunction for each branch, so that each can use an index.
+//! Splits a filter with a disjunction into one conjunction per branch, so that each can use an
+//! index.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,14 +10,13 @@ use super::node::{GeoCondition, Node};
 use super::{Filter, expression_bounds, geo_conditions};
 use crate::expression::Expression;
 
-/// Intervals that the branches of a disjunction take along from the conditions beside it, all
-/// branches together. Bounds that are left out only mean that documents are read which the whole
-/// filter then refuses.
+/// The maximum number of intervals, over all branches, inherited from the sibling conditions of a
+/// disjunction. Omitting bounds only scans extra documents, which the full filter then rejects.
 const INTERVALS_TAKEN_ALONG_MAX: usize = 100_000;
-/// Likewise for geospatial conditions, in each branch.
+/// The maximum number of sibling geospatial conditions that each branch inherits.
 const GEO_CONDITIONS_TAKEN_ALONG_MAX: usize = 4;
 
-/// One of several conjunctions that a filter comes to.
+/// One branch of a disjunction, combined with its sibling conditions.
 #[derive(Debug)]
 pub struct Disjunct<'a> {
     /// The conditions of the branch.
@@ -26,7 +26,7 @@ pub struct Disjunct<'a> {
     beside: Arc<Beside<'a>>,
 }
 
-/// The conditions beside a disjunction.
+/// The sibling conditions of a disjunction.
 #[derive(Debug)]
 struct Beside<'a> {
     nodes: Vec<&'a Node>,
@@ -42,8 +42,8 @@ impl Filter {
         self.disjunctions().next()
     }
 
-    /// For each condition that is a disjunction, those in `$expr` last: the whole filter as one
-    /// conjunction for each of its branches. Every match is a match of at least one.
+    /// For each disjunction among the conjuncts (those in `$expr` last), the whole filter as one
+    /// conjunction per branch. Every matching document matches at least one.
     pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'_>>> {
         let of_operators = self.conjuncts().into_iter().filter_map(|node| {
             let Node::Or(_) = node else {
@@ -112,7 +112,7 @@ impl<'a> Beside<'a> {
     }
 }
 
-/// The conjuncts of each branch; a branch that is a disjunction itself gives its own branches.
+/// Collects the conjuncts of each branch, flattening nested disjunctions.
 fn collect_branches<'a>(node: &'a Node, branches: &mut Vec<Vec<&'a Node>>) {
     let mut conjuncts = Vec::new();
     node.collect_conjuncts(&mut conjuncts);

@@ -1,4 +1,4 @@
-//! `$all` of many values: a document is walked once for all of them, not once for each.
+//! `$all` with many values, evaluated in a single traversal of the document.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path};
@@ -16,7 +16,7 @@ pub(super) struct EqualitySet {
     order: ValueOrder,
     /// Ascending, distinct.
     keys: Vec<Vec<u8>>,
-    /// One for each value: what planners and upserts ask.
+    /// One test per value, for the planner and for upserts.
     pub tests: Vec<Node>,
 }
 
@@ -50,7 +50,7 @@ impl EqualitySet {
         let mut key = Vec::new();
         self.path.any(document, LeafArrays::Traverse, &mut |value| {
             let value = match value {
-                // One to an equality.
+                // Equality treats missing and undefined as null.
                 None | Some(RawBsonRef::Undefined) => RawBsonRef::Null,
                 Some(value) => value,
             };

@@ -141,7 +141,7 @@ fn constant(expression: &Expression) -> Option<RawBson> {
     Some(value.map_or(RawBson::Undefined, Value::into_owned))
 }
 
-/// `$and` or `$or` of the parts, if they are all about one path.
+/// `$and` or `$or` of the parts, if they all refer to the same path.
 fn combined<'a>(operator: &str, parts: Vec<Satisfying<'a>>) -> Option<Satisfying<'a>> {
     let path = parts.first()?.path;
     if parts.iter().any(|part| part.path != path) {

@@ -1,9 +1,7 @@
-//! Whether one filter is sure to match no more than another: what lets a query use an index that
-//! leaves documents out.
+//! Implication between filters, which decides whether a query can use a partial or sparse index.
 //!
-//! Sound, not complete: "yes" is always right, "no" may only mean that the reason was not seen.
-//! Conjunctions and disjunctions are taken apart; what is left are tests on one path, whose sets of
-//! values are compared.
+//! The check is sound but not complete: false may only mean that no proof was found. Conjunctions
+//! and disjunctions are decomposed into tests on one path, whose value sets are compared.
 
 use bson::raw::RawBsonRef;
 use document::path::LeafArrays;
@@ -13,12 +11,12 @@ use super::{Disjunct, Filter};
 use crate::intervals::{self, IndexBounds};
 
 impl Filter {
-    /// Whether every document that this filter matches is sure to match `other`.
+    /// Whether every document that matches this filter provably matches `other`.
     pub fn implies(&self, other: &Filter) -> bool {
         implies(&self.root, &other.root)
     }
 
-    /// Whether a document needs something at `path` to match.
+    /// Whether only documents that have a value at `path` can match.
     pub fn needs(&self, path: &str) -> bool {
         needs(&self.root, path)
     }
@@ -56,7 +54,7 @@ fn needs(node: &Node, path: &str) -> bool {
     }
 }
 
-/// Both filters were parsed, which bounds how deep they nest.
+/// Parsing has bounded the nesting of both filters.
 fn implies(left: &Node, right: &Node) -> bool {
     if matches!(right, Node::Always(true)) || matches!(left, Node::Always(false)) {
         return true;
@@ -85,7 +83,8 @@ fn implies(left: &Node, right: &Node) -> bool {
     }
 }
 
-/// On a path of one name a document that is neither null nor missing there has something there.
+/// Whether `node` is `{path: null}` on a top-level field, whose negation implies that the field
+/// exists.
 fn is_null_test_on(node: &Node, path: &str) -> bool {
     let Node::Test(tested, predicate) = node else {
         return false;
@@ -93,8 +92,7 @@ fn is_null_test_on(node: &Node, path: &str) -> bool {
     !path.contains('.') && tested.as_str() == path && predicate.equality() == Some(RawBsonRef::Null)
 }
 
-/// Both tests look at the same values: then the one implies the other if its values are among the
-/// other's.
+/// For two tests on the same path: whether the values of `narrow` are a subset of those of `wide`.
 fn test_implies(narrow: &dyn Predicate, wide: &dyn Predicate) -> bool {
     if wide.is_existence() {
         return !narrow.matches(None);

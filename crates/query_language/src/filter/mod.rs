@@ -2,8 +2,8 @@
 //!
 //! A filter is a tree of conjunctions, disjunctions and negations over tests; a test is a path and
 //! a [`Predicate`] on one value. Each operator is one entry of a table in `operators`. For the
-//! planner a filter tells which `_id`s and which index intervals contain every match; whoever
-//! follows them still asks [`Filter::matches`] unless the bounds are marked exact.
+//! planner a filter provides the `_id`s and index intervals that contain every match; a scan must
+//! still call [`Filter::matches`] unless the bounds are marked exact.
 
 mod bounds;
 mod branches;
@@ -59,7 +59,7 @@ pub struct Filter {
     edition: Edition,
 }
 
-/// A parsed condition on a single value, such as `$pull` and `$elemMatch` take. Cheap to clone.
+/// A parsed condition on a single value, as in `$pull` and `$elemMatch`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ValueFilter {
     root: Arc<Node>,
@@ -67,16 +67,14 @@ pub struct ValueFilter {
 }
 
 impl Filter {
-    /// As [`Filter::parse_in`], where expressions know nothing besides the document, and there is
-    /// no collection to search.
+    /// [`Filter::parse_in`] with an empty context. Rejects `$text` and `$near`.
     pub fn parse(query: &RawDocument) -> Result<Filter, DocumentError> {
         let filter = Filter::parse_in(query, &Context::none())?;
         filter.check_no_text()?;
         Ok(filter)
     }
 
-    /// Parses a query document; errors are worded as MongoDB's. What its expressions may know is in
-    /// `context`.
+    /// Parses a query document, with MongoDB's error messages. Its expressions use `context`.
     pub fn parse_in(query: &RawDocument, context: &Context) -> Result<Filter, DocumentError> {
         validate::well_formed(query, validate::REQUEST_NESTING_MAX)?;
         let restarted = context.with_restarted_random();
@@ -91,13 +89,13 @@ impl Filter {
         })
     }
 
-    /// Whether `document` satisfies the query. A document over which an expression fails does not.
+    /// Whether `document` satisfies the query. An expression error counts as no match.
     pub fn matches(&self, document: &RawDocument) -> bool {
         self.root.matches(document).unwrap_or(false)
     }
 
-    /// Whether `document` satisfies the query; fails where an expression of the query does, or a
-    /// regular expression exceeds its step limit.
+    /// Whether `document` satisfies the query. Fails if an expression fails or a regular expression
+    /// exceeds its step limit.
     pub fn try_matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
         failure::checked(|| {
             if self.is_behind_text_index {
@@ -123,7 +121,7 @@ impl Filter {
         self.conjuncts().is_empty()
     }
 
-    /// The one `_id` a matching document can have.
+    /// The only `_id` that a matching document can have.
     pub fn exact_id(&self) -> Option<RawBsonRef<'_>> {
         match self.exact_ids()?.as_slice() {
             [id] => Some(*id),
@@ -131,8 +129,7 @@ impl Filter {
         }
     }
 
-    /// The few `_id`s a matching document can have (`$in` or equality), ascending, without
-    /// duplicates.
+    /// The `_id`s that a matching document can have (`$in` or equality), ascending and distinct.
     pub fn exact_ids(&self) -> Option<Vec<RawBsonRef<'_>>> {
         self.tests()
             .filter(|(path, _)| path.as_str() == "_id")
@@ -176,20 +173,19 @@ impl Filter {
         ))
     }
 
-    /// How many conditions are joined by "and" at the top: those that `conjunct_bounds` does not
-    /// show as exact have to be tested on the documents.
+    /// The number of top-level conjuncts. Those without exact `conjunct_bounds` must be tested on
+    /// the documents.
     pub fn conjunct_count(&self) -> usize {
         self.conjuncts().len()
     }
 
     /// Path and value of every equality that must hold, for building the document of an upsert, in
-    /// the order of the query. A choice of one value is an equality.
+    /// the order of the query. `$in` with one value counts as an equality.
     pub fn equality_fields(&self) -> Vec<(&str, RawBsonRef<'_>)> {
         self.equality_fields_in(Edition::Second)
     }
 
-    /// The same under the rules of `edition`: in the first, only equalities that are written as
-    /// such.
+    /// Like `equality_fields`, in `edition`. The first edition uses only explicit equalities.
     pub fn equality_fields_in(&self, edition: Edition) -> Vec<(&str, RawBsonRef<'_>)> {
         let value = match edition {
             Edition::First => Predicate::equality,

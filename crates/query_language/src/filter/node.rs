@@ -1,5 +1,5 @@
-//! What a filter is made of: a tree of conjunctions, disjunctions and negations over tests; a test
-//! is a path and a [`Predicate`] on one value.
+//! The representation of a filter: a tree of conjunctions, disjunctions and negations over tests; a
+//! test is a path and a [`Predicate`] on one value.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::near::Near;
 pub struct GeoCondition {
     /// The dotted path.
     pub path: String,
-    /// Which of the operators it is.
+    /// The operator.
     pub relation: Relation,
     /// The prepared shape.
     pub region: Arc<Region>,
@@ -40,17 +40,17 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
     /// Its precedence for the positional operator.
     fn rank(&self) -> Rank;
 
-    /// Whether it looks at the members of an array at the end of the path.
+    /// Whether the members of an array at the end of the path are tested.
     fn leaf_arrays(&self) -> LeafArrays {
         LeafArrays::Traverse
     }
 
-    /// Where in an index the values stand that may satisfy it; None if anywhere.
+    /// The index intervals that contain every satisfying value; `None` if there are no bounds.
     fn index_bounds(&self) -> Option<IndexBounds> {
         None
     }
 
-    /// The regular expression, if this is nothing else.
+    /// The pattern, if this is a plain regular expression test.
     fn key_pattern(&self) -> Option<KeyPattern> {
         None
     }
@@ -60,28 +60,28 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
         None
     }
 
-    /// The value as it was given, if there is but one to be equal to.
+    /// The original operand, if this tests for equality with exactly one value.
     fn only_value(&self) -> Option<RawBsonRef<'_>> {
         self.equality()
     }
 
-    /// The member of an array by which this holds, where it looks for one itself.
+    /// The index of the matching member, for a predicate that searches the array itself.
     fn member(&self, _value: RawBsonRef<'_>) -> Option<usize> {
         None
     }
 
-    /// Whether it only follows from an expression of the query.
+    /// Whether this was derived from `$expr` rather than written in the query.
     fn is_implied(&self) -> bool {
         false
     }
 
     /// All values that can satisfy it, ascending and distinct under `order::compare`, if they can
-    /// be counted up.
+    /// be enumerated.
     fn one_of(&self) -> Option<Vec<RawBsonRef<'_>>> {
         self.equality().map(|value| vec![value])
     }
 
-    /// The collation that its operand was put through.
+    /// The collation that was applied to the operand.
     fn collation(&self) -> Option<&Collation> {
         None
     }
@@ -91,7 +91,7 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
         false
     }
 
-    /// The types it asks for, if it asks for nothing else.
+    /// The accepted types, if this is a pure type test.
     fn types(&self) -> Option<&[ElementType]> {
         None
     }
@@ -101,7 +101,7 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
         None
     }
 
-    /// What one member must satisfy, if this is `$elemMatch`.
+    /// The condition on a member, if this is `$elemMatch`.
     fn member_condition(&self) -> Option<MemberCondition<'_>> {
         None
     }
@@ -123,11 +123,11 @@ pub(super) enum Node {
     Expression(Box<Expression>),
     /// `$text`.
     Text(Box<TextCondition>),
-    /// A condition of several tests on what stands at a path.
+    /// A document-level condition such as `$jsonSchema` or `$near`.
     Custom(Box<dyn Condition>),
 }
 
-/// A condition on a whole document that is no combination of the others.
+/// A condition on a whole document that the other node types cannot express.
 pub(super) trait Condition: std::fmt::Debug + Send + Sync {
     fn holds(&self, document: &RawDocument) -> bool;
 
@@ -139,9 +139,9 @@ pub(super) trait Condition: std::fmt::Debug + Send + Sync {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueForm {
-    /// The tests look at the value itself.
+    /// The tests apply to the value itself.
     Operators,
-    /// The tests look at fields of the value, which has to be a document or an array.
+    /// The tests apply to fields of the value, which must be a document or an array.
     Fields,
 }
 
@@ -183,7 +183,7 @@ impl Node {
         })
     }
 
-    /// Puts every test to `value` itself.
+    /// Applies every test to `value` itself.
     pub fn matches_value(&self, value: RawBsonRef<'_>) -> bool {
         if !may_test(value) {
             return false;
@@ -195,13 +195,12 @@ impl Node {
             Node::Not(node) => !node.matches_value(value),
             Node::Test(_, predicate) => predicate.matches(Some(value)),
             Node::Always(answer) => *answer,
-            // Conditions on documents do not stand among operators on values.
+            // Document-level conditions cannot occur among value operators.
             Node::Expression(_) | Node::Text(_) | Node::Custom(_) => false,
         }
     }
 
-    /// Where in an index the documents stand that may satisfy this, if it is a test on one path or
-    /// the opposite of one.
+    /// The index bounds, if this is a test on one path or its negation.
     pub fn bounds(&self) -> Option<PathBounds<'_>> {
         let (path, predicate, negated) = match self {
             Node::Test(path, predicate) => (path, predicate, false),
@@ -211,7 +210,7 @@ impl Node {
             },
             _ => return None,
         };
-        // An index has no entry that says "no such position", but a filter can match one.
+        // An index has no entry for a missing array position, but a filter can match one.
         if path.has_positions() && predicate.matches(None) != negated {
             return None;
         }
@@ -219,7 +218,7 @@ impl Node {
         if negated {
             bounds = intervals::outside(bounds, path.as_str().contains('.'))?;
         }
-        // A null key can stand for an array member that a filter does not look at.
+        // A null key can come from an array member that the filter ignores.
         let is_found = !negated && !path.has_positions() && !predicate.matches(None);
         let on_arrays = match bounds.exact && is_found {
             true => OnArrays::Exact,
@@ -255,7 +254,7 @@ impl Node {
         }
     }
 
-    /// The conjunction of `nodes`, without a level for a single one.
+    /// The conjunction of `nodes`; a single node is returned unwrapped.
     pub fn all(mut nodes: Vec<Node>) -> Node {
         match (nodes.len(), nodes.pop()) {
             (1, Some(only)) => only,
@@ -279,7 +278,7 @@ pub(super) fn may_test(value: RawBsonRef<'_>) -> bool {
     work::charge(bytes).is_ok() && interruption::count_bytes(bytes).is_ok()
 }
 
-/// Sorts and removes what compares as equal.
+/// Sorts and deduplicates in BSON order.
 pub(super) fn sort_distinct(values: &mut Vec<bson::RawBson>) {
     values.sort_by(|l, r| order::compare(l.as_raw_bson_ref(), r.as_raw_bson_ref()));
     values.dedup_by(|l, r| order::compare(l.as_raw_bson_ref(), r.as_raw_bson_ref()).is_eq());

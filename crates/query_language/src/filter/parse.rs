@@ -1,4 +1,4 @@
-//! From a query document to nodes.
+//! Parses a query document into nodes.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::Edition;
@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::interruption;
 use crate::near;
 
-/// A document of conditions on fields, and of the operators that stand in place of a field.
+/// Parses a document of field conditions and top-level operators.
 pub(super) fn document(query: &RawDocument, place: Place<'_>) -> Result<Node, DocumentError> {
     let mut conjuncts = Vec::new();
     for element in query.iter() {
@@ -116,7 +116,7 @@ pub(super) fn value_condition(
         RawBsonRef::Document(conditions) => {
             let place = Place {
                 level: Level::Member,
-                // Conditions on members never had rules of their own in the first edition.
+                // The first edition parses conditions on members like the second.
                 context: &Context::none()
                     .with_collation(collation.cloned())
                     .in_edition(edition.max(Edition::Second)),

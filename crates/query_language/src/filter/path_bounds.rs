@@ -1,4 +1,4 @@
-//! What one condition of a filter says about the index keys of one path.
+//! The index bounds of one filter condition on one path.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::failure;
 use crate::intervals::Interval;
 use crate::pattern::Pattern;
 
-/// What one conjunct of a filter says about one path.
+/// The bounds that one conjunct places on one path.
 #[derive(Debug, Clone)]
 pub struct PathBounds<'a> {
     /// The dotted path.
@@ -23,25 +23,25 @@ pub struct PathBounds<'a> {
     pub exact: bool,
     /// Strings in the intervals are sort keys of the filter's collation.
     pub collated: bool,
-    /// What the intervals mean on a multikey index.
+    /// The validity of the intervals on a multikey index.
     pub on_arrays: OnArrays<'a>,
     /// Makes inexact intervals exact when it is tested on the values in them.
     pub pattern: Option<KeyPattern>,
-    /// Other bounds of the same conjunct say at least as much, so a scan need not enforce these.
+    /// Other bounds of the same conjunct are at least as tight, so a scan need not enforce these.
     pub is_redundant: bool,
 }
 
-/// What bounds mean for documents that have arrays along their path.
+/// The validity of bounds for documents with arrays along the path.
 #[derive(Debug, Clone, Copy)]
 pub enum OnArrays<'a> {
-    /// A document matches exactly if one of its index values lies in the intervals.
+    /// A document matches if and only if one of its index values lies in the intervals.
     Exact,
     /// A document that matches has an index value in the intervals.
     Superset,
-    /// The same, in one member of the array at this path. Bounds that refer to the same `Path`
-    /// object come from one `$elemMatch` and hold in the same member.
+    /// Like `Superset`, within one member of the array at this path. Bounds that refer to the same
+    /// `Path` object come from one `$elemMatch` and hold in the same member.
     Member(&'a Path),
-    /// Nothing: such a document can match without a value in the intervals.
+    /// No guarantee: a document can match without a value in the intervals.
     Invalid,
 }
 

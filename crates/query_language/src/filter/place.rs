@@ -1,4 +1,4 @@
-//! Where in a query an operator stands, and what is around it.
+//! The syntactic context of an operator in a query.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::Path;
@@ -6,19 +6,19 @@ use document::{Collation, Edition};
 
 use crate::context::Context;
 
-/// An operator as it stands in a query: `{path: {name: value, …siblings}}`.
+/// An operator occurrence: `{path: {name: value, …siblings}}`.
 pub(super) struct Operand<'a> {
     pub path: &'a Path,
     pub name: &'a str,
     pub value: RawBsonRef<'a>,
-    /// The document of operators it stands in.
+    /// The enclosing document of operators.
     pub siblings: &'a RawDocument,
-    /// How it compares strings.
+    /// The collation of string comparisons.
     pub collation: Option<&'a Collation>,
     pub edition: Edition,
 }
 
-/// Where in a query a document of conditions stands.
+/// The nesting level of a document of conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Level {
     /// Its conditions are on the document that is matched.
@@ -27,7 +27,7 @@ pub(super) enum Level {
     Member,
 }
 
-/// Where a document of conditions stands and what its expressions may know.
+/// The level of a document of conditions, and the context of its expressions.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place<'c> {
     pub level: Level,
@@ -44,8 +44,8 @@ impl<'c> Place<'c> {
     }
 }
 
-/// Whether the first name is an operator's, and the document is not a reference to another
-/// document. `partial_references` lets any one of the reference's fields make it one.
+/// Whether the first field is an operator and the document is not a DBRef. With
+/// `partial_references`, any one DBRef field makes it a DBRef.
 pub(super) fn is_operator_document(document: &RawDocument, partial_references: bool) -> bool {
     if !first_name(document).is_some_and(|name| name.starts_with('$')) {
         return false;

@@ -1,13 +1,12 @@
-//! Which member of an array a document matched by: what the positional operator `$` of updates and
-//! projections stands for.
+//! Finds the array member that a document matched by, for the positional operator `$` of updates
+//! and projections.
 //!
-//! The last condition counts that holds for a member which it found by looking through an array,
-//! the outermost one where arrays stand in one another. A member that a path names by its position
-//! was not looked for; neither is one by which a negated condition holds, nor one of several
-//! branches, save where all of them ask for values at one path.
+//! The position comes from the last condition that matched by traversing an array; for nested
+//! arrays, from the outermost. Explicit positions in a path and negated conditions yield none, and
+//! neither do disjunctions, unless all branches test one path for equality.
 //!
-//! As in MongoDB, conditions are ordered by [`Rank`], then by path, and then as they were written. The
-//! frozen editions use only the written order.
+//! As in MongoDB, conditions are ordered by [`Rank`], then by path, and then as they were written.
+//! The frozen editions use only the written order.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path, array_position, field_to_match};
@@ -19,7 +18,7 @@ use super::rank::Rank;
 use crate::{failure, interruption};
 
 impl Filter {
-    /// The position of that member in a document that matches.
+    /// The position of the matched array member in a matching document.
     pub fn matched_element(&self, document: &RawDocument) -> Option<usize> {
         if self.edition < Edition::Fourth {
             return self.root.matched_element(document);
@@ -30,7 +29,7 @@ impl Filter {
         conjuncts.find_map(|node| node.matched_element(document))
     }
 
-    /// The same for a client's operation: an interrupted search fails instead of giving another
+    /// Like `matched_element`, but an interrupted search fails instead of returning a wrong
     /// position.
     pub fn try_matched_element(
         &self,
@@ -78,7 +77,7 @@ impl Node {
     }
 }
 
-/// The path and the conditions of branches that all ask for values at one path.
+/// The path and predicates of a disjunction whose branches all test one path for equality.
 fn choice(branches: &[Node]) -> Option<(&Path, Vec<&dyn Predicate>)> {
     let mut common = None;
     let mut predicates = Vec::with_capacity(branches.len());
@@ -95,15 +94,14 @@ fn choice(branches: &[Node]) -> Option<(&Path, Vec<&dyn Predicate>)> {
     Some((common?, predicates))
 }
 
-/// The walk of [`Path::any`] that keeps in mind through which member it went first.
+/// The traversal of [`Path::any`], tracking the member of the outermost array.
 struct Search<'s> {
-    /// One of them has to hold.
+    /// At least one must hold.
     predicates: &'s [&'s dyn Predicate],
     leaf_arrays: LeafArrays,
 }
 
-/// The first value that satisfies the condition ends the walk; through which member it was found,
-/// if through one.
+/// `Some` at the first satisfying value, with the array member that led to it, if any.
 type SearchResult = Option<Option<usize>>;
 
 impl Search<'_> {
@@ -153,7 +151,7 @@ impl Search<'_> {
         in_members.or_else(|| self.value(Some(RawBsonRef::Array(array)), through))
     }
 
-    /// `path` goes on below the members of `array`.
+    /// Continues `path` in the members of `array`.
     fn members(&self, array: &RawArray, path: &str, through: Option<usize>) -> SearchResult {
         let (name, rest) = match path.split_once('.') {
             Some((name, rest)) => (name, Some(rest)),

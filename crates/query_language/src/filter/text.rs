@@ -1,4 +1,4 @@
-//! The search in a filter: there is one at most, and no filter says that it fails.
+//! Placement rules of `$text` in a filter: at most one, and never negated.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::text_condition::TextCondition;
 use super::{Disjunct, Filter};
 use crate::context::{Context, NearSource, TextScores};
 
-/// Refuses what MongoDB does: several searches, and one that is negated. Whether there is one.
+/// Returns whether there is a `$text`. Like MongoDB, rejects several or a negated one.
 pub(super) fn check(root: &Node) -> Result<bool, DocumentError> {
     let mut found = Vec::new();
     collect(root, false, &mut found);
@@ -70,7 +70,7 @@ impl Filter {
         self
     }
 
-    /// The search in it, wherever it stands.
+    /// The `$text` condition, at any depth.
     pub fn text(&self) -> Option<&TextCondition> {
         if !self.has_text {
             return None;
@@ -80,7 +80,7 @@ impl Filter {
         found.first().map(|(condition, _)| *condition)
     }
 
-    /// Refuses `$text` and `$near` where documents are tested that no index has found.
+    /// Rejects `$text` and `$near`, for filters that are evaluated without an index.
     pub fn check_no_text(&self) -> Result<(), DocumentError> {
         match self.text() {
             None => self.check_no_near(),
@@ -91,15 +91,14 @@ impl Filter {
         }
     }
 
-    /// Whether every match is found by the search.
+    /// Whether every match must satisfy `$text`.
     pub fn needs_text(&self) -> bool {
         self.conjuncts().into_iter().any(is_text)
     }
 }
 
 impl Context {
-    /// For what looks at documents that `filter` found: their scores are known where it has
-    /// `$text`, and their distances where it has `$near`.
+    /// The context for the results of `filter`: `$text` provides scores, and `$near` distances.
     pub fn scored_by(self, filter: &Filter) -> Context {
         let near = filter.near().cloned();
         self.with_near_source(near.map_or(NearSource::None, NearSource::Of))
@@ -113,7 +112,7 @@ impl Context {
 }
 
 impl Disjunct<'_> {
-    /// Whether every match of this branch is found by the search.
+    /// Whether every match of this branch must satisfy `$text`.
     pub fn needs_text(&self) -> bool {
         self.nodes().any(is_text)
     }

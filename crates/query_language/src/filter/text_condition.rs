@@ -1,4 +1,4 @@
-//! A search in the documents of the collection's text index, as a condition of a filter.
+//! A text search as a filter condition.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use bson::raw::RawDocument;
 use document::text::TextSearch;
 use document::{DocumentError, ErrorKind};
 
-/// `$text`, and the search that it comes to.
+/// A parsed `$text` condition.
 #[derive(Debug)]
 pub struct TextCondition {
     /// `None` where there is no text index.
@@ -27,7 +27,7 @@ impl TextCondition {
     }
 }
 
-/// MongoDB's answer where there is no text index.
+/// MongoDB's error for `$text` without a text index.
 pub fn no_text_index() -> DocumentError {
     DocumentError::new(
         ErrorKind::IndexNotFound,

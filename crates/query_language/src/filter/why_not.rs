@@ -1,6 +1,5 @@
-//! Why a document does not match, in the shape of the `errInfo.details` of MongoDB's failed
-//! validations: the operators that were not satisfied, what they ask for, and what they met. Asked
-//! only when a document was refused.
+//! Explains a validation failure in the format of MongoDB's `errInfo.details`: the unsatisfied
+//! operators, their operands and the values that they tested. Runs only for rejected documents.
 
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf};
@@ -12,7 +11,7 @@ use super::Filter;
 use super::place::is_operator_document;
 use crate::context::Context;
 
-/// How deep the explanation goes; schemas and filters nest no deeper.
+/// The maximum depth of an explanation; schemas and filters nest no deeper.
 const DEPTH_MAX: usize = 100;
 /// Steps and quoted bytes allowed for each byte of the query and the document.
 const INPUT_MULTIPLE: usize = 16;
@@ -20,7 +19,7 @@ const INPUT_MULTIPLE: usize = 16;
 const INPUT_BYTES_MIN: usize = 1 << 10;
 /// How often an explanation may parse the query, whose regular expressions can be costly.
 const PARSES_MAX: u64 = 8;
-/// Added for what a match compiles besides: some are repeated by the backtracking engine.
+/// Extra steps for patterns that a match compiles again for the backtracking engine.
 const MATCH_STEPS: u64 = 1 << 22;
 /// Keeps an explanation well below the size limit of a reply.
 const QUOTED_BYTES_MAX: usize = 8 << 20;
@@ -81,7 +80,7 @@ fn single<'a>(name: &str, value: impl Into<RawBsonRef<'a>>) -> RawDocumentBuf {
 
 impl Explainer<'_> {
     fn matches(&self, query: &RawDocument) -> bool {
-        // Once the meter is exceeded, a match ends the explanation soonest.
+        // Once the work limit is exceeded, reporting a match ends the explanation soonest.
         work::charge(query.as_bytes().len()).is_err()
             || Filter::parse_in(query, self.context)
                 .is_ok_and(|filter| filter.matches(self.document))
@@ -249,7 +248,7 @@ impl Explainer<'_> {
     }
 }
 
-/// A condition of several operators as one condition for each.
+/// Splits a condition with several operators into one condition per operator.
 fn split(clause: &raw::Element<'_>) -> Vec<RawDocumentBuf> {
     match clause.value() {
         RawBsonRef::Document(operators)
@@ -282,7 +281,7 @@ fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str, edition
             "additionalProperties" => matches!(field.name, "properties" | "patternProperties"),
             _ => false,
         };
-        // The properties themselves are asked elsewhere: here they only say which ones are known.
+        // Properties are checked elsewhere; here they only define the known names.
         if belongs && keyword == "additionalProperties" {
             append(&mut alone, field.name, &*without_rules(&field));
         } else if belongs || field.name == keyword {
@@ -513,7 +512,7 @@ mod tests {
         );
     }
 
-    /// The steps of an explanation decide where an old entry ends.
+    /// An explanation's step count decides whether an old log entry exceeds its work limit.
     #[test]
     fn a_frozen_edition_does_not_explain_with_the_current_one() {
         let raw = crate::testing::raw;

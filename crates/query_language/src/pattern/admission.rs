@@ -22,7 +22,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Precedes a compilation of `steps`. Fails if the operation has been interrupted.
+    /// Call before a compilation of `steps`. Fails if the operation has been interrupted.
     pub fn begin(steps: usize) -> Result<Admission, DocumentError> {
         let pool = resources::current_pool().filter(|_| !work::is_metered());
         if pool.is_some() {

@@ -77,7 +77,7 @@ impl Alphabet {
         Cow::Owned(text.chars().map(symbol).collect())
     }
 
-    /// The memory that it holds.
+    /// Heap memory usage in bytes.
     pub fn bytes(&self) -> usize {
         self.starts.capacity() * size_of::<u32>() + self.symbols.capacity()
     }

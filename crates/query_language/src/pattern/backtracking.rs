@@ -38,7 +38,7 @@ const BYTES_PER_COMPILE_STEP: usize = 10;
 /// A cached pattern also keeps the scratch space of its searches, so the cache holds only a few.
 const CACHED_BYTES_MIN: usize = 128 << 10;
 
-/// By [`Backtracking::source`].
+/// Keyed by [`Backtracking::source`].
 static CACHE: Cache<String, Arc<Backtracking>> = Cache::new(4 << 20);
 
 /// A compiled pattern.
@@ -92,7 +92,7 @@ impl Backtracking {
         LIMITS.len() * cost.compile_steps()
     }
 
-    /// How many groups capture, the whole match included.
+    /// The number of capture groups, including the whole match.
     pub fn groups(&self) -> usize {
         self.groups
     }
@@ -144,7 +144,7 @@ impl Backtracking {
     }
 }
 
-/// MongoDB's code for a search that PCRE gave up.
+/// MongoDB's error for a search that exceeds PCRE's match limit.
 fn limit_exceeded() -> DocumentError {
     DocumentError::location(
         51156,

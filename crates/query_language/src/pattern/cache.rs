@@ -1,7 +1,7 @@
 //! A cache of compiled patterns, shared by all threads and bounded in bytes.
 //!
-//! It holds only what is a pure function of the key. Callers charge [`document::work`] before they
-//! look here, so neither the charges nor the errors of apply depend on its contents.
+//! Each value is a pure function of its key. Callers charge [`document::work`] before a lookup, so
+//! neither the charges nor the errors of apply depend on its contents.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

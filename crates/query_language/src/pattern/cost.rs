@@ -1,4 +1,4 @@
-//! What a pattern is charged on the [`document::work`] meter beyond a plain scan of the text.
+//! The cost of a pattern on the [`document::work`] meter, beyond a plain scan of the text.
 //!
 //! Compiling takes time and memory in proportion to the pattern with its counted repetitions
 //! expanded, and at worst a search takes that size times the length of the text. The charges are
@@ -16,7 +16,7 @@ const WEIGHT_PER_STEP: u64 = 256;
 const PATTERN_STEPS: u32 = 1 << 10;
 /// Steps for compiling a literal or a class of ASCII characters.
 const NARROW_STEPS: u32 = 8;
-/// The same if case is ignored.
+/// Like `NARROW_STEPS`, for a case-insensitive pattern.
 const CASELESS_STEPS: u32 = 64;
 /// Steps for compiling a dot or a class with characters of several bytes.
 const WIDE_STEPS: u32 = 256;
@@ -38,7 +38,7 @@ pub(super) struct Cost {
 }
 
 impl Cost {
-    /// The cost of what [`super::rewrite`] returned.
+    /// The cost of a pattern that [`super::rewrite`] returned.
     pub(super) fn of(rewritten: &str, ignores_case: bool) -> Cost {
         Cost {
             weight: weight(rewritten).saturating_sub(FREE),
@@ -48,7 +48,7 @@ impl Cost {
         }
     }
 
-    /// The same for the backtracking engine, which runs counted repetitions as loops. Only a
+    /// The cost for the backtracking engine, which runs counted repetitions as loops. Only a
     /// look-behind steps over all of one at once.
     pub(super) fn of_backtracking(rewritten: &str, ignores_case: bool) -> Cost {
         let mut parts = rewritten.split(super::rewrite::COUNTED_STEP);
@@ -139,7 +139,7 @@ fn tokens(rewritten: &str) -> impl Iterator<Item = Token<'_>> {
             },
             '.' => Token::Class("."),
             '[' => {
-                // Literal brackets are written by number, so these are balanced.
+                // Literal brackets are escaped numerically, so these are balanced.
                 let mut depth = 1;
                 characters.find(|it| {
                     depth += i32::from(*it == '[') - i32::from(*it == ']');
@@ -222,7 +222,7 @@ fn compile_steps(rewritten: &str, ignores_case: bool) -> u32 {
         .saturating_add(PATTERN_STEPS)
 }
 
-/// How many Unicode properties a pattern names. Literal backslashes are written by number.
+/// The number of Unicode properties in a pattern. Literal backslashes are escaped numerically.
 pub(super) fn properties(rewritten: &str) -> usize {
     rewritten.matches(r"\p").count() + rewritten.matches(r"\P").count()
 }

@@ -47,7 +47,7 @@ impl Linear {
         }
     }
 
-    /// How many groups capture, the whole match included.
+    /// The number of capture groups, including the whole match.
     pub fn groups(&self) -> usize {
         self.program.groups()
     }
@@ -145,8 +145,8 @@ impl Subject<'_> {
     }
 }
 
-/// The groups of a match. The only named ones hold a last line break that `$` had to consume, which
-/// is no part of the match.
+/// The groups of a match. Named groups are internal: they capture a final line break that `$` had
+/// to consume, which is excluded from the match.
 fn groups_of(found: &Captures, subject: &Subject<'_>) -> Groups {
     let groups = || (found.group_info().pattern_names(PatternID::ZERO)).zip(found.iter());
     let line_break = groups().find_map(|(name, group)| name.and(group));

@@ -1,10 +1,10 @@
 //! Regular expressions with PCRE's syntax.
 //!
-//! The syntax is rewritten to that of the `regex` crate, which runs in linear time. Only what that
-//! cannot run (look-around, back-references, atomic groups, possessive quantifiers, conditionals) goes
-//! to [`backtracking`], which has a step limit. Recursion and verbs are rejected by name.
-//! Matching is on UTF-8 text: a dot is a character, `\d \w \s` and `\b` are about ASCII only
-//! unless the pattern starts with `(*UCP)`, as MongoDB has it.
+//! The syntax is rewritten to that of the `regex` crate, which runs in linear time. Only syntax
+//! that it does not support (look-around, back-references, atomic groups, possessive quantifiers,
+//! conditionals) goes to [`backtracking`], which has a step limit. Recursion and verbs are rejected
+//! with an explicit error. Matching is on UTF-8 text: a dot is a character, `\d \w \s` and `\b`
+//! match only ASCII unless the pattern starts with `(*UCP)`, as in MongoDB.
 
 mod admission;
 mod alphabet;
@@ -35,18 +35,18 @@ use linear::{Linear, Subject};
 use prefix::Prefix;
 use program::{Program, Reduction, Source};
 
-/// Text that is searched in one step, in [`interruption`]'s sense.
+/// The bytes of searched text that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
-/// Bytes that a compiled pattern may take. A search takes up to a step for each character and each
+/// The maximum size of a compiled pattern. A search takes up to a step for each character and each
 /// state of the program.
 const PROGRAM_BYTES_MAX: usize = 10 << 20;
 /// Steps for parsing a client's pattern, which cannot be interrupted: eight times the limit of
 /// apply.
 const PARSE_STEPS_MAX: usize = 1 << 27;
 
-/// Bytes of a pattern that needs backtracking.
+/// The maximum length of a pattern that needs backtracking.
 const BACKTRACKING_PATTERN_BYTES_MAX: usize = 32 << 10;
-/// Steps for compiling it once.
+/// The maximum steps for compiling such a pattern once.
 const BACKTRACKING_COMPILE_STEPS_MAX: usize = 1 << 22;
 
 /// A compiled pattern.
@@ -156,7 +156,7 @@ impl Pattern {
         Pattern::compile_as(pattern, options, edition, false)
     }
 
-    /// The same for [`Pattern::captures`].
+    /// Like `compile`, for use with [`Pattern::captures`].
     pub fn compile_capturing(
         pattern: &str,
         options: &str,
@@ -206,8 +206,8 @@ impl Pattern {
         })
     }
 
-    /// Strings and symbols that the pattern is found in, and regular expressions that are this one.
-    /// A search that exceeds its limit fails the enclosing [`failure::checked`] and metered scopes.
+    /// Matches strings and symbols that contain the pattern, and identical regular expressions. A
+    /// search that exceeds its limit fails the enclosing [`failure::checked`] and metered scopes.
     pub fn matches(&self, value: RawBsonRef<'_>) -> bool {
         match value {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
@@ -285,7 +285,7 @@ impl Pattern {
         }
     }
 
-    /// How many groups capture, the whole match included.
+    /// The number of capture groups, including the whole match.
     pub fn groups(&self) -> usize {
         match &self.engine {
             Engine::Linear(compiled, _) => compiled.groups(),
@@ -293,7 +293,7 @@ impl Pattern {
         }
     }
 
-    /// The places in `text` where the pattern is found, one behind the other.
+    /// The successive non-overlapping matches in `text`.
     pub fn captures<'a>(
         &'a self,
         text: &'a str,
@@ -313,7 +313,8 @@ impl Pattern {
         }
     }
 
-    /// The strings with the pattern's literal prefixes, or all; and the pattern as a value.
+    /// Bounds for the strings with the pattern's literal prefixes (or all strings), and for the
+    /// regular expression itself.
     pub fn index_bounds(&self) -> IndexBounds {
         let prefixes = Prefix::all_of(self.source.pattern.as_str(), self.source.options.as_str());
         let exact = prefixes
@@ -328,8 +329,8 @@ impl Pattern {
     }
 }
 
-/// All matches, given a search for the first one at a byte or later. As in MongoDB, the search goes
-/// on one character after an empty match, and never starts again at the end of the text.
+/// All matches, given a search for the first one at a byte or later. As in MongoDB, the search
+/// resumes one character after an empty match, and never starts again at the end of the text.
 fn successive(
     text: &str,
     find: impl Fn(usize) -> Result<Option<Groups>, DocumentError>,

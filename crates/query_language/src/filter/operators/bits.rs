@@ -10,7 +10,7 @@ use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
 
-/// Sign extension ends the comparison of a number here.
+/// Higher bit positions of a number are its sign extension.
 const NUMBER_BITS: u32 = 64;
 
 #[derive(Debug)]

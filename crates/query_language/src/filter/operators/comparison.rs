@@ -1,8 +1,8 @@
 //! `$eq $ne $gt $gte $lt $lte`.
 //!
-//! A comparison holds only between values of one class, save that null, undefined and a missing
-//! field are one to it and that MinKey and MaxKey compare with everything. NaN equals NaN and is
-//! neither below nor above anything.
+//! A comparison matches only within one type class (type bracketing), except that null, undefined
+//! and a missing field are equivalent, and MinKey and MaxKey compare with everything. NaN equals
+//! NaN and is neither below nor above anything.
 
 use std::cmp::Ordering;
 
@@ -30,12 +30,12 @@ enum Operator {
 struct Comparison {
     operator: Operator,
     operand: RawBson,
-    /// Where the operand has strings in it: the collation, and the operand as that sees it.
+    /// If the operand contains strings: the collation, and the operand with collation keys.
     collated: Option<(Collation, RawBson)>,
 }
 
 impl Comparison {
-    /// What values are compared with.
+    /// The operand to compare with, collated if necessary.
     fn standard(&self) -> RawBsonRef<'_> {
         match &self.collated {
             Some((_, operand)) => operand.as_raw_bson_ref(),
@@ -228,7 +228,7 @@ impl Predicate for Comparison {
     }
 
     fn one_of(&self) -> Option<Vec<RawBsonRef<'_>>> {
-        // To a collation many strings may be equal.
+        // Under a collation, many strings may be equal to the operand.
         let operand = self.equality().filter(|_| self.collated.is_none())?;
         Some(vec![operand])
     }

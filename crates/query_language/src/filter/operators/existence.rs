@@ -20,7 +20,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     })
 }
 
-/// What counts as true where MongoDB takes any value for a flag.
+/// MongoDB's truthiness for a flag that accepts any value.
 fn is_true(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Boolean(flag) => flag,

@@ -24,7 +24,8 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     let expression = Expression::parse(value, place.context)?;
     let mut conjuncts = Vec::new();
     let collation = place.context.collation();
-    // What an earlier edition evaluated, and may have failed over, it still evaluates.
+    // The first edition derives no equality under a collation: it could skip an expression that
+    // fails.
     if collation.is_none() || place.context.edition() != Edition::First {
         implied(&expression, collation, &mut conjuncts);
     }
@@ -32,7 +33,7 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     Ok(Node::all(conjuncts))
 }
 
-/// `{$sampleRate: 0.3}`: documents at random.
+/// `{$sampleRate: 0.3}`: matches documents at random.
 pub(super) fn parse_sample_rate(
     value: RawBsonRef<'_>,
     place: Place<'_>,
@@ -49,12 +50,12 @@ pub(super) fn parse_sample_rate(
     }
 }
 
-/// An equality that must hold where an expression does; no equality of the query itself.
+/// An equality that `$expr` implies, as opposed to one written in the query.
 #[derive(Debug)]
 struct ImpliedEquality(Box<dyn Predicate>);
 
-/// Adds what `{$eq: ["$path", constant]}` implies, so that an index can be used. Only for constants
-/// that cannot be gathered from several places.
+/// Adds what `{$eq: ["$path", constant]}` implies, so that an index can be used. Skips arrays,
+/// null, undefined and regular expressions, for which filters have different semantics.
 fn implied(expression: &Expression, collation: Option<&Collation>, conjuncts: &mut Vec<Node>) {
     match expression.as_operator() {
         Some(("$and", operands)) => {

@@ -1,5 +1,5 @@
-//! `$geoWithin` (formerly `$within`) and `$geoIntersects`. A value that is no valid geometry does
-//! not match.
+//! `$geoWithin` (formerly `$within`) and `$geoIntersects`. A value that is not a valid geometry
+//! does not match.
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ impl Predicate for GeoTest {
 }
 
 /// Comparing two shapes can take the product of their sizes, and only the meter can stop it. So a
-/// read repeats the test with twice the allowance until it finishes or the client has given up.
+/// read repeats the test with twice the allowance until it finishes or is interrupted.
 fn interruptibly(test: impl Fn() -> bool) -> bool {
     if work::is_metered() {
         return test();

@@ -13,13 +13,13 @@ use crate::pattern::Pattern;
 
 #[derive(Debug)]
 struct In {
-    /// Ascending, distinct; as the collation sees them.
+    /// Collated, ascending and distinct.
     values: Vec<RawBson>,
-    /// Set where values have strings in them.
+    /// Set if any value contains strings.
     collation: Option<Collation>,
     patterns: Vec<Pattern>,
     has_null: bool,
-    /// If there is just one value: as it was given.
+    /// The original operand, if there is only one value.
     only_value: Option<RawBson>,
 }
 

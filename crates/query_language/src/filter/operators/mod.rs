@@ -53,7 +53,7 @@ const OPERATORS: &[(&str, ParseOperator)] = &[
     ("$within", geo::parse_within),
 ];
 
-/// Operators in place of a field.
+/// Top-level operators, which take the place of a field name.
 const TOP_LEVEL: &[(&str, ParseTopLevel)] = &[
     ("$alwaysFalse", |value, _| {
         logical::parse_always(value, "$alwaysFalse", false)
@@ -80,12 +80,12 @@ const TOP_LEVEL: &[(&str, ParseTopLevel)] = &[
     }),
 ];
 
-/// The names of all of them.
+/// The names of all path operators.
 pub(crate) fn operator_names() -> Vec<&'static str> {
     OPERATORS.iter().map(|(name, _)| *name).collect()
 }
 
-/// The names of all of them.
+/// The names of all top-level operators.
 pub(crate) fn clause_names() -> Vec<&'static str> {
     TOP_LEVEL.iter().map(|(name, _)| *name).collect()
 }

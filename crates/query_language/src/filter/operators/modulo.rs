@@ -1,4 +1,4 @@
-//! `$mod`: fractions are cut off on both sides, the sign of the remainder is the dividend's.
+//! `$mod`: operands and values are truncated to integers; the remainder has the dividend's sign.
 
 use bson::raw::RawBsonRef;
 use bson::spec::ElementType;

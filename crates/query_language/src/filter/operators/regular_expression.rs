@@ -49,7 +49,7 @@ pub(super) fn parse(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     Ok(Node::Test(operand.path.clone(), Box::new(Matches(pattern))))
 }
 
-/// `$options` on its own says nothing; `$regex` reads it.
+/// `$options` is not a condition itself; `$regex` reads it.
 pub(super) fn parse_options(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     match path::field(operand.siblings, "$regex") {
         Some(_) => Ok(Node::Always(true)),

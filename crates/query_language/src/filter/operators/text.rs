@@ -1,4 +1,4 @@
-//! `$text`: a search in the documents of the collection's text index.
+//! `$text`: a search with the collection's text index.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! `$type`: by number, by name, or any of several.
+//! `$type`: a type number, a type name, or an array of them.
 
 use bson::raw::RawBsonRef;
 use bson::spec::ElementType;

@@ -1,6 +1,5 @@
-//! `encrypt`: the value was encrypted by the client, and so is binary data of subtype 6. There are
-//! no keys here: what is inside is not looked at, save for the type that the client wrote beside
-//! it.
+//! `encrypt`: requires a client-encrypted value, which is binary data of subtype 6. The server has
+//! no keys, so it checks only the original type that the client stores in the header.
 
 use std::collections::BTreeSet;
 
@@ -11,15 +10,15 @@ use document::raw;
 
 use super::{mismatch, types};
 
-/// How the client says that it encrypted a value of a known type: with its first byte.
+/// The first bytes that mark a ciphertext with a type in its header.
 const WITH_TYPE: [u8; 2] = [1, 2];
-/// Where the type stands, behind that byte and the key's id.
+/// The offset of the type, after that byte and the key id.
 const TYPE_POSITION: usize = 17;
 
-/// What `encrypt` asks for.
+/// The parsed `encrypt` keyword.
 #[derive(Debug)]
 pub(super) struct EncryptionRule {
-    /// The types the value may have had; `None` for any.
+    /// The allowed original types; `None` for any.
     types: Option<BTreeSet<u8>>,
 }
 

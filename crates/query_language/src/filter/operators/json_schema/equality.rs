@@ -1,16 +1,15 @@
-//! When values are the same to `enum` and `uniqueItems`: by value, whatever the order of the fields
-//! of documents. Collations are not heeded.
+//! Equality for `enum` and `uniqueItems`: by value, ignoring field order and collations.
 
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
 use document::Edition;
 use document::key_encoding::{self, Direction};
 use document::raw::{self, DocumentWriter};
 
-/// Values that are the same have the same key.
+/// A key that is identical for equal values.
 pub(super) fn key(value: RawBsonRef<'_>, edition: Edition) -> Vec<u8> {
     let mut key = Vec::new();
     let sorted = match value {
-        // The order of fields once counted.
+        // Field order is significant in the first edition.
         RawBsonRef::Document(_) | RawBsonRef::Array(_) if edition > Edition::First => {
             Some(sorted(value))
         }
@@ -21,7 +20,7 @@ pub(super) fn key(value: RawBsonRef<'_>, edition: Edition) -> Vec<u8> {
     key
 }
 
-/// The value with the fields of all documents in it in the order of their names.
+/// The value with the fields of all nested documents sorted by name.
 fn sorted(value: RawBsonRef<'_>) -> RawBson {
     match value {
         RawBsonRef::Document(document) => RawBson::Document(sorted_fields(document)),

@@ -1,5 +1,5 @@
-//! `$jsonSchema`: JSON Schema draft 4 as MongoDB has it, with `bsonType`, without `$ref`, `format`
-//! and `default`.
+//! `$jsonSchema`: JSON Schema draft 4 in MongoDB's dialect, with `bsonType`, without `$ref`,
+//! `format` and `default`.
 
 mod bound;
 mod encryption;
@@ -24,12 +24,12 @@ use crate::pattern::Pattern;
 use bound::Bound;
 use encryption::EncryptionRule;
 
-/// How deep schemas may nest.
+/// The maximum nesting depth of schemas.
 const DEPTH_MAX: usize = 100;
-/// From here on names are looked up together, not one by one.
+/// From this many names on, they are looked up together instead of one by one.
 const NAMES_MANY: usize = 16;
 
-/// How deep a schema stands, and by which rules it is read.
+/// The depth of a schema and the rules for parsing it.
 #[derive(Debug, Clone, Copy)]
 struct SchemaPlace {
     depth: usize,
@@ -91,7 +91,7 @@ enum Rule {
 struct Properties {
     named: FieldList<Schema>,
     patterns: Vec<(Pattern, Schema)>,
-    /// What the others must satisfy; `None` refuses them.
+    /// The schema for all other properties; `None` rejects them.
     additional: Option<Schema>,
 }
 
@@ -541,7 +541,7 @@ impl Properties {
 }
 
 impl Rule {
-    /// A rule about one type says nothing about values of another.
+    /// A type-specific rule accepts values of any other type.
     fn accepts(&self, value: RawBsonRef<'_>) -> bool {
         match self {
             Rule::Types(types) => types.contains(&(value.element_type() as u8)),

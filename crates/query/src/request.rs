@@ -1,5 +1,5 @@
-//! What can be asked, and how asking fails. Requests hold raw documents as they came from the
-//! client; parsing them is part of the read, so that its errors come back as the read's own.
+//! Read requests and their errors. Requests hold the client's raw documents; the read parses them,
+//! so parse errors are returned like its other errors.
 
 use bson::raw::{CStr, cstr};
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
@@ -15,13 +15,13 @@ use crate::{Interrupt, InterruptReason};
 /// A read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The request or a document it met is at fault; the same on every member.
+    /// The request, or a document that it read, is invalid. Every member returns the same error.
     #[error(transparent)]
     Command(#[from] CommandError),
     /// `maxTimeMS` passed, or the operation was killed.
     #[error("operation was interrupted: {0:?}")]
     Interrupted(InterruptReason),
-    /// This member's storage failed: stop answering and leave.
+    /// This member's storage failed; it must stop serving and exit.
     #[error(transparent)]
     Storage(#[from] StorageFault),
 }
@@ -41,7 +41,7 @@ pub enum ScanDirection {
     Backward,
 }
 
-/// The index the client insists on.
+/// The index that the client requires.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Hint {
     /// By index name.
@@ -80,36 +80,35 @@ fn natural(direction: RawBsonRef<'_>) -> Result<Hint, CommandError> {
 /// `find`.
 #[derive(Debug, Clone)]
 pub struct FindRequest {
-    /// Where to look.
+    /// The collection or view to read.
     pub namespace: Namespace,
-    /// Which documents; empty means all.
+    /// The query filter; empty matches all.
     pub filter: RawDocumentBuf,
-    /// In which order; `None` or empty means any.
+    /// The sort order; `None` or empty means unordered.
     pub sort: Option<RawDocumentBuf>,
-    /// How many of the first rows to leave out.
+    /// The number of leading rows to skip.
     pub skip: u64,
     /// At most this many rows; `None` (MongoDB's 0) means all.
     pub limit: Option<u64>,
-    /// Which fields; `None` or empty means all.
+    /// The projection; `None` or empty means all fields.
     pub projection: Option<RawDocumentBuf>,
     /// The index to use.
     pub hint: Option<Hint>,
-    /// Only entries of the hinted index from this key on: a value for each of its fields.
+    /// The inclusive lower bound in the hinted index, with a value for each of its fields.
     pub min: Option<RawDocumentBuf>,
-    /// Only entries of the hinted index before this key.
+    /// The exclusive upper bound in the hinted index.
     pub max: Option<RawDocumentBuf>,
-    /// Give the fields of the index that was used instead of the document.
+    /// Returns the index key instead of the document.
     pub return_key: bool,
     /// Add `$recordId`, under which the document is stored: its `_id` in a clustered collection.
     pub show_record_id: bool,
-    /// The client said how many rows it wants at a time. Of no effect here; `explain` names another
-    /// stage for it.
+    /// Whether the client specified a batch size. This only affects the stage name in `explain`.
     pub is_in_batches: bool,
-    /// It looks for what a write is about.
+    /// Whether this find selects the documents for a write.
     pub is_of_write: bool,
-    /// What expressions may know besides the documents.
+    /// The evaluation context for expressions.
     pub context: Context,
-    /// Asked before every step.
+    /// Polled before every step.
     pub interrupt: Interrupt,
 }
 
@@ -139,20 +138,20 @@ impl FindRequest {
 /// `aggregate` over one collection.
 #[derive(Debug, Clone)]
 pub struct AggregateRequest {
-    /// Where to look.
+    /// The collection or view to read.
     pub namespace: Namespace,
     /// The stages in order.
     pub pipeline: RawArrayBuf,
     /// The index to use for the leading stages.
     pub hint: Option<Hint>,
-    /// What expressions may know besides the documents.
+    /// The evaluation context for expressions.
     pub context: Context,
-    /// Asked before every step.
+    /// Polled before every step.
     pub interrupt: Interrupt,
 }
 
 impl FindRequest {
-    /// Whether a view can be asked this: it has no index and no records of its own.
+    /// Rejects options that a view cannot support, since it has no indexes or record ids.
     pub(crate) fn check_on_view(&self) -> Result<(), QueryError> {
         let options = [
             ("min", self.min.is_some()),
@@ -170,11 +169,11 @@ impl FindRequest {
         }
     }
 
-    /// The same as a pipeline, for what is no collection.
+    /// Converts the find to the equivalent pipeline, for a view.
     pub(crate) fn into_aggregate(mut self) -> AggregateRequest {
         let order = self.sort.as_deref().map(RawBsonRef::Document);
         if let Some(Ok(Some(natural @ Hint::Natural(_)))) = order.map(Hint::parse) {
-            // No stage sorts that way: the documents have to be read so.
+            // `$sort` does not support `$natural`, so it becomes a hint.
             self.hint.get_or_insert(natural);
             self.sort = None;
         }
@@ -213,51 +212,51 @@ impl FindRequest {
 /// `count`.
 #[derive(Debug, Clone)]
 pub struct CountRequest {
-    /// Where to look.
+    /// The collection or view to read.
     pub namespace: Namespace,
-    /// Which documents; empty means all.
+    /// The query filter; empty matches all.
     pub filter: RawDocumentBuf,
-    /// How many not to count.
+    /// The number of matches to skip.
     pub skip: u64,
-    /// Stop counting here; `None` means never.
+    /// The maximum count; `None` means unlimited.
     pub limit: Option<u64>,
     /// The index to use.
     pub hint: Option<Hint>,
-    /// What expressions may know besides the documents.
+    /// The evaluation context for expressions.
     pub context: Context,
-    /// Asked before every step.
+    /// Polled before every step.
     pub interrupt: Interrupt,
 }
 
 /// `distinct`.
 #[derive(Debug, Clone)]
 pub struct DistinctRequest {
-    /// Where to look.
+    /// The collection or view to read.
     pub namespace: Namespace,
     /// The dotted path whose values are wanted.
     pub key: String,
-    /// Which documents; empty means all.
+    /// The query filter; empty matches all.
     pub filter: RawDocumentBuf,
     /// The index to use.
     pub hint: Option<Hint>,
-    /// What expressions may know besides the documents.
+    /// The evaluation context for expressions.
     pub context: Context,
-    /// Asked before every step.
+    /// Polled before every step.
     pub interrupt: Interrupt,
 }
 
-/// How much `explain` tells.
+/// The verbosity of `explain`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
     /// The chosen plan only; nothing is read.
     QueryPlanner,
-    /// Runs the plan and counts what it looks at.
+    /// Runs the plan and reports the keys and documents examined.
     ExecutionStats,
-    /// As `ExecutionStats`, plus what each plan that would have done does when it is tried.
+    /// Like `ExecutionStats`, plus a trial run of each candidate plan.
     AllPlansExecution,
 }
 
-/// What is explained.
+/// The command to explain.
 #[derive(Debug, Clone)]
 pub enum ExplainedCommand {
     /// `find`.
@@ -275,8 +274,8 @@ pub enum ExplainedCommand {
 /// `explain`.
 #[derive(Debug, Clone)]
 pub struct ExplainRequest {
-    /// What to explain.
+    /// The command to explain.
     pub explained: ExplainedCommand,
-    /// How much to tell.
+    /// The level of detail.
     pub verbosity: Verbosity,
 }

@@ -1,4 +1,4 @@
-//! One row of a cursor: a stored document as it lies in the engine, or a computed one.
+//! One row of a cursor: a stored document or a computed one.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use bson::{RawDocument, RawDocumentBuf};
 use query_language::projection::TopLevelFields;
 use state_machine::Slice;
 
-/// A document a cursor gives. Stored documents are shared with the engine's cache, not copied.
+/// A document returned by a cursor. Stored documents are shared with the engine's cache, not
+/// copied.
 #[derive(Clone)]
 pub struct Row(Content);
 
@@ -20,7 +21,7 @@ enum Content {
 }
 
 impl Row {
-    /// A document straight from the engine. Its length was checked by whoever read it.
+    /// Wraps a document from the engine, after checking its length.
     pub(crate) fn stored(bytes: Slice) -> Result<Row, document::DocumentError> {
         RawDocument::from_bytes(&bytes[..])?;
         crate::large_rows::admit(bytes.len())?;
@@ -37,12 +38,12 @@ impl Row {
         matches!(self.0, Content::Prepared(..))
     }
 
-    /// A computed document that several cursors give: copies of the row share it.
+    /// A computed document that several cursors return; clones of the row share its bytes.
     pub fn shared(document: RawDocumentBuf) -> Row {
         Row(Content::Stored(Slice::from(document.into_bytes())))
     }
 
-    /// The row as a document of its own, of a stored one with just these fields.
+    /// Converts the row to an owned document. A stored row is reduced to `fields`.
     pub(crate) fn into_narrow_document(self, fields: &TopLevelFields) -> RawDocumentBuf {
         match self.0 {
             Content::Stored(_) | Content::Prepared(..) => fields.of(&self),
@@ -58,7 +59,7 @@ impl Row {
         }
     }
 
-    /// The row as a document of its own.
+    /// Converts the row to an owned document.
     pub fn into_document(self) -> RawDocumentBuf {
         match self.0 {
             Content::Stored(_) | Content::Prepared(..) => self.deref().to_owned(),

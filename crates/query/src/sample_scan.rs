@@ -103,7 +103,7 @@ impl SampleRows {
         }))
     }
 
-    /// What has been examined so far.
+    /// The scan statistics so far.
     pub fn counts(&self) -> ScanCounts {
         self.counts
     }

@@ -1,35 +1,35 @@
-//! How often each index was used, and how often a collection was searched without one. Every member
-//! counts for itself, in memory, from when it came to know the index.
+//! Counters of index uses and collection scans. Each member counts in memory, starting when the
+//! index appears in its catalog.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use state_machine::catalog::{Catalog, CollectionEntry, IndexEntry};
 
-/// What this member counts of one index.
+/// This member's usage statistics for one index.
 #[derive(Debug, Default)]
 pub struct IndexUsage {
     operations: AtomicU64,
-    /// Of `_id_`, whose order is that of the documents: searches that went through all of them.
+    /// Only for `_id_`: the number of collection scans.
     collection_scans: AtomicU64,
-    /// Of `_id_`: tailable cursors, which `collection_scans` leaves out.
+    /// Only for `_id_`: the number of tailable cursors, which `collection_scans` excludes.
     tailable_scans: AtomicU64,
-    /// 0 until somebody who has a clock asks.
+    /// 0 until a caller supplies the time.
     since_ms: AtomicI64,
 }
 
 impl IndexUsage {
-    /// That of an index, whichever version of its entry this is.
+    /// The statistics of an index, shared by all versions of its catalog entry.
     pub fn of(index: &IndexEntry) -> &IndexUsage {
         index.attached.get()
     }
 
-    /// Reads, and searches of writes, whose plan had this index.
+    /// The number of reads and write searches that used this index.
     pub fn operations(&self) -> u64 {
         self.operations.load(Ordering::Relaxed)
     }
 
-    /// Since when operations are counted, in milliseconds since 1970. There is no clock in here: it
-    /// is what the first who asked gave as `now_ms`, see [`date_indexes`].
+    /// When counting began, in milliseconds since the epoch. This crate has no clock, so it is the
+    /// `now_ms` of the first call; see [`date_indexes`].
     pub fn since_ms(&self, now_ms: i64) -> i64 {
         match self
             .since_ms
@@ -45,8 +45,8 @@ impl IndexUsage {
     }
 }
 
-/// Gives every index that has none yet the time since which its use is counted. To be called when
-/// there is a new catalog, soon.
+/// Sets the start time of the usage statistics of every index that has none. Call it soon after
+/// each catalog change.
 pub fn date_indexes(catalog: &Catalog, now_ms: i64) {
     let indexes = catalog
         .collections()
@@ -56,7 +56,7 @@ pub fn date_indexes(catalog: &Catalog, now_ms: i64) {
     }
 }
 
-/// How many searches of this member went through the whole collection since it started.
+/// The number of scans of the whole collection since this member started.
 pub fn collection_scans(collection: &CollectionEntry) -> u64 {
     let scans = |id: &IndexUsage| id.collection_scans.load(Ordering::Relaxed);
     of_id(collection).map_or(0, scans)

@@ -1,10 +1,10 @@
-//! How a query borrows idle cores, without this crate knowing threads or the machine.
+//! Lets a query use idle cores without this crate depending on threads or the machine.
 
 use parking_lot::{Condvar, MutexGuard};
 
-/// Lends threads to large collection scans. Results never depend on what it answers.
+/// Provides threads for large collection scans. Query results never depend on its return values.
 pub trait Workers: Send + Sync {
-    /// Whether another worker would have a core to itself now. Asked about once for each range.
+    /// Whether another worker would have a core to itself now. Called about once per range.
     fn has_idle_core(&self) -> bool;
 
     /// Whether threads are waiting for a core now, so that workers should exit.

@@ -34,8 +34,8 @@ const TABLE_PART: u8 = 3;
 /// The receiver writes a chunk to its disk at once, and its WAL may have to wait for that.
 const PART_BYTES_MAX: u64 = 1 << 20;
 
-/// How a receiver names a file that it has. After a collision, it rejects the incomplete stream
-/// and no longer has the file.
+/// Identifies a file that the receiver already has. After a collision, the receiver discards the
+/// file and rejects the incomplete stream.
 fn fingerprint(checksum: u128) -> [u8; 8] {
     (checksum as u64).to_le_bytes()
 }

@@ -1,4 +1,4 @@
-//! The interface every storage engine serves.
+//! The storage engine interface.
 
 use std::ops::Bound;
 
@@ -20,9 +20,9 @@ pub type Lookup = Box<dyn FnMut(&[u8]) -> Result<Option<Slice>, StorageFault> + 
 /// Consecutive measurements of one time series, as SSTables store them.
 pub type ColumnBlock = columns::Block<Slice>;
 
-/// How the next keys of a range can be read.
+/// How to read the next keys of a range.
 pub enum Piece {
-    /// They are those of the block, whose first rows may lie before the range.
+    /// From this column block, whose first rows may precede the range.
     Columns(ColumnBlock),
     /// With [`Engine::range`], up to this key.
     RowsUntil(Vec<u8>),
@@ -46,8 +46,8 @@ pub enum TableFormat {
 
 /// An ordered map from keys to versioned values.
 pub trait Engine: Send + Sync + 'static {
-    /// The value of `key` as of a version, its own included. Any key may be asked for: of those
-    /// that are longer than a stored one can be there is none.
+    /// The value of `key` as of a version, inclusive. A key that is too long to be stored is not
+    /// found.
     fn get(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault>;
 
     /// A faster [`Engine::get`] for a series of keys, if the engine has one. It keeps its position
@@ -63,13 +63,13 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
-    /// Reads what [`Engine::get_ahead`] of this key will want, on another thread than the writer's.
+    /// Prefetches a key for [`Engine::get_ahead`], from a thread other than the writer's.
     fn look_ahead(&self, key: &[u8]) -> Result<(), StorageFault> {
         self.get(key, Version::MAX).map(drop)
     }
 
-    /// [`Engine::get`] for the writer, as of the last version written or later: costs less if the
-    /// key was looked up ahead.
+    /// [`Engine::get`] for the writer, as of the last version written or later. Cheaper if the key
+    /// was prefetched.
     fn get_ahead(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
         self.get(key, as_of)
     }
@@ -102,8 +102,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Whether the memtable has grown past its configured size: time to call `rotate`.
     fn wants_rotation(&self) -> bool;
 
-    /// Seals what has been written so far, to become durable as one. To be called between commands
-    /// only.
+    /// Seals the memtable, whose contents will become durable atomically. Call it only between
+    /// commands.
     fn rotate(&self);
 
     /// Seals and waits until everything written is durable.
@@ -131,26 +131,25 @@ pub trait Engine: Send + Sync + 'static {
         None
     }
 
-    /// Leaves the files as they are until [`Engine::release_files`], for whoever copies them: what
-    /// is written stays in memory. Returns once nothing changes them any more. Files that nothing
-    /// names any more may still go.
+    /// Suspends flushes and compactions until [`Engine::release_files`], so that the files can be
+    /// copied; writes stay in memory. Returns once the files no longer change. Unreferenced files
+    /// may still be deleted.
     fn hold_files(&self) {}
 
-    /// Goes on after [`Engine::hold_files`].
+    /// Resumes after [`Engine::hold_files`].
     fn release_files(&self) {}
 
     /// Stops flushes and compactions and waits for their threads, so that the directory can be
     /// opened again while readers still hold this engine. Does not flush; reads keep working.
     fn close(&self) {}
 
-    /// Asks for a compaction of all tables, in the background. It is done when
-    /// [`EngineStats::full_compactions`] has come to the number returned.
+    /// Requests a full compaction in the background. It is complete when
+    /// [`EngineStats::full_compactions`] reaches the returned number.
     fn request_full_compaction(&self) -> u64 {
         0
     }
-    /// Sorted runs of recent writes that are not compacted yet. When they grow in number, writes
-    /// come in faster than they can be compacted, and reads have to look into each: time for a
-    /// write stall.
+    /// The number of sorted runs of recent writes awaiting compaction. If it grows, writes are
+    /// outpacing compaction and reads must search more runs, so the caller should stall writes.
     fn runs_waiting(&self) -> u64 {
         0
     }
@@ -186,13 +185,13 @@ pub struct EngineStats {
     pub entries_skipped: u64,
     /// Entries in tables, deletions included.
     pub entries: u64,
-    /// About how many of them nobody can see any more.
+    /// The estimated number of entries that no reader can see.
     pub garbage_entries: u64,
     /// Flushes since the start.
     pub flushes: u64,
     /// Compactions that did something since the start.
     pub compactions: u64,
-    /// Compactions of all tables that were asked for and done since the start.
+    /// Requested full compactions completed since the start.
     pub full_compactions: u64,
     /// Bytes that flushes have written since the start.
     pub flushed_bytes: u64,

@@ -1,4 +1,4 @@
-//! Where engines come from: production opens directories of tables, a simulation keeps its engines
+//! Engine factories: production opens directories of SSTables, and a simulation keeps its engines
 //! in memory.
 
 use std::path::Path;
@@ -6,32 +6,32 @@ use std::sync::Arc;
 
 use crate::{BulkLoader, Engine, LsmEngine, Options, StorageFault, TableFormat, Version};
 
-/// Called before each flush takes effect, with the version that will be durable then: what belongs to
-/// it elsewhere has to be on disk when this returns.
+/// Called before each flush is committed, with the version that it makes durable. Related data
+/// stored elsewhere must be on disk when this returns.
 pub type OnFlushing = Box<dyn Fn(Version) + Send + Sync>;
 /// Called after each flush with the new durable version.
 pub type OnFlushed = Box<dyn Fn(Version) + Send + Sync>;
 /// Called once, if flush or compaction fails.
 pub type OnFault = Box<dyn Fn(StorageFault) + Send + Sync>;
 
-/// Called when a flush finds the disk full, with what is to be told, and with `None` once one has
-/// succeeded again.
+/// Called with a message when a flush finds the disk full, and with `None` once a flush succeeds
+/// again.
 pub type OnFull = Box<dyn Fn(Option<&str>) + Send + Sync>;
 
-/// What an engine tells of itself while it is open.
+/// The event callbacks of an open engine.
 pub struct Callbacks {
     /// Before each flush.
     pub on_flushing: OnFlushing,
-    /// Of each flush.
+    /// After each flush.
     pub on_flushed: OnFlushed,
-    /// Of the fault that ends it.
+    /// On a fatal fault.
     pub on_fault: OnFault,
-    /// Of a full disk.
+    /// When the disk becomes full or recovers.
     pub on_full: OnFull,
 }
 
 impl Default for Callbacks {
-    /// Nobody listens.
+    /// No-op callbacks.
     fn default() -> Self {
         Callbacks {
             on_flushing: Box::new(|_| {}),
@@ -42,12 +42,12 @@ impl Default for Callbacks {
     }
 }
 
-/// Opens and builds engines, each known by its directory.
+/// Opens and builds engines, each identified by its directory.
 pub trait Engines: Send + Sync + 'static {
     /// Opens the engine in `dir`, an empty one if there is none.
     fn open(&self, dir: &Path, callbacks: Callbacks) -> Result<Arc<dyn Engine>, StorageFault>;
 
-    /// Opens the engine in `dir` to read what is durable in it.
+    /// Opens the engine in `dir` to read its durable state.
     fn open_to_read(&self, dir: &Path) -> Result<Arc<dyn Engine>, StorageFault> {
         self.open(dir, Callbacks::default())
     }
@@ -59,13 +59,12 @@ pub trait Engines: Send + Sync + 'static {
         format: TableFormat,
     ) -> Result<Box<dyn BulkLoad>, StorageFault>;
 
-    /// Reads the whole of the engine in `dir`, which is not open, and compares it with its
-    /// checksums.
+    /// Reads all files of the closed engine in `dir` and verifies their checksums.
     fn verify(&self, dir: &Path) -> Result<(), StorageFault>;
 }
 
-/// Builds a complete engine from entries in key order. What is dropped without `finish` is to be
-/// removed.
+/// Builds a complete engine from entries in key order. If it is dropped without `finish`, the
+/// caller must remove the directory.
 pub trait BulkLoad: Send {
     /// Adds an entry; keys must ascend.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageFault>;
@@ -75,12 +74,12 @@ pub trait BulkLoad: Send {
     fn finish(self: Box<Self>, version: Version) -> Result<(), StorageFault>;
 }
 
-/// The engines of production: [`LsmEngine`]s.
+/// The production factory, which opens [`LsmEngine`]s.
 #[derive(Debug, Clone, Copy)]
 pub struct LsmEngines {
-    /// Memtable size at which an engine wants to be rotated.
+    /// Memtable size at which an engine requests rotation.
     pub memtable_bytes: u64,
-    /// Most bytes of table blocks kept in memory.
+    /// Capacity of the block cache in bytes.
     pub cache_bytes: u64,
 }
 

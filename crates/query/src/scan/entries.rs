@@ -1,4 +1,4 @@
-//! The entries of an index scan, one at a time, and the documents they lead to.
+//! Iterates over the entries of an index scan and fetches their documents.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -43,7 +43,7 @@ pub(crate) struct Entries {
     /// Entries are the documents themselves.
     is_id: bool,
     unique: bool,
-    /// Keys of documents that came up already; `None` when none can come up twice.
+    /// Ids of the documents already returned; `None` if duplicates are impossible.
     seen: Option<BTreeSet<Vec<u8>>>,
     /// For the documents with long entries in `span`: the digest of the one entry that may still
     /// give the document, if any. Finding a full key generates all keys of its document, so doing
@@ -66,10 +66,10 @@ pub(crate) struct FetchedDocument {
 }
 
 impl Entries {
-    /// With `sort_resources`, long keys come in order too.
+    /// With `sort_resources`, long keys are returned in order too.
     pub fn new(scan: IndexScan, sort_resources: Option<&QueryResources>) -> Entries {
         let has_whole_keys = scan.has_whole_keys();
-        // The filter tests the documents of a multikey index again where long keys are in doubt.
+        // For a multikey index, the filter rechecks documents whose long keys are inconclusive.
         let is_rechecked = scan.index.multikey && !scan.has_key_limits && !scan.gives_order;
         let needs_full_keys = !has_whole_keys && !is_rechecked;
         Entries {
@@ -95,7 +95,7 @@ impl Entries {
         }
     }
 
-    /// Looks at the next key.
+    /// Examines the next key.
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
         loop {
             if let Some(runs) = &mut self.runs
@@ -160,7 +160,7 @@ impl Entries {
         self.direction
     }
 
-    /// The scan of the range that it is in.
+    /// The scan of the current key range.
     pub(super) fn current(&mut self) -> &mut Option<RangeScan> {
         &mut self.current
     }
@@ -321,8 +321,8 @@ impl Entries {
         Ok(None)
     }
 
-    /// The document an entry points to, unless it was given before. An entry without a document
-    /// cannot be a row; verifying the index reports it.
+    /// Fetches an entry's document, unless it was already returned. A dangling entry is skipped;
+    /// index validation reports it.
     pub fn document(
         &mut self,
         (key, value): Entry,

@@ -39,8 +39,7 @@ impl EntryOrder {
         self.parts(entry).map(|parts| parts.id)
     }
 
-    /// The document of an entry. An entry without one cannot be a row; verifying the index reports
-    /// it.
+    /// Fetches an entry's document. A dangling entry is skipped; index validation reports it.
     pub fn document(
         &self,
         entry: &Entry,

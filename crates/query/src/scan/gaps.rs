@@ -8,9 +8,9 @@ use super::key_check::KeyCheck;
 use super::long_keys::{self, RUN_PREFIX_BYTES, Span};
 use crate::request::ScanDirection;
 
-/// The end of a gap is worked out at this many failed keys in a row.
+/// The end of a gap is computed after this many consecutive failed keys.
 const MEASURED_AT: u32 = 2;
-/// The scan seeks there if it has not reached that end at this many.
+/// The scan seeks to that end if it has not reached it after this many.
 const SOUGHT_AT: u32 = 8;
 
 /// The keys that failed since the last one that passed.
@@ -21,8 +21,8 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Notes a short key that failed. Gives the stored keys of `span` that are left to scan, if the
-    /// scan should seek to them.
+    /// Records a short key that failed. If the scan should seek, returns the stored keys of `span`
+    /// that are left to scan.
     pub fn rest_after(
         &mut self,
         key: &[u8],

@@ -1,6 +1,5 @@
-//! The documents that two indexes both lead to, where each holds its one value in the order of
-//! `_id`s: the two are read side by side, and where one is far ahead the other seeks. Nothing is
-//! kept in memory.
+//! Index intersection: a merge join of two point scans, each in `_id` order. A side that falls far
+//! behind seeks. Nothing is buffered.
 
 use std::cmp::Ordering;
 
@@ -14,23 +13,23 @@ use crate::planner::bounds::KeyRange;
 use crate::planner::plan::{IndexScan, IntersectionScan};
 use crate::request::{QueryError, ScanDirection};
 
-/// Entries of one side that are passed over one by one before it seeks.
+/// Entries that one side steps over before it seeks.
 const PASSED_OVER_MAX: u32 = 16;
 /// A running intersection.
 pub(crate) struct Intersection {
     sides: [Side; 2],
-    /// Keys looked at.
+    /// Keys examined.
     pub keys: u64,
-    /// How often a side went on by seeking.
+    /// Seeks performed.
     pub seeks: u64,
 }
 
 struct Side {
-    /// What all keys begin with; the `_id` follows.
+    /// The common key prefix, which the `_id` follows.
     prefix: Vec<u8>,
     end: Option<Vec<u8>>,
     entries: Option<RangeScan>,
-    /// The key it stands at.
+    /// The current key.
     head: Option<Slice>,
     keys: u64,
     passed_over: u32,
@@ -52,12 +51,12 @@ impl Intersection {
         }
     }
 
-    /// Keys of the first side that were looked at.
+    /// Keys examined on the first side.
     pub fn keys_of_first(&self) -> u64 {
         self.sides[0].keys
     }
 
-    /// Looks at one key at most. Gives the part of a document's key that encodes its `_id`.
+    /// Examines at most one key. An item is the id part of a document's key.
     pub fn step(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Vec<u8>>, QueryError> {
         if let Some(waiting) = self.sides.iter_mut().find(|side| side.head.is_none()) {
             if !waiting.advance(state)? {
@@ -99,7 +98,7 @@ impl Side {
         }
     }
 
-    /// The `_id` it stands at.
+    /// The id part of the current key.
     fn id(&self) -> &[u8] {
         let head = self.head.as_deref().unwrap_or_default();
         head.get(self.prefix.len()..).unwrap_or_default()
@@ -123,7 +122,7 @@ impl Side {
         Ok(true)
     }
 
-    /// Leaves the key it stands at, which is before that of `ahead`; whether it did so by seeking.
+    /// Advances past the current key, which precedes that of `ahead`. Returns whether it seeked.
     fn pass_over(&mut self, state: &dyn ReadableState, ahead: &Side) -> bool {
         self.passed_over += 1;
         self.head = None;
@@ -142,8 +141,8 @@ impl Side {
     }
 }
 
-/// The document with this `_id`; an entry without one cannot be a row, and verifying the index
-/// reports it.
+/// Fetches the document with this id part. A dangling entry is skipped; index validation reports
+/// it.
 pub(crate) fn document(
     state: &dyn ReadableState,
     collection_id: u32,

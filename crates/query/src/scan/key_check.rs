@@ -1,5 +1,5 @@
-//! Conditions on the fields of an index behind those that the ranges of a scan take into account:
-//! tested on the keys, so that documents are read only for entries that can match.
+//! Conditions on the index fields that a scan's key ranges do not constrain. They are tested on the
+//! keys, so that documents are fetched only for entries that can match.
 
 use std::ops::Bound;
 
@@ -12,10 +12,10 @@ use state_machine::keyspace::PREFIX_BYTES;
 use crate::planner::bounds;
 use crate::request::ScanDirection;
 
-/// Encoded values from one end to the other, in the order of keys.
+/// A range of encoded values, in key order.
 type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
-/// What the fields of a key have to lie in.
+/// The bounds that the fields of a key must satisfy.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyCheck {
     /// Per field: its direction and, if it is checked, its ranges, ascending and disjoint.
@@ -57,7 +57,8 @@ impl KeyCheck {
         self.patterns.push((position, pattern));
     }
 
-    /// Whether the encoded fields of an entry lie inside and match the regular expressions.
+    /// Whether the encoded fields of an entry are within the bounds and match the regular
+    /// expressions.
     pub fn passes(&self, key: &[u8]) -> Result<bool, DocumentError> {
         if !self.accepts(key) {
             return Ok(false);
@@ -75,9 +76,9 @@ impl KeyCheck {
         Ok(true)
     }
 
-    /// Where the keys end that fail for the same reason as the whole key `key`: the first key that
-    /// could lie inside going forward, the first key behind those that could going backward. `None`
-    /// if `key` lies inside.
+    /// The end of the keys that fail for the same reason as the whole key `key`: in a forward scan
+    /// the next key that could pass, in a backward scan the exclusive upper bound of the earlier
+    /// keys that could. `None` if `key` is within the bounds.
     pub fn end_of_gap(&self, key: &[u8], scan: ScanDirection) -> Option<Vec<u8>> {
         let mut start = PREFIX_BYTES;
         for (direction, ranges) in &self.fields {
@@ -108,7 +109,7 @@ impl KeyCheck {
         None
     }
 
-    /// Whether the encoded fields of an entry lie inside.
+    /// Whether the encoded fields of an entry are within the bounds.
     pub fn accepts(&self, mut key: &[u8]) -> bool {
         for (direction, ranges) in &self.fields {
             let Some(length) = key_encoding::skip(key, *direction) else {
@@ -161,7 +162,7 @@ fn count_before(ranges: &[Range], field: &[u8]) -> usize {
     })
 }
 
-/// Whether one of the ranges has the field in it: the first that does not end before it.
+/// Whether any range contains the field. Only the first that does not end before it can.
 fn hold(ranges: &[Range], field: &[u8]) -> bool {
     let first = count_before(ranges, field);
     ranges.get(first).is_some_and(|(from, _)| match from {

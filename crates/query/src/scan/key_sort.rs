@@ -35,7 +35,7 @@ enum Input {
 }
 
 impl Input {
-    /// Looks at one key. An item is a document's first entry, and the position of its branch.
+    /// Examines one key. An item is a document's first entry, and the position of its branch.
     fn next(
         &mut self,
         state: &dyn ReadableState,
@@ -81,7 +81,7 @@ fn has_sort_keys(scan: &IndexScan, sort: &SortSpec, collation: Option<&Collation
 }
 
 impl KeySort {
-    /// Gives the first `keep` entries of an access for which this [`is_possible`].
+    /// Keeps the first `keep` entries of an access for which this [`is_possible`].
     pub fn new(access: Access, sort: SortSpec, keep: u64, resources: &QueryResources) -> KeySort {
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
         let input = match access {
@@ -101,7 +101,7 @@ impl KeySort {
         }
     }
 
-    /// Looks at one key, or gives one entry when all have been looked at.
+    /// Examines one key or, once the input is exhausted, returns one sorted entry.
     pub(super) fn next(
         &mut self,
         state: &dyn ReadableState,

@@ -20,7 +20,7 @@ use crate::request::{QueryError, ScanDirection};
 /// Bytes that the keys of a run have in common.
 pub(super) const RUN_PREFIX_BYTES: usize = PREFIX_BYTES + KEY_BYTES_MAX;
 
-/// The first key, and the first key behind; `None` has no end.
+/// A half-open key range; an end of `None` is unbounded.
 pub(super) type Span = (Vec<u8>, Option<Vec<u8>>);
 
 /// The stored keys of the entries whose fields, all of them, are `key`.

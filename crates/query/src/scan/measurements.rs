@@ -18,7 +18,7 @@ use crate::request::{QueryError, ScanDirection};
 
 /// Keys that are stepped over before seeking, which costs more than leaving a short series.
 const STEPS_BEFORE_SEEK: u32 = 4;
-/// Measurements without a match after which the search for the latest ones is given up.
+/// Mismatches after which the search for the latest measurements is abandoned.
 const PROBED_MISMATCHES_MAX: u64 = 1_000;
 
 /// A running [`SeriesScan`].
@@ -39,14 +39,14 @@ pub(crate) struct Measurements {
     probed: u64,
     /// `None` until it is needed, and while suspended.
     pieces: Option<Box<dyn ColumnScan>>,
-    /// Set if `pieces` is worth asking: the key up to which `rows` reads.
+    /// The key up to which `rows` reads; `None` if the scan does not use `pieces`.
     piece_end: Option<Vec<u8>>,
     offered: Option<(ColumnBlock, Vec<u8>)>,
-    /// Of all rows so far, so that its pieces share one allowance of the cache.
+    /// Bytes of all rows so far, so that the pieces share one cache allowance.
     bytes: u64,
 }
 
-/// How far the scan has come among the earliest matches of a series.
+/// The scan's progress through the earliest matches of a series.
 struct Beginning {
     missing: u64,
     /// The time of the last match that was missing.
@@ -76,8 +76,8 @@ impl Measurements {
         }
     }
 
-    /// Looks at the next key or column block. The caller tests items with `filter`, and reports each
-    /// match to [`Measurements::note_match`].
+    /// Examines the next key or column block. The caller tests items with `filter`, and reports
+    /// each match to [`Measurements::note_match`].
     pub fn next(
         &mut self,
         state: &dyn ReadableState,

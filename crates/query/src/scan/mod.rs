@@ -1,5 +1,5 @@
-//! Runs a plan's access: gives the stored documents that match, in the order of the access, one at
-//! a time.
+//! Executes a plan's access path and returns the matching stored documents in scan order, one at a
+//! time.
 
 pub(crate) mod entries;
 mod entry_order;
@@ -42,7 +42,7 @@ use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
 
-/// Keys looked at between two questions to the interrupt.
+/// Keys examined between two interrupt checks.
 const STEPS_PER_CHECK: u32 = 64;
 
 /// A running access.
@@ -52,10 +52,10 @@ pub(crate) struct Scan {
     average_document_bytes: usize,
     /// `None` when every document found matches.
     filter: Option<Filter>,
-    /// Set where entries give rows, which then match.
+    /// Set for a covered scan, whose rows are built from entries and need no filter.
     covering: Option<Covering>,
     source: Source,
-    /// Entries that are still to be passed over.
+    /// Entries still to skip.
     skip: u64,
     /// Set where rows are the keys of measurements: the id part of the last one that was read.
     measurement_key: Option<Vec<u8>>,
@@ -64,7 +64,7 @@ pub(crate) struct Scan {
     pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
-    /// What the owner knows of that.
+    /// The part of `counts` already reported to the owner.
     reported: ScanCounts,
     /// Set where workers may read ahead.
     parallel: Option<Box<parallel::Parallel>>,
@@ -82,11 +82,11 @@ enum Source {
     Intersection(Box<Intersection>),
 }
 
-/// What a row is made of.
+/// The source of a row.
 enum RowContent {
     /// A document that is yet to be tested.
     Document(Slice),
-    /// What an entry tells, which matches.
+    /// A matching row built from an index entry.
     OfEntry(RawDocumentBuf),
 }
 
@@ -140,20 +140,20 @@ impl Scan {
         }
     }
 
-    /// The same with rows made of entries, as far as they tell. Right only for an access that
-    /// covers its filter.
+    /// Builds rows from index entries where possible. Valid only for an access that covers its
+    /// filter.
     pub fn covered_by(mut self, covering: Option<Covering>) -> Scan {
         self.covering = covering;
         self
     }
 
-    /// The same without testing documents, if the access finds matches only.
+    /// Drops the filter if the access finds only matches.
     pub fn without_filter(mut self, is_exact: bool) -> Scan {
         self.filter.take_if(|_| is_exact);
         self
     }
 
-    /// The same with the entries of its index in another order.
+    /// Sorts the index entries before their documents are fetched.
     pub fn sorted_by(mut self, sort: Option<KeySort>) -> Scan {
         if let Some(sort) = sort {
             self.source = Source::SortedEntries(Box::new(sort));
@@ -161,26 +161,26 @@ impl Scan {
         self
     }
 
-    /// The same without its first rows, whose documents are not read. Right only for an access that
-    /// covers its filter.
+    /// Skips the first rows without fetching their documents. Valid only for an access that covers
+    /// its filter.
     pub fn skipping(mut self, rows: u64) -> Scan {
         self.skip = rows;
         self
     }
 
-    /// Whether a sort of entries did not fit in memory.
+    /// Whether a sort of entries spilled to disk.
     pub fn has_used_disk(&self) -> bool {
         matches!(&self.source, Source::SortedEntries(sort) if sort.has_used_disk())
     }
 
-    /// The same with rows that only name measurements, for the search of a write.
+    /// Makes rows contain only the keys of measurements, for the search of a write.
     pub fn naming_measurements(mut self, is_wanted: bool) -> Scan {
         self.measurement_key = is_wanted.then(Vec::new);
         self
     }
 
-    /// How many entries the access has, at most `limit`, without looking at documents. Right only
-    /// for a plan that covers its filter.
+    /// Counts the entries, up to `limit`, without fetching documents. Valid only for a plan that
+    /// covers its filter.
     pub fn count_entries(&mut self, limit: u64) -> Result<u64, QueryError> {
         let counted = self.count_up_to(limit);
         self.report();
@@ -199,7 +199,7 @@ impl Scan {
         Ok(count)
     }
 
-    /// Looks at one key, but not at its document. An item is a document that was not met before.
+    /// Examines one key without fetching its document. An item is a document not seen before.
     pub fn pass_entry(&mut self) -> Result<ScanStep<()>, QueryError> {
         self.check()?;
         let state = &*self.state;
@@ -247,7 +247,7 @@ impl Scan {
         0
     }
 
-    /// Says to the owner what was looked at since the last time.
+    /// Reports the keys and documents examined since the last report to the owner.
     pub fn report(&mut self) {
         let keys = self.counts.keys - self.reported.keys;
         let documents = self.counts.documents - self.reported.documents;
@@ -292,7 +292,7 @@ impl Scan {
         }
     }
 
-    /// Looks at one key or document.
+    /// Examines one key or document.
     pub fn advance(&mut self) -> Result<ScanStep<Row>, QueryError> {
         let advanced = self.try_advance();
         if advanced.is_err() {
@@ -344,7 +344,8 @@ impl Scan {
         }))
     }
 
-    /// Asks the interrupt every few times; for whoever gives the rows after they were scanned.
+    /// Polls the interrupt every few calls. Also used while sorted rows are returned after the
+    /// scan.
     pub fn check(&mut self) -> Result<(), QueryError> {
         if self.steps.is_multiple_of(STEPS_PER_CHECK)
             && let Some(reason) = self.interrupt.reason()

@@ -40,7 +40,7 @@ pub(super) struct Nearest {
     collection_id: u32,
     /// The bits of a distance, which order as it does because it is not negative.
     queue: BinaryHeap<Reverse<(u64, Item)>>,
-    /// What the items own.
+    /// Heap memory owned by the queued items.
     item_bytes: usize,
     /// Documents that were read; `None` when none has several entries.
     seen: Option<BTreeSet<Vec<u8>>>,
@@ -73,7 +73,7 @@ struct UnreadCell {
 }
 
 impl Nearest {
-    /// `None` if `scan` is no outward search.
+    /// `None` if `scan` is not an outward search.
     pub fn new(scan: &IndexScan, resources: &QueryResources) -> Option<Nearest> {
         let near = Arc::clone(scan.near.as_ref()?);
         let prefixes = (0..near.prefixes.len()).map(|prefix| Reverse((0, Item::Prefix(prefix))));

@@ -1,5 +1,4 @@
-//! What a find makes of a document that it found: the projected document, or the key under which an
-//! index has it.
+//! Turns a matching document into a result row: its projection or its index key.
 
 use std::sync::Arc;
 
@@ -16,24 +15,24 @@ use crate::planner::plan::Access;
 use crate::request::QueryError;
 use crate::row::Row;
 
-/// What the request asks for besides its projection.
+/// The request's output options other than the projection.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RowOptions {
     pub return_key: bool,
     pub show_record_id: bool,
 }
 
-/// Makes rows.
+/// Builds result rows.
 pub(crate) struct RowTransform {
-    /// With the filter, of which the positional operator asks what it matched.
+    /// Includes the filter, which the positional operator needs.
     pub projection: Option<(Projection, Filter)>,
     /// Set when keys are wanted instead of documents.
     pub key: Option<ReturnedKey>,
-    /// Set to add `$recordId`: where to look it up.
+    /// Set to add `$recordId`; holds the state and collection to look it up in.
     pub record_id: Option<(Arc<dyn ReadableState>, Arc<CollectionEntry>)>,
 }
 
-/// Whose keys.
+/// The index whose keys `returnKey` returns.
 pub(crate) enum ReturnedKey {
     /// No index was used.
     Nothing,
@@ -106,7 +105,7 @@ impl RowTransform {
 
     /// The row for `document`.
     pub fn row(&self, document: Row) -> Result<Row, QueryError> {
-        // A key stands alone, as MongoDB gives it, whatever else was asked for.
+        // As in MongoDB, `returnKey` overrides all other output options.
         if let Some(key) = &self.key {
             return key.of(&document).map(Row::from);
         }

@@ -1,4 +1,4 @@
-//! Sorts the rows of a scan: in memory, then on disk where the request may use it.
+//! Sorts the rows of a scan in memory, spilling to disk if the request allows it.
 
 use query_language::projection::TopLevelFields;
 use query_language::resources::QueryResources;
@@ -8,8 +8,8 @@ use query_language::spill::{DocumentSorter, SortedDocuments};
 use super::Scan;
 use crate::request::QueryError;
 
-/// All rows of `scan` in order, only the first `keep` of them when given; and whether the disk was
-/// used. With `needed`, the rows may lack all other fields.
+/// Returns the sorted rows of `scan`, only the first `keep` if that is set, and whether the sort
+/// spilled. With `needed`, the rows may lack all other fields.
 pub(crate) fn sort(
     scan: &mut Scan,
     sort: &SortSpec,
@@ -24,7 +24,7 @@ pub(crate) fn sort(
         let row = row?;
         key.clear();
         sort.encode_key(&row, &mut key)?;
-        // A copy: a stored row would keep the whole block it lies in from being freed.
+        // Copy the row, which would otherwise pin its whole block.
         sorter.push_with(&key, || match needed {
             Some(needed) => row.into_narrow_document(needed),
             None => row.into_document(),

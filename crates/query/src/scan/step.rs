@@ -1,6 +1,6 @@
-//! What scans say of themselves: what a step came to, and what was looked at.
+//! The step results and statistics of scans.
 
-/// What a scan has looked at.
+/// The keys and documents that a scan has examined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ScanCounts {
     pub keys: u64,
@@ -9,11 +9,11 @@ pub(crate) struct ScanCounts {
     pub matched: u64,
 }
 
-/// What one step of a scan came to. A step looks at one key or document, so that an interrupt is
-/// heard between any two.
+/// The result of one scan step. A step examines one key or document, so that a scan can be
+/// interrupted between any two.
 pub(crate) enum ScanStep<T> {
     Item(T),
-    /// What it looked at leads to nothing; there may be more.
+    /// The step produced no item, but the scan continues.
     Skipped,
     End,
 }

@@ -1,5 +1,5 @@
-//! Several index scans as one: one after the other, or merged where each is in the wanted order. A
-//! document that more than one of them leads to comes once, and is read only when its turn comes.
+//! The union of several index scans: concatenated, or merged if each is in the requested order.
+//! Documents are deduplicated and fetched only when they are returned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,12 +17,12 @@ use crate::request::QueryError;
 pub(crate) struct Union {
     branches: Vec<(EntryOrder, Entries)>,
     are_exact: Vec<bool>,
-    /// Branches that are to be asked for their next entry, the next one last; those that ended are
-    /// in none of the lists.
+    /// A stack of the branches that must be advanced. Exhausted branches are neither here nor in
+    /// the merge.
     waiting: Vec<usize>,
     /// `None` takes the branches one after the other.
     merge: Option<Merge>,
-    /// Ids of documents that were given already.
+    /// Ids of the documents already returned.
     seen: BTreeSet<Vec<u8>>,
 }
 
@@ -72,14 +72,14 @@ impl Union {
         })
     }
 
-    /// Looks at one key at most. An item is an entry and the position of its branch.
+    /// Examines at most one key. An item is an entry and the position of its branch.
     pub fn next(
         &mut self,
         state: &dyn ReadableState,
         counts: &mut ScanCounts,
     ) -> Result<ScanStep<(usize, Entry)>, QueryError> {
         let Some(position) = self.waiting.last().copied() else {
-            // Every branch shows its next entry, or has none.
+            // Every branch has its next entry in `heads`, or is exhausted.
             let least = self.merge.as_mut().and_then(|it| it.heads.pop_first());
             let Some(((_, position), entry)) = least else {
                 return Ok(ScanStep::End);
@@ -101,7 +101,7 @@ impl Union {
             return Ok(self.give(position, entry));
         };
         if let Some(key) = order.key(&entry, &merge.order, state, counts)? {
-            // Copies, so that a waiting entry does not keep its block from being freed.
+            // Copy the entry, so that it does not pin its block while it waits.
             let entry = (Slice::from(&entry.0[..]), Slice::from(&entry.1[..]));
             merge.heads.insert((key, position), entry);
             self.waiting.pop();

@@ -1,4 +1,4 @@
-//! Puts as many open statements as can go together into one command.
+//! Batches as many open statements as possible into one command.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,44 +23,44 @@ use super::statement::{Change, Work, checking, prepare_insert};
 use crate::find_entry::find;
 use crate::{QueryError, Row};
 
-/// Candidates named for a statement that changes one document: enough that a few competing changes
-/// leave one.
+/// Maximum candidates for a single-document statement: enough that one survives a few competing
+/// writes.
 pub(super) const SINGLE_CANDIDATES_MAX: usize = 16;
-/// A statement that changes all matches goes together with others if it has no more than these.
+/// A multi-document statement is batched with others only if it has at most this many candidates.
 const FEW_CANDIDATES_MAX: usize = 100;
 /// Statements are added to a command until their documents reach this; one document may exceed it.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
-/// Index entries and documents that the searches of one command look at before it goes out.
+/// A command is closed once its searches have examined this many index entries and documents.
 const COMMAND_EXAMINED_MAX: u64 = 50_000;
-/// What a candidate adds to a command, roughly, besides the bytes of a variable-length `_id`.
+/// The approximate size of a candidate in a command, excluding a variable-length `_id`.
 const CANDIDATE_BYTES: usize = 16;
 
-/// A command that is being put together.
+/// A command under construction.
 struct Draft {
-    /// What the searches of its statements read; `None` if none needs a search.
+    /// The snapshot for its searches; `None` if no statement needs a search.
     snapshot: Option<Arc<dyn ReadableState>>,
     pending: PendingChanges,
     statements: Vec<Statement>,
-    /// Their places in the write.
+    /// The positions of `statements` in the write.
     places: Vec<usize>,
-    /// The claims among them, by their places in the write.
+    /// The claims among them, by position in the write.
     claims: BTreeMap<usize, ClaimOrder>,
     bytes: usize,
-    /// Of the documents that are most likely changed.
+    /// The size of the documents that are most likely to be changed.
     rewritten_bytes: usize,
-    /// What was examined before.
+    /// The planner's examined count when the draft was started.
     examined: u64,
-    /// Nothing may follow.
+    /// Whether no more statements may be added.
     is_closed: bool,
 }
 
-/// What a search has found.
+/// The candidates that a search found.
 pub(super) struct SearchResult {
     pub ids: Vec<RawBson>,
     pub keys: Vec<Id>,
     documents: Vec<Row>,
     id_bytes: usize,
-    /// There may be more.
+    /// Whether the search stopped early, so that there may be more matches.
     pub is_cut: bool,
 }
 
@@ -77,8 +77,8 @@ impl Draft {
 }
 
 impl WritePlanner {
-    /// The next command. `None` when all that could be done was done without one, or the first open
-    /// statement turned out to touch many documents.
+    /// The next command. `None` if the statements finished without one, or if the first open
+    /// statement turned out to affect many documents.
     pub(super) fn plan_command(
         &mut self,
         environment: &mut Environment<'_>,
@@ -161,7 +161,7 @@ impl WritePlanner {
         })
     }
 
-    /// The first open statement, if it is searched for: the others are compared by its collation.
+    /// The first open statement that needs a search. Its collation is used to compare the others.
     fn first_searched(&self) -> Option<&Change> {
         self.work[self.first_open..]
             .iter()
@@ -217,8 +217,7 @@ impl WritePlanner {
         }
     }
 
-    /// Finishes a statement that cannot run, unless earlier ones might still stop the write before
-    /// it.
+    /// Fails a statement, unless an earlier one might still stop the ordered write before it.
     fn refuse(&mut self, place: usize, draft: &Draft, error: CommandError) -> bool {
         let is_its_turn = !self.options.ordered || draft.is_empty();
         if is_its_turn {
@@ -246,7 +245,7 @@ impl WritePlanner {
             self.work[place] = Work::Refused(error.clone());
             return self.refuse(place, draft, error);
         }
-        // Kept as well: a command may end before it reaches this statement.
+        // Keep a copy: the command may end before it reaches this statement.
         let document = document.clone();
         if draft.snapshot.is_some() {
             draft.is_closed |= draft.pending.insert(&document).is_err();
@@ -291,7 +290,7 @@ impl WritePlanner {
         };
         let series = snapshot.catalog().time_series(&self.options.namespace);
         if let Some(series) = series {
-            // `pending` tells documents apart by `_id`, so the statement gets a command of its own.
+            // `pending` identifies documents by `_id`, so the statement gets a command of its own.
             if !draft.is_empty() {
                 return Ok(false);
             }
@@ -347,7 +346,7 @@ impl WritePlanner {
             self.finish(place, outcome);
             return Ok(true);
         }
-        // Whether it has to put a document in is known only when the command was applied.
+        // Whether the upsert must insert is known only after the command is applied.
         draft.is_closed |=
             self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
         let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES + found.id_bytes;
@@ -372,8 +371,8 @@ impl WritePlanner {
         Ok(true)
     }
 
-    /// Whether the snapshot tells what the statement will find behind those of the draft. If so,
-    /// notes what it changes.
+    /// Whether the search result still holds after the earlier statements of the draft. If so,
+    /// records the statement's changes.
     fn is_settled(
         &mut self,
         place: usize,
@@ -451,7 +450,7 @@ impl WritePlanner {
         }
     }
 
-    /// The command of the statements at these places.
+    /// Builds the command for the statements at these positions.
     pub(super) fn command(
         &self,
         places: &[usize],
@@ -504,8 +503,7 @@ pub(super) fn collect(
     Ok(found)
 }
 
-/// Notes what a statement does to the documents that were found for it, of which it most likely
-/// takes `taken`.
+/// Records a statement's changes to its candidates, of which it most likely changes `taken`.
 fn note_searched(change: &Change, draft: &mut Draft, found: &SearchResult, taken: Vec<Id>) {
     match change.written() {
         None => draft.pending.delete(taken),
@@ -517,7 +515,7 @@ fn note_searched(change: &Change, draft: &mut Draft, found: &SearchResult, taken
     }
 }
 
-/// Notes what a statement does to the documents whose `_id`s it names.
+/// Records a statement's changes to the documents whose `_id`s it lists.
 fn note_direct(
     change: &mut Change,
     draft: &mut Draft,

@@ -1,4 +1,4 @@
-//! Statements that touch many documents: command by command through one search.
+//! Splits a statement that affects many documents into several commands, fed by one search.
 
 use bson::{RawBson, RawDocument};
 use document::{DocumentError, Edition, ErrorKind, work};
@@ -10,27 +10,27 @@ use super::planner::{Environment, InFlight, WritePlanner};
 use super::statement::{Change, Work};
 use crate::{QueryError, Row, find};
 
-/// Documents one command of such a statement names.
+/// Maximum candidates per command.
 const CHUNK_CANDIDATES_MAX: usize = 1_000;
 /// Bytes of documents that one command may rewrite; one document may exceed it.
 pub(super) const REWRITTEN_BYTES_MAX: usize = 64 << 20;
 /// Bytes of the `_id`s that one statement names; one `_id` may exceed it.
 pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
-/// Bytes of documents that a command keeps for its evaluation. Reading larger ones again costs
-/// little beside changing them.
+/// Bytes of documents that a command keeps for its evaluation. Rereading larger ones costs little
+/// compared with changing them.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// The candidates of one command.
 #[derive(Default)]
 struct Chunk {
     ids: Vec<RawBson>,
-    /// The first of them, as the search has read them.
+    /// The documents of the leading `ids`, as the search read them.
     documents: Vec<Slice>,
 }
 
 impl WritePlanner {
-    /// The next documents of the first open statement. `None` when it is finished without a
-    /// command, or has to be searched for anew.
+    /// The next chunk of the first open statement. `None` if it finished without a command, or
+    /// needs a new search.
     pub(super) fn plan_chunk(
         &mut self,
         environment: &mut Environment<'_>,
@@ -145,8 +145,8 @@ impl WritePlanner {
             }),
             StatementResult::Updated { .. } => {
                 search.add(result);
-                // The documents to be changed went meanwhile: others may match, and only then is
-                // one put in.
+                // The candidates no longer match. Search again: the upsert may insert only if no
+                // other document matches.
                 if search.matched == 0 && self.is_upsert_of_many(self.first_open) {
                     self.search = None;
                 }

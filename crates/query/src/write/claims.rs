@@ -106,7 +106,7 @@ pub(super) struct PreviousSearch {
     position: JournalPosition,
     /// The first matches, in order.
     candidates: Vec<Id>,
-    /// There may have been more matches.
+    /// Whether there may have been more matches.
     is_cut: bool,
     /// Index entries and documents that the full search examined.
     examined: u64,

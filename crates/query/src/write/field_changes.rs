@@ -1,33 +1,34 @@
-//! Which fields an update writes, and with what, as far as it can be told without the document.
+//! Static analysis of an update: the fields that it writes, and their values where these do not
+//! depend on the document.
 
 use bson::raw::RawArray;
 use bson::{RawBson, RawBsonRef, RawDocument};
 
-/// What an update does to a document.
+/// The effect of an update on a document.
 #[derive(Debug)]
 pub(super) enum FieldChanges<'u> {
-    /// This takes its place, under the old `_id`.
+    /// A replacement, which keeps the old `_id`.
     Document(&'u RawDocument),
     /// Fields by their paths, with the value if it does not depend on the document.
     Fields(Vec<(&'u str, Option<RawBsonRef<'u>>)>),
-    /// Anything may be different.
+    /// Any field may change.
     Anything,
 }
 
-/// What stands at a path after an update.
+/// The value at a path after an update.
 pub(super) enum Value<'u> {
-    /// What stood there before.
+    /// The previous value.
     Unchanged,
-    /// What this document has there.
+    /// The value at that path in this replacement.
     In(&'u RawDocument),
-    /// This.
+    /// A constant.
     Is(RawBsonRef<'u>),
-    /// It depends on the document.
+    /// Unknown, because it depends on the document.
     Any,
 }
 
 impl<'u> FieldChanges<'u> {
-    /// What `update`, which was checked, writes.
+    /// Analyzes an update that has been validated.
     pub(super) fn by(update: &'u RawBson) -> Self {
         let fields = match update {
             RawBson::Document(update) => match first_name(update) {
@@ -40,7 +41,7 @@ impl<'u> FieldChanges<'u> {
         fields.map_or(FieldChanges::Anything, FieldChanges::Fields)
     }
 
-    /// What stands at `path` of a document afterwards.
+    /// The value at `path` after the update.
     pub(super) fn value_at(&self, path: &str) -> Value<'u> {
         let fields = match self {
             _ if top_level(path) == "_id" => return Value::Unchanged,
@@ -60,7 +61,7 @@ impl<'u> FieldChanges<'u> {
         }
     }
 
-    /// The top-level fields that may be different; `None` if that may be any.
+    /// The top-level fields that may change; `None` for all.
     pub(super) fn top_level_fields(&self) -> Option<impl Iterator<Item = &'u str>> {
         match self {
             FieldChanges::Fields(fields) => Some(fields.iter().map(|(path, _)| top_level(path))),
@@ -78,7 +79,7 @@ pub(super) fn top_level(path: &str) -> &str {
     path.split('.').next().unwrap_or(path)
 }
 
-/// Whether the path may lead to a member of an array by its place.
+/// Whether the path may contain an array index.
 fn has_position(path: &str) -> bool {
     let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
     path.split('.').any(is_number)
@@ -106,7 +107,7 @@ fn by_modifiers(update: &RawDocument) -> Option<Fields<'_>> {
     Some(fields)
 }
 
-/// Of pipelines only those that name the fields they write.
+/// `None` unless every stage names the fields that it writes.
 fn by_stages(stages: &RawArray) -> Option<Fields<'_>> {
     let mut fields = Vec::new();
     for stage in stages {

@@ -27,7 +27,7 @@ impl WritePlanner {
         }
     }
 
-    /// The id that the command of the statements at these places requires of its collection.
+    /// The collection id that the command for the statements at these positions requires.
     pub(super) fn expected_collection(&self, places: &[usize]) -> Option<u32> {
         if let Some(search) = &self.search {
             return search.collection_id;

@@ -1,5 +1,5 @@
-//! From a client's write to commands that name their documents, on the leader. `state_machine`
-//! evaluates those: on the leader or, below feature level 9, in apply.
+//! Turns a client's write into commands that identify their documents, on the leader.
+//! `state_machine` evaluates those: on the leader or, below feature level 9, in apply.
 //!
 //! A [`WritePlanner`] is a pure state machine the server drives:
 //!
@@ -19,42 +19,42 @@
 //!
 //! # Which statements share a command
 //!
-//! A command costs a round of the log, and a search a round of confirmations, so as many statements
-//! as possible are searched side by side on one snapshot and proposed together. They are still
-//! applied one after the other. What can go wrong is only that a statement would have found
-//! something else if it had been searched after the one before it was applied:
+//! A command costs a replication round and a search a ReadIndex round, so as many statements as
+//! possible are searched on one snapshot and proposed together. They are still applied
+//! sequentially. The only hazard is that a statement would have found other documents if it had
+//! been searched after its predecessors were applied:
 //!
 //! - An earlier statement makes *more* documents match: it inserts or upserts one (the same upsert
-//!   twice), or changes a field that the filter asks for. A statement without candidates would then
-//!   report no match, or insert a second document; one that changes all matches would miss some.
+//!   twice), or changes a field that the filter tests. A statement without candidates would then
+//!   report no match, or insert a second document; a multi-document statement would miss some.
 //! - An earlier statement changes the *order* of a sorted search, or of the index in which a
-//!   statement looks for its first match.
-//! - An earlier statement takes *all* candidates away. Evaluation notices that
+//!   statement finds its first match.
+//! - An earlier statement invalidates *all* candidates. Evaluation detects that
 //!   ([`StatementResult::Stale`]), and an ordered command ends there; in an unordered one the
-//!   statement would come after later ones.
+//!   statement would run after later ones.
 //!
-//! In each of these cases the statement waits for the next command and its newer snapshot.
-//! `pending` decides it: for the paths that the filters of the write fix to a value (`{k: 5}`, `{k:
-//! {$in: [5, 6]}}`) it keeps which values each document that was found, changed or put in may have
-//! there after the statements so far. A value that depends on the old document (`$inc`, pipelines)
-//! counts as any. If one of the fixed conditions of a filter holds for no such document besides its
-//! own candidates, then nothing more can match. A filter that fixes nothing may follow updates of
-//! other fields, and deletions. A statement that is the first of its command is never in doubt, so
-//! a write always gets on.
+//! In each of these cases the statement is deferred to the next command and its newer snapshot.
+//! `pending` detects them: for the paths that the write's filters fix to a value (`{k: 5}`,
+//! `{k: {$in: [5, 6]}}`), it tracks the values that each found, changed or inserted document may
+//! have after the statements so far. A value that depends on the old document (`$inc`, pipelines)
+//! counts as any. If one of a filter's fixed conditions holds for no such document other than its
+//! own candidates, nothing more can match. A filter that fixes nothing may follow updates of other
+//! fields, and deletions. The first statement of a command is never deferred, so a write always
+//! makes progress.
 //!
-//! What remains is what one search alone is open to as well. Other clients write between snapshot
-//! and application: candidates that no longer match are passed over, and if none is left the
-//! statement is searched for again; a new match may be missed, as if that client had come later. An
-//! upsert that finds its document put in by another meanwhile runs into the unique index and is
-//! searched for again. Duplicates, validators and errors of expressions are judged when the command
-//! runs, in the order of the statements.
+//! The remaining races also affect a single search. Other clients write between the snapshot and
+//! apply: candidates that no longer match are skipped, and if none is left the statement is
+//! searched again; a new match may be missed, as if that client had written later. An upsert whose
+//! document another client has inserted meanwhile fails on the unique index and is searched again.
+//! Duplicate keys, validators and expression errors are checked when the command runs, in statement
+//! order.
 //!
 //! A *claim*, which changes the first match in a sort order, misses nothing: its command carries the
 //! sort and the snapshot's position, and evaluation also ranks the documents written since.
 //!
-//! Retryable writes keep their statement ids whatever command they go in, and every statement is
-//! proposed, also one without a match: a retry has to reach the session's record. A command may
-//! answer fewer statements than it holds; the others are planned again.
+//! Retryable writes keep their statement ids across commands, and every statement is proposed, even
+//! one without a match, because a retry has to reach the session's record. A reply may have fewer
+//! results than its command has statements; the others are planned again.
 //!
 //! [`StatementResult::Stale`]: state_machine::StatementResult::Stale
 

@@ -1,12 +1,12 @@
-//! What became of a client's write, per statement, in the shape the reply needs.
+//! The per-statement outcome of a client's write, in the form that the reply needs.
 
 use bson::{Bson, RawDocumentBuf};
 use state_machine::CommandError;
 
-/// The end of one statement.
+/// The outcome of one statement.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StatementOutcome {
-    /// The document is in.
+    /// The document was inserted.
     Inserted,
     /// An update ran.
     Updated {
@@ -22,12 +22,12 @@ pub enum StatementOutcome {
         /// Documents removed.
         count: u64,
     },
-    /// Refused; nothing of it happened, except chunks of a multi-document statement that went
-    /// before.
+    /// The statement failed without effect, except for earlier chunks of a multi-document
+    /// statement.
     Failed(CommandError),
 }
 
-/// What became of a whole write command.
+/// The outcome of a whole write command.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WriteOutcome {
     /// In statement order. Shorter than the request when an ordered one stopped at a failure.

@@ -1,10 +1,9 @@
-//! What the statements of a command that is being put together will have changed by the time a
-//! later one of them runs: enough to tell whether that later one would still find what the snapshot
-//! shows.
+//! Tracks the changes of the statements already in a draft command, to decide whether a later
+//! statement's search result from the snapshot will still hold when it runs.
 //!
-//! Known is, for the paths that filters of this write fix to a value, which documents may have
-//! which value there. It is a superset: of several candidates all count as changed, and a value
-//! that follows from the old document counts as any.
+//! For each path that the write's filters fix to a value, it records which documents may have which
+//! value. This is an overapproximation: all candidates of a statement count as changed, and a value
+//! that depends on the old document counts as any.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,10 +19,10 @@ use state_machine::{IndexEntry, keyspace};
 
 use super::field_changes::{FieldChanges, Value, top_level};
 
-/// Paths to keep values of: a write has hardly ever filters on more.
+/// Maximum paths tracked; a write rarely filters on more.
 pub(super) const PATHS_MAX: usize = 8;
 
-/// An `_id`, as it is compared.
+/// The encoded form of an `_id`, for comparison.
 pub(super) type Id = Arc<[u8]>;
 
 /// The `_id` of a document.
@@ -44,16 +43,16 @@ pub(super) struct PendingChanges {
     paths: Vec<PathValues>,
     /// Documents that a statement is expected to delete.
     deleted: BTreeSet<Id>,
-    /// Documents that a statement is expected to change or put in, with their keys at each of the
-    /// paths by then.
+    /// Documents that a statement is expected to change or insert, with their resulting keys at
+    /// each path.
     changed: BTreeMap<Id, Vec<Keys>>,
-    /// Top-level fields that updates write; `None` if that may be any.
+    /// Top-level fields that updates write; `None` for all.
     fields: Option<BTreeSet<String>>,
     /// Documents that a statement may insert.
     inserted: BTreeSet<Id>,
 }
 
-/// The keys of a document at one path, as an index has them; `None` if they are not known.
+/// The index keys of a document at one path; `None` if they are unknown.
 type Keys = Option<Vec<Vec<u8>>>;
 
 /// Which changed documents may have which value at one path.
@@ -64,26 +63,27 @@ struct PathValues {
     unknown: BTreeSet<Id>,
 }
 
-/// What a statement asks for, and what the snapshot shows of it.
+/// A statement's filter and its matches in the snapshot.
 pub(super) struct Question<'q> {
     pub filter: &'q Filter,
-    /// As the client wrote it.
+    /// The filter as the client sent it.
     pub filter_document: &'q RawDocument,
     /// Documents that match in the snapshot, in the order in which they are taken.
     pub found: &'q [Id],
     /// The snapshot has more than one match, or may have.
     pub has_several: bool,
-    /// Their order was asked for, or is that of an index in which documents may have moved.
+    /// Whether their order comes from a sort, or from an index in which documents may have moved.
     pub is_sorted: bool,
-    /// All are taken, not the first that still matches.
+    /// Whether all matches are written, not just the first that still matches.
     pub takes_all: bool,
 }
 
-/// A condition that fixes one path: its place among the paths, and the keys that satisfy it.
+/// A point condition: the position of its path, and the keys that satisfy it.
 type Point = (usize, Vec<Vec<u8>>);
 
 impl PendingChanges {
-    /// None yet. `paths` are those that filters fix; strings are compared by `collation`.
+    /// Starts with no changes. `paths` are those that filters fix; strings are compared by
+    /// `collation`.
     pub(super) fn new(
         paths: &[String],
         collation: Option<Collation>,
@@ -107,14 +107,13 @@ impl PendingChanges {
         }
     }
 
-    /// By which strings are compared.
     pub(super) fn collation(&self) -> Option<&Collation> {
         self.collation.as_ref()
     }
 
-    /// The documents that the statement will take if nobody else writes: `None` if the snapshot
-    /// does not tell, as an earlier statement may have made more of them match, put them in another
-    /// order, or left none that matches.
+    /// The documents that the statement will write in the absence of concurrent writes. `None` if
+    /// the snapshot is inconclusive, because an earlier statement may have added matches, reordered
+    /// them or removed them all.
     pub(super) fn foresee(&self, question: &Question<'_>) -> Option<Vec<Id>> {
         let (points, are_all) = self.points(question.filter);
         let is_apart = self.is_apart(question);
@@ -164,7 +163,7 @@ impl PendingChanges {
             && (is_hinted || looks_at(filter, &leading.collect()))
     }
 
-    /// A document is inserted.
+    /// Records an insert.
     pub(super) fn insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
         if let Some(id) = id_of(document)? {
             let keys = self.hold_inserted(&id, document);
@@ -205,7 +204,7 @@ impl PendingChanges {
         self.paths.iter_mut().map(hold).collect()
     }
 
-    /// One of `documents` is changed, or all are; most likely `taken`.
+    /// Records an update of one or all of `documents`, most likely of `taken`.
     pub(super) fn update<'d>(
         &mut self,
         documents: impl Iterator<Item = (&'d Id, &'d RawDocument)>,
@@ -241,14 +240,14 @@ impl PendingChanges {
         }
     }
 
-    /// A document that the snapshot does not show may be changed or put in.
+    /// Records a possible update or insert of a document that is not in the snapshot.
     pub(super) fn update_unseen(&mut self, id: Id, written: &FieldChanges<'_>) {
         self.note_fields(written);
         self.hold_unknown(&id);
         self.changed.insert(id, vec![None; self.paths.len()]);
     }
 
-    /// These go.
+    /// Records deletions.
     pub(super) fn delete(&mut self, taken: Vec<Id>) {
         self.deleted.extend(taken);
     }
@@ -263,7 +262,8 @@ impl PendingChanges {
         }
     }
 
-    /// Whether no earlier statement can have changed what the filter looks at, nor put anything in.
+    /// Whether no earlier statement can have inserted a document or changed a field that the filter
+    /// reads.
     fn is_apart(&self, question: &Question<'_>) -> bool {
         let Some(fields) = &self.fields else {
             return false;
@@ -283,8 +283,8 @@ impl PendingChanges {
             let Some(place) = self.paths.iter().position(at) else {
                 continue;
             };
-            // A condition that does not heed the collation compares strings by their bytes, and
-            // keys here hold others.
+            // A condition that ignores the collation compares strings bytewise, but these keys are
+            // collated.
             let needs_bytes = self.collation.is_some() && !conjunct.collated;
             let keys = conjunct.intervals.iter().map(|interval| {
                 let value = interval.as_point()?;
@@ -352,7 +352,7 @@ fn alone_path() -> [(Path, Direction); 1] {
     [(Path::parse("v"), Direction::Ascending)]
 }
 
-/// Whether a filter may look at one of these top-level fields.
+/// Whether a filter may read one of these top-level fields.
 fn looks_at(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
     filter.iter().any(|condition| {
         let Ok((name, value)) = condition else {

@@ -1,4 +1,4 @@
-//! The planning state machine of one write command. See the module's head for how it is driven.
+//! The planning state machine of one write command. The parent module shows how to drive it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,35 +21,35 @@ use super::statement::{Change, Work, checking};
 use crate::find::parse_find;
 use crate::{FindCursor, QueryError};
 
-/// Statements in one command.
+/// Maximum statements per command.
 pub(super) const COMMAND_STATEMENTS_MAX: usize = 10_000;
-/// How often an upsert that lost a race on a unique index is tried again.
+/// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
-/// So many statements in a row that need no search go out without waiting for a snapshot.
+/// This many consecutive statements without a search are proposed without waiting for a snapshot.
 const DIRECT_STATEMENTS_MIN: usize = 100;
 
-/// What planning may know besides data: all of it ends up in the replicated command.
+/// The nondeterministic inputs of planning. All of them are recorded in the replicated command.
 pub struct Environment<'a> {
     /// The leader's wall clock, milliseconds since the epoch.
     pub now_ms: i64,
-    /// Draws a new ObjectId.
+    /// Generates an ObjectId.
     pub generate_id: &'a mut dyn FnMut() -> ObjectId,
-    /// Gives the current time as a timestamp that it has not given before.
+    /// Returns the current time as a unique timestamp.
     pub next_timestamp: &'a mut dyn FnMut() -> Timestamp,
 }
 
-/// What the driver of a planner has to do next.
+/// The next action for the caller of a planner.
 #[derive(Debug)]
 #[expect(
     clippy::large_enum_variant,
     reason = "returned once per command and never stored"
 )]
 pub enum Step {
-    /// Hand in a linearizable snapshot taken after this was asked, then ask again.
+    /// Supply a linearizable snapshot taken after this step, then call `next` again.
     NeedSnapshot,
-    /// Propose this, hand in the reply, then ask again.
+    /// Propose this command, supply the reply, then call `next` again.
     Propose(WriteCommand),
-    /// Nothing is left: take the outcome.
+    /// The write is complete; take the outcome.
     Finished,
 }
 
@@ -66,17 +66,17 @@ pub struct WritePlanner {
     pub(super) outcomes: Vec<Option<StatementOutcome>>,
     /// All statements before this one have an outcome.
     pub(super) first_open: usize,
-    /// Shows every command so far; serves until the next one.
+    /// Reflects every command so far; valid until the next one.
     pub(super) snapshot: Option<Arc<dyn ReadableState>>,
     pub(super) in_flight: InFlight,
     pub(super) search: Option<Search>,
     /// Statements that apply suspended, by position. Each continues as `search` once it is the first
     /// open one.
     pub(super) suspended: BTreeMap<usize, Search>,
-    /// Index entries and documents that searches have looked at.
+    /// Index entries and documents that searches have examined.
     pub(super) examined: Arc<AtomicU64>,
-    /// Fewer than [`COMMAND_STATEMENTS_MAX`] after a command whose statements found others' work in
-    /// their way.
+    /// Drops below [`COMMAND_STATEMENTS_MAX`] after a command that left statements unfinished, as
+    /// conflicting writes cause.
     pub(super) statements_max: usize,
     pub(super) stopped: bool,
     /// Inserted documents get neither an `_id` nor timestamps.
@@ -96,22 +96,22 @@ pub struct WritePlanner {
     projection: Option<Projection>,
     /// Its specification, if the projection depends on the time, the collation or the filter.
     unbound_projection: Option<RawDocumentBuf>,
-    /// What the document given back matched, where its projection asks for that.
+    /// The filter that the returned document matched, if its projection needs it.
     matched_by: Option<Filter>,
     value: Option<RawDocumentBuf>,
 }
 
-/// What the command that is being replicated holds.
+/// The contents of the command being replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum InFlight {
     Nothing,
-    /// These statements, whole.
+    /// The complete statements at these positions.
     Statements(Vec<usize>),
     /// A part of the first open statement, which touches many documents.
     Chunk,
 }
 
-/// The first open statement, which touches many documents, part of the way through them.
+/// The progress of the first open statement, if it affects many documents.
 #[derive(Debug, Default)]
 pub(super) struct Search {
     pub rows: Option<FindCursor>,
@@ -265,7 +265,7 @@ impl WritePlanner {
         planner
     }
 
-    /// What to do next. An error ends the whole command: what was proposed before it stays done.
+    /// Returns the next step. An error ends the whole write; earlier commands are not rolled back.
     pub fn next(&mut self, environment: &mut Environment<'_>) -> Result<Step, QueryError> {
         assert!(
             self.in_flight == InFlight::Nothing,
@@ -291,7 +291,7 @@ impl WritePlanner {
                 None => self.plan_command(environment)?,
             };
             if let Some(command) = command {
-                // Whoever evaluates it need not keep what it is planned on.
+                // Evaluation does not need the snapshot, so release it.
                 self.snapshot = None;
                 return Ok(Step::Propose(command));
             }
@@ -313,8 +313,8 @@ impl WritePlanner {
         &self.options.namespace
     }
 
-    /// If the next statement is a claim, how often it has been proposed in vain. It succeeds for
-    /// certain only if the collection is not written between its snapshot and its log entry.
+    /// If the next statement is a claim, the number of its stale attempts. It is guaranteed to
+    /// succeed only if the collection is not written between its snapshot and its log entry.
     pub fn stale_claim_attempts(&self) -> Option<u32> {
         let next = self.work.get(self.first_open).filter(|_| !self.stopped);
         matches!(next, Some(Work::Change(change)) if change.is_claim())
@@ -349,8 +349,8 @@ impl WritePlanner {
         self.options.edition = edition.max(Edition::Second);
     }
 
-    /// Tells that the collection is a time series, where `_id` is an ordinary field. Apply rejects
-    /// or returns the statements of a planner that was told wrongly.
+    /// Declares that the collection is a time series, where `_id` is an ordinary field. If that is
+    /// wrong, apply rejects or returns the statements.
     pub fn expect_time_series(&mut self) {
         self.inserts_measurements = true;
         for work in &mut self.work {
@@ -373,15 +373,15 @@ impl WritePlanner {
         }
     }
 
-    /// Hands in the snapshot that was asked for.
+    /// Supplies the requested snapshot.
     pub fn snapshot(&mut self, snapshot: &dyn ReadableState) {
         self.snapshot = Some(snapshot.pin());
         self.note_collection(snapshot.catalog());
     }
 
-    /// Hands in the reply to the command that was asked to be proposed. One without results means
-    /// that nothing was done, and the command is planned again. An error means that the command as a
-    /// whole was refused, and ends the write.
+    /// Supplies the reply to the proposed command. A reply without results means that nothing was
+    /// done, and the command is planned again. An error means that the whole command was rejected,
+    /// and ends the write.
     pub fn applied(&mut self, reply: Reply) -> Result<(), CommandError> {
         let in_flight = std::mem::replace(&mut self.in_flight, InFlight::Nothing);
         self.snapshot = None;
@@ -419,7 +419,7 @@ impl WritePlanner {
             InFlight::Chunk => {
                 match reply.results.into_iter().next() {
                     Some((_, result)) => self.absorb_chunk(result),
-                    // Nothing was done: all is searched for again, on a newer snapshot.
+                    // Nothing was done, so search again on a newer snapshot.
                     None => self.search = None,
                 }
             }
@@ -432,8 +432,8 @@ impl WritePlanner {
         self.work.iter().all(Work::is_plain_delete)
     }
 
-    /// Ends the write early: open statements fail with `error`, of an ordered write only the first.
-    /// For a write of which a part is done, so that the outcome tells which.
+    /// Ends the write early: open statements fail with `error`, in an ordered write only the first.
+    /// The outcome of a partially applied write then shows which statements completed.
     pub fn give_up(&mut self, error: &CommandError) {
         self.in_flight = InFlight::Nothing;
         while !self.stopped && self.first_open < self.work.len() {
@@ -441,7 +441,7 @@ impl WritePlanner {
         }
     }
 
-    /// What became of the write so far; complete once [`Step::Finished`] was given.
+    /// The outcome so far; complete once [`Step::Finished`] has been returned.
     pub fn outcome(self) -> WriteOutcome {
         WriteOutcome {
             statements: self.outcomes.into_iter().map_while(|one| one).collect(),
@@ -480,12 +480,12 @@ impl WritePlanner {
         }
     }
 
-    /// Takes the result of a statement; false when it has to be planned again.
+    /// Records the result of a statement; false if it has to be planned again.
     fn absorb(&mut self, index: usize, result: StatementResult) -> bool {
         let outcome = match result {
             StatementResult::Inserted => StatementOutcome::Inserted,
-            // Its documents went between planning and now: others may match, and only then is
-            // nothing there.
+            // The candidates no longer match. Search again before inserting, since other documents
+            // may match.
             StatementResult::Updated {
                 matched: 0,
                 upserted: None,
@@ -551,7 +551,7 @@ impl WritePlanner {
         matches!(&self.work[index], Work::Change(change) if change.multi && change.upsert && !change.is_direct())
     }
 
-    /// Whether an upsert failed only because somebody else was faster, which is counted.
+    /// Whether an upsert failed only because a concurrent one inserted first. Counts the race.
     pub(super) fn is_lost_race(&mut self, index: usize, error: &CommandError) -> bool {
         let CommandError::DuplicateKey { key_value, .. } = error else {
             return false;
@@ -581,7 +581,8 @@ impl WritePlanner {
         }
     }
 
-    /// Keeps the document of a `findAndModify`; the error of a projection that fails over it.
+    /// Projects and stores the document of a `findAndModify`. Returns the error if the projection
+    /// fails.
     fn keep_image(&mut self, image: Option<RawDocumentBuf>) -> Option<CommandError> {
         let (Some(image), Some(projection)) = (&image, &self.projection) else {
             self.value = image;

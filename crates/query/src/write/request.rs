@@ -1,11 +1,11 @@
-//! Writes as clients ask for them.
+//! The write requests of clients.
 
 use bson::{RawBson, RawDocumentBuf};
 use state_machine::{Edition, Namespace, SessionStamp, WriteTerms};
 
 use crate::{Hint, Interrupt};
 
-/// What holds for every statement of one write command.
+/// The options that apply to every statement of one write command.
 #[derive(Debug, Clone)]
 pub struct WriteOptions {
     /// The collection.
@@ -16,12 +16,11 @@ pub struct WriteOptions {
     pub statement_ids: Vec<i32>,
     /// Stop at the first statement that fails.
     pub ordered: bool,
-    /// Empty timestamps at the top of documents stay as they are, instead of becoming the current
-    /// time.
+    /// Keeps empty top-level timestamps instead of replacing them with the current time.
     pub keeps_empty_timestamps: bool,
-    /// What else holds for all statements.
+    /// Further settings for all statements.
     pub terms: WriteTerms,
-    /// Asked while candidates are searched.
+    /// Polled during the search for candidates.
     pub interrupt: Interrupt,
     /// The rules by which candidates are searched.
     pub edition: Edition,
@@ -46,7 +45,7 @@ impl WriteOptions {
 /// `insert`.
 #[derive(Debug, Clone)]
 pub struct InsertRequest {
-    /// The documents as they came; those without `_id` get one.
+    /// The documents as received; those without `_id` get one.
     pub documents: Vec<RawDocumentBuf>,
 }
 
@@ -87,7 +86,7 @@ pub struct DeleteStatement {
 /// One of several statements of any kind on one collection.
 #[derive(Debug, Clone)]
 pub enum BulkStatement {
-    /// Puts a document in.
+    /// Inserts a document.
     Insert(RawDocumentBuf),
     /// Changes documents; with values for its pipeline, empty for none.
     Update(UpdateStatement, RawDocumentBuf),
@@ -95,12 +94,12 @@ pub enum BulkStatement {
     Delete(DeleteStatement),
 }
 
-/// What `findAndModify` does with the document it finds.
+/// The operation that `findAndModify` applies to its match.
 #[derive(Debug, Clone)]
 pub enum FindAndModifyOperation {
     /// `remove: true`.
     Remove,
-    /// `update`, with its companions.
+    /// `update` and its options.
     Update {
         /// Update operators, a replacement, or a pipeline.
         update: RawBson,
@@ -108,7 +107,7 @@ pub enum FindAndModifyOperation {
         array_filters: Vec<RawDocumentBuf>,
         /// `upsert`.
         upsert: bool,
-        /// `new`: give back the document after the change instead of before.
+        /// `new`: return the document after the change instead of before.
         return_new: bool,
     },
 }
@@ -120,9 +119,9 @@ pub struct FindAndModifyRequest {
     pub filter: RawDocumentBuf,
     /// `sort`: which of several matches is taken.
     pub sort: Option<RawDocumentBuf>,
-    /// `fields`: a projection of the document given back.
+    /// `fields`: a projection of the returned document.
     pub projection: Option<RawDocumentBuf>,
-    /// What to do.
+    /// The update or removal.
     pub operation: FindAndModifyOperation,
     /// `hint`.
     pub hint: Option<Hint>,

@@ -1,7 +1,6 @@
 //! One statement of a write, checked and ready to be planned.
 //!
-//! Everything that can be refused without looking at data is refused here, so that a malformed
-//! update never reaches the log.
+//! All checks that need no data happen here, so that a malformed update never reaches the log.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf, Timestamp, oid::ObjectId};
 use document::{Collation, DocumentError, Edition, order, validate, work};
@@ -19,13 +18,13 @@ use super::request::{
 };
 use crate::{FindRequest, Hint};
 
-/// `_id`s a filter may name for its statement to go without a search.
+/// Maximum `_id`s that a filter may list for its statement to skip the search.
 const DIRECT_IDS_MAX: usize = 1_000;
 
-/// A statement, as far as it can be understood without data.
+/// A statement after the checks that need no data.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// Cannot be run.
+    /// Rejected with this error.
     Refused(CommandError),
     /// Inserts this document.
     Insert(RawDocumentBuf),
@@ -67,7 +66,6 @@ impl Work {
 /// An update or a delete.
 #[derive(Debug)]
 pub(super) struct Change {
-    /// Which documents.
     pub filter: RawDocumentBuf,
     /// The filter names its `_id`s: the command needs no candidates, and nothing has to be
     /// searched.
@@ -79,13 +77,13 @@ pub(super) struct Change {
     pub fixed_paths: Vec<String>,
     /// Seeds `$rand` in the filter.
     pub random_seed: u64,
-    /// Upserts that found the same document put in by somebody else.
+    /// How often this upsert has lost a race to insert its document.
     pub races: u32,
     /// All matching documents instead of one.
     pub multi: bool,
     /// Insert when nothing matches.
     pub upsert: bool,
-    /// Which match comes first.
+    /// The order that decides which match is first.
     pub sort: Option<RawDocumentBuf>,
     /// The index to search with.
     pub hint: Option<Hint>,
@@ -96,7 +94,7 @@ pub(super) struct Change {
     /// Which document the reply carries.
     image: Image,
     action: Action,
-    /// The `_id` an upsert gives its document; drawn once, so that planning again repeats it.
+    /// The `_id` for an upserted document; generated once, so that replanning reuses it.
     generated_id: Option<ObjectId>,
     /// Whether its latest operation was allowed to insert.
     is_armed: bool,
@@ -334,7 +332,7 @@ impl Change {
         self.sort.is_some() && !self.direct
     }
 
-    /// Roughly what this statement adds to a command.
+    /// The approximate size of this statement in a command.
     pub(super) fn bytes(&self) -> usize {
         let action = match &self.action {
             Action::Update { update, .. } => match update {
@@ -410,8 +408,7 @@ impl Change {
         }
     }
 
-    /// Puts the current time where a replacement has an empty timestamp. Repeating it changes
-    /// nothing.
+    /// Replaces empty timestamps in a replacement document with the current time. Idempotent.
     pub(super) fn stamp(
         &mut self,
         keeps_empty_timestamps: bool,
@@ -427,13 +424,13 @@ impl Change {
         Ok(())
     }
 
-    /// The `_id` of the document that an upsert puts in, unless filter or update give one.
+    /// The `_id` of an upserted document, unless the filter or the update specifies one.
     fn id_to_insert(&mut self, environment: &mut Environment<'_>) -> Bson {
         let generate = || (environment.generate_id)();
         Bson::ObjectId(*self.generated_id.get_or_insert_with(generate))
     }
 
-    /// What an update does to documents; `None` for a delete.
+    /// The field changes of an update; `None` for a delete.
     pub(super) fn written(&self) -> Option<FieldChanges<'_>> {
         match &self.action {
             Action::Update { update, .. } => Some(FieldChanges::by(update)),
@@ -441,7 +438,7 @@ impl Change {
         }
     }
 
-    /// The document that an upsert puts in.
+    /// The document that an upsert inserts.
     pub(super) fn upserted(
         &mut self,
         filter: &Filter,
@@ -467,7 +464,7 @@ impl Change {
         update.upsert(filter, Some(id), &UpdateContext::default())
     }
 
-    /// What the expressions of its filter may know. `own` is the collection's collation.
+    /// The evaluation context for its filter. `own` is the collection's collation.
     pub(super) fn context(
         &self,
         options: &WriteOptions,
@@ -475,7 +472,7 @@ impl Change {
         own: Option<&Collation>,
     ) -> Context {
         let context = self.uncollated_context(options, now_ms);
-        // It was parsed when the statement came.
+        // The collation was validated when the statement was created.
         match Collation::parse(&self.collation) {
             Ok(given) if !self.collation.is_empty() => context.with_collation(given),
             _ => context.with_collation(own.cloned()),
@@ -501,7 +498,7 @@ impl Change {
         now_ms: i64,
     ) -> FindRequest {
         let mut context = self.uncollated_context(options, now_ms);
-        // It was parsed when the statement came.
+        // The collation was validated when the statement was created.
         if let (false, Ok(collation)) =
             (self.collation.is_empty(), Collation::parse(&self.collation))
         {
@@ -524,8 +521,8 @@ pub(super) fn checking(terms: &WriteTerms) -> Context {
     Context::checking().with_constants(&terms.variables)
 }
 
-/// Makes the document what is stored: `_id` first, generated when missing, and valid. Repeating it
-/// changes nothing.
+/// Validates a document for storage and puts `_id` first, generating it if it is missing.
+/// Idempotent.
 pub(super) fn prepare_insert(
     document: &mut RawDocumentBuf,
     keeps_empty_timestamps: bool,
@@ -546,8 +543,7 @@ pub(super) fn prepare_insert(
     Ok(())
 }
 
-/// The document with the current time in the place of every empty timestamp at its top, save in
-/// `_id`.
+/// Replaces every empty top-level timestamp, except in `_id`, with the current time.
 fn stamped(
     document: RawDocumentBuf,
     environment: &mut Environment<'_>,

@@ -23,7 +23,7 @@ const MANIFEST_BYTES_MAX: usize = 1 << 30;
 /// Keeps a progress report within a small frame. Further files are sent again.
 const REPORTED_FILES_MAX: usize = 30_000;
 
-/// Why a checkpoint was not received. The tables that were complete before remain valid.
+/// A failure to receive a checkpoint. The tables that were already complete remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     /// The chunks are not those of a checkpoint.

@@ -135,7 +135,7 @@ impl Scan {
         }));
     }
 
-    /// Whether [`Scan::next_of_ranges`] has to be asked before the next serial step.
+    /// Whether [`Scan::next_of_ranges`] must be called before the next serial step.
     #[inline]
     pub(super) fn is_parallel_due(&self) -> bool {
         let parallel = self.parallel.as_ref();
@@ -303,7 +303,7 @@ impl Parallel {
         Ok(None)
     }
 
-    /// Ends the split, if there is one. The next sample begins after so many ranges.
+    /// Ends the split, if there is one. The next sample begins after `ranges` ranges.
     fn pause(&mut self, scan: &Scan, ranges: u64) {
         self.split = None;
         self.sample = None;

@@ -23,9 +23,9 @@ use crate::row::Row;
 /// Bytes of serially scanned documents that go through the stages together.
 const GROUP_BYTES: usize = 32 << 10;
 
-/// Lets workers prepare `rows` for a pipeline that looks at the fields `needed`. Returns the parts
-/// of the pipeline if workers can run its first stages, which [`run`] then has them do.
-/// `per_document` is [`query_language::aggregation::per_document_stages`].
+/// Lets workers prepare `rows` for a pipeline that reads the fields `needed`. If workers can run
+/// its first stages, returns the split pipeline to pass to [`run`]. `per_document` is
+/// [`query_language::aggregation::per_document_stages`].
 pub(crate) fn prepare(
     rows: &mut FindRows,
     pipeline: &Pipeline,
@@ -84,7 +84,7 @@ struct StageOutput {
     stages: Arc<Stages>,
     /// The output for some serially scanned documents.
     group: Option<DocumentStream>,
-    /// What the scan returned after them.
+    /// The scan's next result after that group.
     after_group: Option<Result<Option<Row>, QueryError>>,
     lent: Option<Row>,
     interrupt: Interrupt,

@@ -19,7 +19,7 @@ use crate::scan::fetch::Fetcher;
 use crate::scan::range::RangeScan;
 use crate::scan::step::ScanCounts;
 
-/// The most that the output of a range may take, and the documents that are held for it.
+/// Maximum size of a range's output, and of the documents held for it.
 pub(super) const BATCH_BYTES_MAX: usize = 2 << 20;
 /// How many times denser than expected a range may be.
 const DENSITY_MAX: u64 = 4;
@@ -28,7 +28,7 @@ const DOCUMENTS_PER_CHECK: u64 = 16;
 /// A sort that keeps more rows discards too few of a range.
 const TOP_ROWS_MAX: usize = 512;
 
-/// What workers make of matching documents. Their rows are [`Row::is_prepared`].
+/// How workers transform matching documents. Their rows are [`Row::is_prepared`].
 pub(crate) enum Preparation {
     /// A copy of each.
     Whole,
@@ -51,7 +51,7 @@ impl Preparation {
         }
     }
 
-    /// For a reader that looks at these top-level fields only.
+    /// For a consumer that reads only these top-level fields.
     pub fn for_fields<'n>(names: impl IntoIterator<Item = &'n str>) -> Preparation {
         let names = names.into_iter().map(str::to_owned).collect();
         TopLevelFields::new(&names).map_or(Preparation::Whole, Preparation::Fields)
@@ -79,7 +79,7 @@ impl From<QueryError> for Refusal {
     }
 }
 
-/// What all ranges of a scan have in common.
+/// The parameters shared by all ranges of a scan.
 pub(super) struct Job {
     pub state: Arc<dyn ReadableState>,
     pub collection_id: u32,
@@ -143,7 +143,7 @@ impl Job {
             Preparation::Stages(stages) => output.add_all(stages.run(held), stages.kept())?,
             Preparation::Whole | Preparation::Fields(_) | Preparation::Projected(..) => {}
         }
-        // An evaluation that was interrupted may have given any answer.
+        // An interrupted evaluation may have produced a wrong result.
         if should_stop() {
             return Err(Refusal::Other);
         }

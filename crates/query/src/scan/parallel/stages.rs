@@ -25,7 +25,7 @@ impl Stages {
             .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
     }
 
-    /// The fields of the output that the next stage looks at; `None` for all.
+    /// The output fields that the next stage reads; `None` for all.
     pub(super) fn kept(&self) -> Option<&TopLevelFields> {
         self.kept.as_ref()
     }

@@ -117,6 +117,11 @@ impl<B: AsRef<[u8]>> Block<B> {
         self.newest_version
     }
 
+    /// The number of rows.
+    pub fn rows(&self) -> usize {
+        self.rows
+    }
+
     /// The time of each row.
     pub fn times(&self) -> Option<Vec<i64>> {
         self.list(&self.times)
@@ -180,9 +185,36 @@ impl<B: AsRef<[u8]>> Block<B> {
         Some(numbers)
     }
 
+    /// The value of a field in each row, if all are 32-bit integers.
+    pub fn integers(&self, name: &str) -> Option<Vec<i32>> {
+        self.uniform(name, ElementType::Int32, |word| word as i32)
+    }
+
+    /// The value of a field in each row, if all are doubles.
+    pub fn doubles(&self, name: &str) -> Option<Vec<f64>> {
+        self.uniform(name, ElementType::Double, |word| {
+            f64::from_bits(word.cast_unsigned())
+        })
+    }
+
+    fn uniform<T: Clone>(
+        &self,
+        name: &str,
+        kind: ElementType,
+        convert: impl Fn(i64) -> T,
+    ) -> Option<Vec<T>> {
+        let (at, _) = self
+            .named(name)
+            .find(|(_, it)| it.kind == kind && it.count == self.rows)?;
+        Some(match self.cells(at)? {
+            Cells::Words(words, _) => words.map(convert).collect(),
+            mut constant => vec![convert(constant.next_word()?); self.rows],
+        })
+    }
+
     /// Visits the key, version and value of each row, as they were given to the builder.
     pub fn for_each_entry(&self, visit: impl FnMut(&[u8], u64, &[u8])) -> Option<()> {
-        self.visit_rows(0..self.rows, visit)
+        self.visit_rows(0..self.rows, |_| true, visit)
     }
 
     /// Visits the version and value of the row with this key, if there is one.
@@ -191,16 +223,23 @@ impl<B: AsRef<[u8]>> Block<B> {
             return Some(());
         }
         let row = self.rows_before(key)?;
-        self.visit_rows(row..self.rows.min(row + 1), |own, version, value| {
-            if own == key {
-                visit(version, value);
-            }
-        })
+        self.visit_rows(
+            row..self.rows.min(row + 1),
+            |_| true,
+            |own, version, value| {
+                if own == key {
+                    visit(version, value);
+                }
+            },
+        )
     }
 
-    fn visit_rows(
+    /// Like [`Block::for_each_entry`] for the ascending `rows`. A value has only the fields whose name
+    /// `is_wanted`; the other columns are not decoded.
+    pub fn visit_rows(
         &self,
-        rows: Range<usize>,
+        rows: impl IntoIterator<Item = usize>,
+        is_wanted: impl Fn(&[u8]) -> bool,
         mut visit: impl FnMut(&[u8], u64, &[u8]),
     ) -> Option<()> {
         let (times, record_ids) = (self.times()?, self.list(&self.record_ids)?);
@@ -208,27 +247,37 @@ impl<B: AsRef<[u8]>> Block<B> {
             (self.list(&self.versions)?, self.list(&self.shape_numbers)?);
         let shapes = self.shapes()?;
         let columns = self.columns.iter().enumerate();
-        let columns = columns.map(|(at, it)| Some((self.part(&it.head), self.cells(at)?)));
+        let columns = columns.map(|(at, it)| match is_wanted(self.name(it)) {
+            true => Some(Some((self.part(&it.head), self.cells(at)?))),
+            false => Some(None),
+        });
         let mut columns: Vec<_> = columns.collect::<Option<_>>()?;
         let (mut key, mut value) = (self.series().to_vec(), Vec::new());
         let mut bytes_left = PLAIN_BYTES_MAX;
         let shape_of = |row: usize| {
             shapes
-                .get(usize::try_from(shape_numbers[row]).ok()?)
+                .get(usize::try_from(*shape_numbers.get(row)?).ok()?)
                 .copied()
         };
-        for row in 0..rows.start {
-            for column in shape_of(row)? {
-                columns.get_mut(usize::from(*column))?.1.skip()?;
-            }
-        }
+        let mut next_row = 0;
         for row in rows {
+            for skipped in next_row..row {
+                for column in shape_of(skipped)? {
+                    if let Some((_, cells)) = columns.get_mut(usize::from(*column))? {
+                        cells.skip()?;
+                    }
+                }
+            }
+            next_row = row + 1;
+            let shape = shape_of(row)?;
             key.truncate(self.series.len());
             key.extend(position(times[row], record_ids[row]));
             value.clear();
             value.extend([0; 4]);
-            for column in shape_of(row)? {
-                let (head, cells) = columns.get_mut(usize::from(*column))?;
+            for column in shape {
+                let Some((head, cells)) = columns.get_mut(usize::from(*column))? else {
+                    continue;
+                };
                 value.extend_from_slice(head);
                 cells.append_next(&mut value)?;
                 bytes_left.checked_sub(value.len())?;
@@ -264,9 +313,11 @@ impl<B: AsRef<[u8]>> Block<B> {
 
     fn named(&self, name: &str) -> impl Iterator<Item = (usize, &Column)> {
         let columns = self.columns.iter().enumerate();
-        columns.filter(move |(_, it)| {
-            self.part(&(it.head.start + 1..it.head.end - 1)) == name.as_bytes()
-        })
+        columns.filter(move |(_, it)| self.name(it) == name.as_bytes())
+    }
+
+    fn name(&self, column: &Column) -> &[u8] {
+        self.part(&(column.head.start + 1..column.head.end - 1))
     }
 
     fn cells(&self, at: usize) -> Option<Cells<'_>> {

@@ -42,6 +42,13 @@ const PARSED_BYTES_PER_BYTE: usize = 4;
 /// Smaller rows are not worth spooling to a file.
 const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
 
+/// Each growth of a batch's buffer copies it. Pages that are never written take no memory, so a large
+/// buffer grows by more than a vector would.
+const FAST_GROWTH_BYTES_MIN: usize = 64 << 10;
+const GROWTH_FACTOR: usize = 16;
+/// Room for the fields of a reply around a full batch.
+const BATCH_OVERHEAD_BYTES: usize = 32 << 10;
+
 /// The rows of a finite query.
 pub type Rows = Box<dyn Iterator<Item = Result<Row, QueryError>> + Send>;
 
@@ -279,6 +286,11 @@ impl OpenCursor {
             };
             if !is_gated {
                 large_rows::admit(bytes.saturating_sub(capacity.reserved_bytes()))?;
+            }
+            if bytes > FAST_GROWTH_BYTES_MIN {
+                let capacity =
+                    (GROWTH_FACTOR * bytes).min(DOCUMENT_BYTES_MAX + BATCH_OVERHEAD_BYTES);
+                writer.make_room(row.as_bytes().len() + BATCH_OVERHEAD_BYTES / 8, capacity);
             }
             writer.push_document(&row);
             if let Source::Tail(tail) = &mut self.source {

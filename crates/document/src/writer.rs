@@ -60,6 +60,15 @@ impl DocumentWriter {
         self.bytes.len() == 4
     }
 
+    /// Makes room for `bytes` more, by growing at once to `capacity` if there is none.
+    #[inline]
+    pub fn make_room(&mut self, bytes: usize, capacity: usize) {
+        if self.bytes.capacity() - self.bytes.len() < bytes {
+            self.bytes
+                .reserve_exact(capacity.saturating_sub(self.bytes.len()).max(bytes));
+        }
+    }
+
     /// Forgets all from `len` on.
     pub fn truncate(&mut self, len: usize) {
         self.bytes.truncate(len);

@@ -38,9 +38,10 @@ pub fn aggregate(
     let ParsedPipeline {
         mut find,
         count,
-        demand,
+        mut demand,
         rest,
     } = ParsedPipeline::parse(request)?;
+    find.stored_fields = demand.stored_fields.take();
     let interrupt = find.interrupt.clone();
     if rest.makes_documents() {
         let stream = rest.run(Box::new(std::iter::empty()));
@@ -144,6 +145,7 @@ impl ParsedPipeline {
             limit,
             count,
             needed,
+            stored_fields,
             group_ends,
             column_demand,
             sample,
@@ -167,11 +169,13 @@ impl ParsedPipeline {
             is_of_write: false,
             collation,
             needed,
+            stored_fields: None,
             group_ends,
             resources: request.context.resources().clone(),
             interrupt: request.interrupt,
         };
         let demand = Demand {
+            stored_fields,
             column_demand,
             sample,
         };

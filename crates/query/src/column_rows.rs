@@ -5,11 +5,11 @@
 //! Accumulators receive the same values in the same order as from a scan, which reads all that is not
 //! in a usable block.
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 
 use bson::{DateTime, RawBsonRef, RawDocumentBuf};
 use document::raw::{self, DocumentWriter};
-use query_language::aggregation::{ColumnDemand, Followers};
+use query_language::aggregation::{Column, ColumnDemand, Followers};
 use query_language::filter::Filter;
 use state_machine::{ColumnBlock, ReadableState};
 
@@ -35,16 +35,39 @@ pub(crate) struct ColumnRows {
     filter: Filter,
     demand: ColumnDemand,
     time_field: String,
-    times: RangeInclusive<i64>,
+    plan: SeriesScan,
     block: Option<DecodedBlock>,
 }
 
 struct DecodedBlock {
     constants: RawDocumentBuf,
     times: Vec<i64>,
-    inputs: Vec<Vec<Option<RawBsonRef<'static>>>>,
+    inputs: Vec<DecodedColumn>,
     /// The rows that have not been returned.
     rest: Range<usize>,
+}
+
+/// The memory of a [`Column`].
+enum DecodedColumn {
+    Integers(Vec<i32>),
+    Doubles(Vec<f64>),
+    Mixed(Vec<Option<RawBsonRef<'static>>>),
+}
+
+impl DecodedColumn {
+    fn of(block: &ColumnBlock, name: &str) -> Option<DecodedColumn> {
+        (block.integers(name).map(DecodedColumn::Integers))
+            .or_else(|| block.doubles(name).map(DecodedColumn::Doubles))
+            .or_else(|| block.numbers(name).map(DecodedColumn::Mixed))
+    }
+
+    fn part(&self, rows: Range<usize>) -> Column<'_> {
+        match self {
+            DecodedColumn::Integers(values) => Column::Integers(&values[rows]),
+            DecodedColumn::Doubles(values) => Column::Doubles(&values[rows]),
+            DecodedColumn::Mixed(values) => Column::Mixed(&values[rows]),
+        }
+    }
 }
 
 impl ColumnPlan {
@@ -85,8 +108,9 @@ impl ColumnPlan {
             constants_of(&block, &demand.constants).is_some()
                 && demand.inputs.iter().all(|it| block.numbers(it).is_some())
         };
-        let has_workers = matches!(planned.plan.access, Access::Collection(_));
-        if has_workers && !scan.first_block(state)?.is_some_and(fits) {
+        // The ordinary scan can use workers.
+        let is_whole = matches!(planned.plan.access, Access::Collection(_));
+        if !scan.first_block(state)?.map_or(!is_whole, fits) {
             return Ok(None);
         }
         Ok(Some(ColumnPlan {
@@ -99,14 +123,14 @@ impl ColumnPlan {
     /// Starts the scan in place of `planned`, from which it was derived.
     pub fn rows(mut self, mut planned: PlannedFind, state: &dyn ReadableState) -> ColumnRows {
         self.scan.offers_columns = true;
-        let (filter, times) = (planned.find.filter.clone(), self.scan.times.clone());
+        let (filter, plan) = (planned.find.filter.clone(), self.scan.clone());
         planned.plan.access = Access::Series(self.scan);
         ColumnRows {
             scan: planned.scan(state),
             filter,
             demand: self.demand,
             time_field: self.time_field,
-            times,
+            plan,
             block: None,
         }
     }
@@ -148,7 +172,7 @@ impl ColumnRows {
         let columns = block
             .inputs
             .iter()
-            .map(|it| &it[start..start + count])
+            .map(|it| it.part(start..start + count))
             .collect();
         Some(Followers { count, columns })
     }
@@ -164,16 +188,18 @@ impl ColumnRows {
     /// The rows from the key `from` on; `None` if the block has to be read as documents.
     fn decode(&self, block: &ColumnBlock, from: &[u8]) -> Option<DecodedBlock> {
         let constants = constants_of(block, &self.demand.constants)?;
-        let inputs = self.demand.inputs.iter().map(|name| block.numbers(name));
+        let inputs = self
+            .demand
+            .inputs
+            .iter()
+            .map(|name| DecodedColumn::of(block, name));
         let times = block.times()?;
-        let start = times.partition_point(|time| time < self.times.start());
-        let start = start.max(block.rows_before(from)?);
-        let end = times.partition_point(|time| time <= self.times.end());
+        let rest = self.plan.rows_in_time(block, &times, from)?;
         Some(DecodedBlock {
             constants,
             inputs: inputs.collect::<Option<_>>()?,
             times,
-            rest: start..end.max(start),
+            rest,
         })
     }
 
@@ -206,7 +232,7 @@ impl DecodedBlock {
         );
         raw::elements(&self.constants).for_each(|it| document.copy(&it));
         for (name, column) in demand.inputs.iter().zip(&self.inputs) {
-            if let Some(value) = column[row] {
+            if let Some(value) = column.part(row..row + 1).first() {
                 document.append(name, value);
             }
         }

@@ -18,13 +18,15 @@ use state_machine::{Namespace, ReadableState};
 use crate::cursor::FindRows;
 use crate::interrupt::Interrupt;
 use crate::planner;
+use crate::planner::conjunction::Conjunction;
 use crate::planner::covering::Covering;
 use crate::planner::index_filters::IndexFilters;
 use crate::planner::key_limits::KeyLimits;
 use crate::planner::plan::{Access, Plan};
 use crate::planner::query_shape::QueryShape;
 use crate::planner::requirements::Requirements;
-use crate::request::{FindRequest, Hint, QueryError};
+use crate::planner::series_scan::SeriesScan;
+use crate::request::{FindRequest, Hint, QueryError, ScanDirection};
 use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
@@ -53,6 +55,8 @@ pub(crate) struct ParsedFind {
     pub collation: Option<Collation>,
     /// The top-level fields that are needed if there is no projection; `None` for all.
     pub needed: Option<BTreeSet<String>>,
+    /// The top-level fields that the filter, the sort and the reader need; `None` for all.
+    pub stored_fields: Option<BTreeSet<String>>,
     /// Set if the reader needs only the ends of each group of rows.
     pub group_ends: Option<GroupEnds>,
     /// Memory and disk that a sort may use.
@@ -102,6 +106,7 @@ impl ParsedFind {
             is_of_write: request.is_of_write,
             collation,
             needed: None,
+            stored_fields: None,
             group_ends: None,
             resources: context.resources().clone(),
             interrupt: request.interrupt,
@@ -240,11 +245,14 @@ impl PlannedFind {
     pub fn scan(self, state: &dyn ReadableState) -> Scan {
         let series = self.collection.as_ref().and_then(|it| it.time_series());
         let names_measurements = self.find.is_of_write && series.is_some();
-        let (access, collection_id) = match self.collection {
+        let (mut access, collection_id) = match self.collection {
             Some(collection) => (self.plan.access, collection.id),
             None => (Access::Nothing, 0),
         };
         let find = self.find;
+        if let (Access::Series(scan), Some(fields)) = (&mut access, find.stored_fields) {
+            scan.read_only(fields);
+        }
         let is_exact =
             self.plan.covers_filter && matches!(access, Access::Index(_) | Access::Union(_));
         Scan::new(
@@ -261,8 +269,25 @@ impl PlannedFind {
         .naming_measurements(names_measurements)
     }
 
+    /// Replaces a collection scan of a time series by one that decodes column blocks, if it has any.
+    fn prefer_columns(&mut self, state: &dyn ReadableState) {
+        if let Access::Collection(ScanDirection::Forward) = self.plan.access
+            && let Some(collection) = &self.collection
+            && let Some(series) = collection.time_series()
+        {
+            let conjunction =
+                Conjunction::of_filter(&self.find.filter, self.find.collation.as_ref());
+            let scan = SeriesScan::new(collection.id, series, &conjunction);
+            // Either scan reports a failure when it gets there.
+            if scan.first_block(state).is_ok_and(|block| block.is_some()) {
+                self.plan.access = Access::Series(scan);
+            }
+        }
+    }
+
     /// The complete find: matches sorted, skipped, limited and projected.
     pub fn rows(mut self, state: &dyn ReadableState) -> FindRows {
+        self.prefer_columns(state);
         let sort = self.find.sort.clone().filter(|_| self.plan.must_sort);
         let (skip, limit) = (self.find.skip, self.find.limit);
         let selects_entries = self.selects_entries();
@@ -288,7 +313,7 @@ impl PlannedFind {
         // The search of a write stays open while its entries commit, and is never suspended.
         let is_for_workers = !self.find.is_of_write
             && match self.plan.access {
-                Access::Collection(_) => true,
+                Access::Collection(_) | Access::Series(_) => true,
                 Access::Index(_) => limit.is_none_or(|it| it > SERIAL_ROWS_MAX) || sort.is_some(),
                 _ => false,
             };

@@ -6,14 +6,13 @@
 //! stage runs unchanged on these documents. Conditions that the index bounds do not cover are
 //! tested on the documents, from the end of a run inward.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::RawBsonRef;
 use document::key_encoding::{self, Direction};
 use query_language::aggregation::{GroupEnd, GroupEnds};
 use state_machine::catalog::IndexEntry;
-use state_machine::{EntryScan, ReadableState, Slice, keyspace};
+use state_machine::{EntryTest, ReadableState, Slice, keyspace};
 
 use crate::cursor::FindRows;
 use crate::find::PlannedFind;
@@ -23,13 +22,17 @@ use crate::planner::index_filters::IndexFilters;
 use crate::planner::plan::{Access, IndexScan};
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
+use crate::scan::fetch::Fetcher;
+use crate::scan::range::RangeScan;
 use crate::scan::step::ScanCounts;
 
 /// Stepping over this many entries costs about as much as a seek.
-const STEPS_MAX: u32 = 24;
+const STEPS_MAX: u32 = 48;
 /// After a run that was too long to step over, the next runs are skipped by seeking at once. Their
 /// number doubles, up to this, as long as runs stay long.
 const DIRECT_SEEKS_MAX: u32 = 256;
+/// Visited entries between two interrupt checks.
+const VISITS_PER_CHECK: u64 = 16;
 
 /// Which entries of an index scan a `$group` needs.
 #[derive(Debug, Clone)]
@@ -140,9 +143,11 @@ impl GroupScan {
             plan: self,
             planned: Some(planned),
             all_rows: None,
+            fetcher: Fetcher::default(),
             finished_run: None,
             direct_seeks: 0,
             backoff: 1,
+            visits: 0,
             counts: ScanCounts::default(),
         }
     }
@@ -195,11 +200,14 @@ pub(crate) struct GroupRows {
     all_rows: Option<FindRows>,
     state: Arc<dyn ReadableState>,
     walk: Walk,
+    fetcher: Fetcher,
     /// The key of the entry that was returned last, and the length of its run's prefix.
     finished_run: Option<(Slice, usize)>,
     /// Runs that are still to be skipped without stepping.
     direct_seeks: u32,
     backoff: u32,
+    /// Entries that were examined, other than by skipping a run.
+    visits: u64,
     counts: ScanCounts,
 }
 
@@ -245,7 +253,7 @@ impl GroupRows {
     fn next_end(&mut self, planned: &PlannedFind) -> Result<Option<Visit>, QueryError> {
         if let Some((key, prefix_bytes)) = self.finished_run.take() {
             let prefix = &key[..prefix_bytes];
-            let last = self.skip_run(prefix, planned)?;
+            let last = self.skip_run(prefix)?;
             if self.plan.needs_both_ends {
                 match self.far_end(&key, prefix, last, planned)? {
                     Visit::Mismatch => {}
@@ -267,13 +275,21 @@ impl GroupRows {
     }
 
     /// Skips the rest of a run, by stepping or by seeking.
-    fn skip_run(&mut self, prefix: &[u8], planned: &PlannedFind) -> Result<Skipped, QueryError> {
+    fn skip_run(&mut self, prefix: &[u8]) -> Result<Skipped, QueryError> {
         if self.direct_seeks > 0 {
             self.direct_seeks -= 1;
         } else {
             let mut last = None;
-            for _ in 0..STEPS_MAX {
-                match self.walk.next(&*self.state)? {
+            let mut steps = 0;
+            while steps < STEPS_MAX {
+                let before = steps;
+                let entry = self.walk.next_where(&*self.state, &mut |key, _| {
+                    let is_in_run = key.starts_with(prefix);
+                    steps += u32::from(is_in_run);
+                    !is_in_run || steps == STEPS_MAX || self.plan.needs_both_ends
+                })?;
+                self.counts.keys += u64::from(steps - before);
+                match entry {
                     Some(entry) if entry.0.starts_with(prefix) => last = Some(entry),
                     following => {
                         self.walk.ahead = following;
@@ -281,7 +297,6 @@ impl GroupRows {
                         return Ok(Skipped::Stepped(last));
                     }
                 }
-                self.count_key(planned)?;
             }
             self.direct_seeks = self.backoff;
             self.backoff = (4 * self.backoff).min(DIRECT_SEEKS_MAX);
@@ -324,7 +339,8 @@ impl GroupRows {
 
     fn count_key(&mut self, planned: &PlannedFind) -> Result<(), QueryError> {
         self.counts.keys += 1;
-        if self.counts.keys.is_multiple_of(64)
+        self.visits += 1;
+        if self.visits.is_multiple_of(VISITS_PER_CHECK)
             && let Some(reason) = planned.find.interrupt.reason()
         {
             return Err(QueryError::Interrupted(reason));
@@ -355,8 +371,10 @@ impl GroupRows {
             self.counts.matched += 1;
             return Ok(Visit::Match(row.into()));
         }
-        let document = keyspace::document_key_from_id_part(scan.collection_id, parts.id);
-        let Some(document) = self.state.get_key(&document)? else {
+        let Some(document) = self
+            .fetcher
+            .fetch(&*self.state, scan.collection_id, parts.id)?
+        else {
             return Ok(Visit::Mismatch);
         };
         self.counts.documents += 1;
@@ -390,7 +408,7 @@ fn is_null(field: &[u8], direction: Direction) -> bool {
 
 /// How the rest of a run was skipped.
 enum Skipped {
-    /// Entry by entry; this was the last one.
+    /// Entry by entry; this was the last one, if both ends are needed.
     Stepped(Option<(Slice, Slice)>),
     Sought,
 }
@@ -405,7 +423,7 @@ struct Walk {
     window: Span,
     direction: ScanDirection,
     /// The open iterator, and which span it reads.
-    current: Option<(EntryScan, usize)>,
+    current: Option<(RangeScan, usize)>,
     /// An entry that was read and put back.
     ahead: Option<(Slice, Slice)>,
 }
@@ -422,8 +440,20 @@ impl Walk {
     }
 
     fn next(&mut self, state: &dyn ReadableState) -> Result<Option<(Slice, Slice)>, QueryError> {
-        if self.ahead.is_some() {
-            return Ok(self.ahead.take());
+        self.next_where(state, &mut |_, _| true)
+    }
+
+    fn next_where(
+        &mut self,
+        state: &dyn ReadableState,
+        is_wanted: EntryTest<'_>,
+    ) -> Result<Option<(Slice, Slice)>, QueryError> {
+        if let Some(entry) = self
+            .ahead
+            .take()
+            .filter(|(key, value)| is_wanted(key, value))
+        {
+            return Ok(Some(entry));
         }
         loop {
             if self.current.is_none() {
@@ -432,12 +462,8 @@ impl Walk {
             let Some((entries, span)) = &mut self.current else {
                 return Ok(None);
             };
-            let entry = match self.direction {
-                ScanDirection::Forward => entries.next(),
-                ScanDirection::Backward => entries.next_back(),
-            };
-            if let Some(entry) = entry {
-                return Ok(Some(entry?));
+            if let Some(entry) = entries.next_where(state, is_wanted)? {
+                return Ok(Some(entry));
             }
             let (from, to) = &self.spans[*span];
             match self.direction {
@@ -448,19 +474,15 @@ impl Walk {
         }
     }
 
-    fn open(&self, state: &dyn ReadableState) -> Option<(EntryScan, usize)> {
+    fn open(&self, state: &dyn ReadableState) -> Option<(RangeScan, usize)> {
         let (lower, upper) = &self.window;
         let first = self.spans.partition_point(|(_, to)| to <= lower);
         let end = self.spans.partition_point(|(from, _)| from < upper);
         let clipped = |span: usize| {
             let (from, to) = &self.spans[span];
             let (from, to) = (from.max(lower), to.min(upper));
-            (from < to).then(|| {
-                (
-                    state.range(Bound::Included(from), Bound::Excluded(to)),
-                    span,
-                )
-            })
+            let scan = || RangeScan::new(state, from.clone(), Some(to.clone()), self.direction);
+            (from < to).then(|| (scan(), span))
         };
         match self.direction {
             ScanDirection::Forward => (first..end).find_map(clipped),

@@ -1,6 +1,8 @@
 //! Chooses how the input of a pipeline is read: as the rows of its leading find, or by an access
 //! that returns only the documents that the first remaining stage needs.
 
+use std::collections::BTreeSet;
+
 use query_language::aggregation::{ColumnDemand, LeadingSample};
 use state_machine::ReadableState;
 
@@ -15,6 +17,8 @@ use crate::sample_scan::SampleRows;
 
 /// What the first stage after the leading find needs, where that is less than all rows.
 pub(crate) struct Demand {
+    /// See [`crate::find::ParsedFind::stored_fields`].
+    pub stored_fields: Option<BTreeSet<String>>,
     pub column_demand: Option<ColumnDemand>,
     pub sample: Option<LeadingSample>,
 }

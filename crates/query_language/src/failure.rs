@@ -9,20 +9,32 @@ use document::DocumentError;
 
 thread_local! {
     static FAILURE: Cell<Option<DocumentError>> = const { Cell::new(None) };
+    /// Whether `FAILURE` is set. Reading this is cheaper, because it has no destructor.
+    static HAS_FAILURE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `evaluate`, and fails if anything in it called [`give_up`].
+#[inline]
 pub(crate) fn checked<T>(
     evaluate: impl FnOnce() -> Result<T, DocumentError>,
 ) -> Result<T, DocumentError> {
-    let outer = FAILURE.take();
+    let outer = HAS_FAILURE.get().then(|| replace(None)).flatten();
     let outcome = evaluate();
-    FAILURE.replace(outer).map_or(outcome, Err)
+    if outer.is_none() && !HAS_FAILURE.get() {
+        return outcome;
+    }
+    replace(outer).map_or(outcome, Err)
+}
+
+#[cold]
+fn replace(failure: Option<DocumentError>) -> Option<DocumentError> {
+    HAS_FAILURE.set(failure.is_some());
+    FAILURE.replace(failure)
 }
 
 /// Fails the enclosing [`checked`].
 pub(crate) fn give_up(error: DocumentError) {
-    FAILURE.set(Some(error));
+    replace(Some(error));
 }
 
 #[cfg(test)]

@@ -80,7 +80,9 @@ pub use snapshot_transfer::{
     CHUNK_HEADER_BYTES, CHUNK_VERSION, ChunkError, CollectionSummary, Export, ImportError,
     Progress, SnapshotImport, Survey, chunk_bytes,
 };
-pub use storage_engine::{ColumnBlock, ColumnScan, Lookup, Piece, Slice, StorageFault};
+pub use storage_engine::{
+    ColumnBlock, ColumnScan, EntryTest, ForwardScan, Lookup, Piece, Slice, StorageFault,
+};
 pub use transaction::{
     Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };

@@ -28,6 +28,18 @@ pub enum Piece {
     RowsUntil(Vec<u8>),
 }
 
+/// Tests a key and its value.
+pub type EntryTest<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
+
+/// A range in ascending order; see [`Engine::forward_scan`].
+pub trait ForwardScan: Send {
+    /// Shows the next entries to `is_wanted`, and returns the first that it accepts.
+    fn next_where(
+        &mut self,
+        is_wanted: EntryTest<'_>,
+    ) -> Option<Result<(Slice, Slice), StorageFault>>;
+}
+
 /// Divides ranges into pieces; see [`Engine::column_scan`].
 pub trait ColumnScan: Send {
     /// The first piece from `from` to `to` (exclusive), which is not empty. The next call must start
@@ -87,6 +99,17 @@ pub trait Engine: Send + Sync + 'static {
         _scan_bytes: u64,
     ) -> RangeIterator {
         self.range(from, to, as_of)
+    }
+
+    /// A faster [`Engine::partial_range`] for a reader that keeps few entries, if the engine has one.
+    fn forward_scan(
+        &self,
+        _from: Bound<&[u8]>,
+        _to: Bound<&[u8]>,
+        _as_of: Version,
+        _scan_bytes: u64,
+    ) -> Option<Box<dyn ForwardScan>> {
+        None
     }
 
     /// Writes a batch at a version not below any earlier one. Readers see it only by reading as of

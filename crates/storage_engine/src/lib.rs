@@ -28,8 +28,8 @@ mod versioned_map;
 pub use bulk_loader::BulkLoader;
 pub use checkpoint::{Checkpoint, CheckpointChunks, CheckpointReceiver, ReceiveError};
 pub use engine::{
-    Batch, ColumnBlock, ColumnScan, Engine, EngineStats, Lookup, Piece, RangeIterator, TableFormat,
-    Version,
+    Batch, ColumnBlock, ColumnScan, Engine, EngineStats, EntryTest, ForwardScan, Lookup, Piece,
+    RangeIterator, TableFormat, Version,
 };
 pub use engines::{
     BulkLoad, Callbacks, Engines, LsmEngines, OnFault, OnFlushed, OnFlushing, OnFull,

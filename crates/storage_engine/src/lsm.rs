@@ -475,24 +475,29 @@ impl Engine for LsmEngine {
         as_of: Version,
         scan_bytes: u64,
     ) -> RangeIterator {
-        let (from, to) = key_limit::cut(from, to);
-        let low = match from {
-            Bound::Included(key) if key > &MARKER_KEY[..] => Slice::from(key),
-            Bound::Excluded(key) if key > &MARKER_KEY[..] => successor(key),
-            _ => successor(&MARKER_KEY),
-        };
-        let high = match to {
-            Bound::Included(key) => Some(successor(key)),
-            Bound::Excluded(key) => Some(Slice::from(key)),
-            Bound::Unbounded => None,
-        };
-        let shared = Arc::clone(&self.shared);
-        Box::new(MergeScan::new(
-            shared,
-            KeyRange { low, high },
+        Box::new(MergeScan::between(
+            &self.shared,
+            from,
+            to,
             as_of,
             scan_bytes,
         ))
+    }
+
+    fn forward_scan(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        as_of: Version,
+        scan_bytes: u64,
+    ) -> Option<Box<dyn crate::ForwardScan>> {
+        Some(Box::new(MergeScan::between(
+            &self.shared,
+            from,
+            to,
+            as_of,
+            scan_bytes,
+        )))
     }
 
     fn write(&self, version: Version, batch: &Batch) {

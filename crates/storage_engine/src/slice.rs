@@ -51,7 +51,7 @@ impl Slice {
 
     /// A part that shares the allocation.
     #[inline]
-    pub(crate) fn share(&self, range: Range<usize>) -> Self {
+    pub fn share(&self, range: Range<usize>) -> Self {
         Self(self.0.slice(range))
     }
 }

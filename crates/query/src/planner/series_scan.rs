@@ -1,6 +1,7 @@
 //! The part of a time series collection that a filter can match, in terms of its key order.
 
-use std::ops::{Bound, RangeInclusive};
+use std::collections::BTreeSet;
+use std::ops::{Bound, Range, RangeInclusive};
 
 use bson::{DateTime, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::Collation;
@@ -36,6 +37,8 @@ pub(crate) struct SeriesScan {
     pub decides_by_series: bool,
     /// Whether its reader can take column blocks.
     pub offers_columns: bool,
+    /// The top-level fields that the filter and the reader need; `None` for all.
+    pub fields: Option<BTreeSet<String>>,
     meta_field: Option<String>,
     conditions: Vec<MetaCondition>,
     /// Other top-level fields that a match has, with a value in these intervals.
@@ -61,6 +64,7 @@ impl SeriesScan {
             ends: None,
             decides_by_series: conjunction.is_complete,
             offers_columns: false,
+            fields: None,
             meta_field: series.meta_field.clone(),
             conditions: Vec::new(),
             value_bounds: Vec::new(),
@@ -109,6 +113,21 @@ impl SeriesScan {
         self.is_bounded() || !self.value_bounds.is_empty()
     }
 
+    /// Whether it needs only some of the rows or columns in its time range.
+    pub fn is_selective(&self) -> bool {
+        self.fields.is_some() || !self.value_bounds.is_empty()
+    }
+
+    /// Declares that only these top-level fields are read.
+    pub fn read_only(&mut self, mut fields: BTreeSet<String>) {
+        fields.extend(
+            self.meta_field
+                .clone()
+                .filter(|_| !self.conditions.is_empty()),
+        );
+        self.fields = Some(fields);
+    }
+
     /// Whether its first column block has minima and maxima that the bounds on values can exclude.
     pub fn skips_by_values(&self, state: &dyn ReadableState) -> Result<bool, QueryError> {
         if self.value_bounds.is_empty() {
@@ -144,6 +163,43 @@ impl SeriesScan {
             }
         }
         Ok(None)
+    }
+
+    /// The rows of a block, with these `times`, that are in the time range and not before the key `from`.
+    pub fn rows_in_time(
+        &self,
+        block: &ColumnBlock,
+        times: &[i64],
+        from: &[u8],
+    ) -> Option<Range<usize>> {
+        let start = times.partition_point(|time| time < self.times.start());
+        let start = start.max(block.rows_before(from)?);
+        let end = times.partition_point(|time| time <= self.times.end());
+        Some(start..end.max(start))
+    }
+
+    /// For each row of a block, false if the bounds on values show that it does not match.
+    pub fn rows_with_values(&self, block: &ColumnBlock) -> Vec<bool> {
+        let mut rows = vec![true; block.rows()];
+        for (name, intervals) in &self.value_bounds {
+            let Some((least, greatest)) = approximate_hull(intervals) else {
+                continue;
+            };
+            // Without branches, so that the loops use vector instructions. NaN is never outside.
+            let test =
+                |(row, value): (&mut bool, f64)| *row &= !((value < least) | (value > greatest));
+            let rows = rows.iter_mut();
+            if let Some(values) = block.doubles(name) {
+                rows.zip(values).for_each(test);
+            } else if let Some(values) = block.integers(name) {
+                rows.zip(values.into_iter().map(f64::from)).for_each(test);
+            } else if let Some(values) = block.numbers(name) {
+                let values = values.into_iter().map(|it| it.and_then(approximate));
+                rows.zip(values.map(|it| it.unwrap_or(f64::NAN)))
+                    .for_each(test);
+            }
+        }
+        rows
     }
 
     /// False if the meta value of a block shows that its series has no match.
@@ -201,6 +257,39 @@ fn is_of_numbers_or_dates(interval: &Interval) -> bool {
     [&interval.lower, &interval.upper]
         .iter()
         .all(|end| matches!(class(end), Some(TypeClass::Number | TypeClass::DateTime)))
+}
+
+/// A binary number or a date as the nearest double. Rounding never reverses the order of two values.
+fn approximate(value: RawBsonRef<'_>) -> Option<f64> {
+    match value {
+        RawBsonRef::Double(double) => Some(double),
+        RawBsonRef::Int32(integer) => Some(integer.into()),
+        RawBsonRef::Int64(integer) => Some(integer as f64),
+        RawBsonRef::DateTime(date) => Some(date.timestamp_millis() as f64),
+        _ => None,
+    }
+}
+
+/// Inclusive limits for the [`approximate`] values in `intervals`, other than NaN.
+fn approximate_hull(intervals: &[Interval]) -> Option<(f64, f64)> {
+    let end = |bound: &Bound<RawBson>| match bound {
+        Bound::Included(value) | Bound::Excluded(value) => {
+            let value = value.as_raw_bson_ref();
+            // NaN is the least number.
+            Some((
+                type_class(value),
+                approximate(value)?.max(f64::NEG_INFINITY),
+            ))
+        }
+        Bound::Unbounded => None,
+    };
+    let empty = (f64::INFINITY, f64::NEG_INFINITY);
+    intervals
+        .iter()
+        .try_fold(empty, |(least, greatest), interval| {
+            let (lower, upper) = (end(&interval.lower)?, end(&interval.upper)?);
+            (lower.0 == upper.0).then_some((least.min(lower.1), greatest.max(upper.1)))
+        })
 }
 
 /// A document of these fields, if each is the same in all rows of `block`.

@@ -13,7 +13,7 @@ const SINGLE_FETCHES: u32 = 2;
 
 /// The fetches of one scan.
 #[derive(Default)]
-pub(super) struct Fetcher {
+pub(crate) struct Fetcher {
     single_fetches: u32,
     /// `None` at first, while suspended, and for a state without lookups.
     lookup: Option<Lookup>,

@@ -8,8 +8,9 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf, rawdoc};
 use document::{DocumentError, key_encoding};
 use query_language::filter::Filter;
 use state_machine::catalog::time_series::{Candidate, MeasurementKey};
-use state_machine::{ColumnBlock, ColumnScan, Piece, ReadableState, keyspace};
+use state_machine::{ColumnBlock, ColumnScan, Piece, ReadableState, Slice, keyspace};
 
+use super::block_rows::BlockRows;
 use super::entries::Entry;
 use super::range::RangeScan;
 use super::step::ScanStep;
@@ -20,13 +21,22 @@ use crate::request::{QueryError, ScanDirection};
 const STEPS_BEFORE_SEEK: u32 = 4;
 /// Mismatches after which the search for the latest measurements is abandoned.
 const PROBED_MISMATCHES_MAX: u64 = 1_000;
+/// A scan of whole documents reads this much as ranges, which is faster for a few rows of a block
+/// that is cached in expanded form.
+const RANGE_READ_BYTES_MAX: u64 = 64 << 10;
+/// Limits the block headers that one call of [`Measurements::range_ends`] reads.
+const LISTED_PIECES_MAX: usize = 512;
+/// The estimated number of rows in a piece that is no column block.
+const PIECE_ROWS: u64 = 64;
 
 /// A running [`SeriesScan`].
 pub(crate) struct Measurements {
     plan: SeriesScan,
+    /// False for a scan of the whole collection, which counts no keys.
+    pub is_bounded: bool,
     /// What is left to read. `rows` reads the first in the direction of the scan.
     spans: VecDeque<(Vec<u8>, Vec<u8>)>,
-    rows: Option<RangeScan>,
+    rows: Option<Rows>,
     /// The key prefix of the current series, and whether the scan includes that series.
     series: Vec<u8>,
     is_included: bool,
@@ -35,7 +45,7 @@ pub(crate) struct Measurements {
     time_ms: i64,
     /// Set until the scan has jumped to the latest measurements of the series.
     beginning: Option<Beginning>,
-    /// Documents that searches for those have read.
+    /// Documents that searches for those have read, or that were excluded by their columns.
     probed: u64,
     /// `None` until it is needed, and while suspended.
     pieces: Option<Box<dyn ColumnScan>>,
@@ -44,6 +54,13 @@ pub(crate) struct Measurements {
     offered: Option<(ColumnBlock, Vec<u8>)>,
     /// Bytes of all rows so far, so that the pieces share one cache allowance.
     bytes: u64,
+    last_key: Option<Slice>,
+}
+
+/// The source of the current piece or span.
+enum Rows {
+    Range(RangeScan),
+    Block(BlockRows),
 }
 
 /// The scan's progress through the earliest matches of a series.
@@ -58,8 +75,9 @@ struct Beginning {
 impl Measurements {
     pub fn new(mut plan: SeriesScan) -> Measurements {
         let uses_columns = plan.direction == ScanDirection::Forward
-            && (plan.offers_columns || plan.skips_blocks());
+            && (plan.ends.is_none() || plan.skips_blocks());
         Measurements {
+            is_bounded: plan.is_bounded(),
             spans: std::mem::take(&mut plan.spans).into(),
             plan,
             rows: None,
@@ -73,7 +91,72 @@ impl Measurements {
             piece_end: uses_columns.then(Vec::new),
             offered: None,
             bytes: 0,
+            last_key: None,
         }
+    }
+
+    /// One part of a larger scan of `scan_bytes`.
+    pub fn part_of(scan_bytes: u64, plan: &SeriesScan, from: Vec<u8>, to: Vec<u8>) -> Measurements {
+        Measurements {
+            spans: [(from, to)].into(),
+            bytes: scan_bytes.max(RANGE_READ_BYTES_MAX + 1),
+            ..Measurements::new(plan.clone())
+        }
+    }
+
+    /// Its plan, without the spans.
+    pub fn plan(&self) -> &SeriesScan {
+        &self.plan
+    }
+
+    /// Whether its parts can be read independently.
+    pub fn is_divisible(&self) -> bool {
+        self.piece_end.is_some() && self.plan.ends.is_none() && !self.plan.offers_columns
+    }
+
+    /// The keys of the current span that follow the last item.
+    pub fn rest_of_span(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let (from, to) = self.spans.front()?;
+        let after = [&self.last_key.as_ref()?[..], &[0]].concat();
+        Some((after.max(from.clone()), to.clone()))
+    }
+
+    /// Continues the current span at `from`.
+    pub fn resume_at(&mut self, from: Vec<u8>) {
+        self.move_to(from);
+        (self.pieces, self.piece_end) = (None, Some(Vec::new()));
+    }
+
+    /// The ends of the first ranges into which the keys between `from` and `to` divide, each at the
+    /// end of a piece and with about `rows` rows to read.
+    pub fn range_ends(
+        &self,
+        state: &dyn ReadableState,
+        (from, to): (&[u8], &[u8]),
+        (rows, ranges_max): (u64, u64),
+    ) -> Result<Vec<Vec<u8>>, QueryError> {
+        let (mut ends, mut position, mut count) = (Vec::new(), from.to_vec(), 0);
+        let Some(mut pieces) = state.column_scan() else {
+            return Ok(ends);
+        };
+        for _ in 0..LISTED_PIECES_MAX {
+            if *position >= *to || ends.len() as u64 == ranges_max {
+                break;
+            }
+            let (next, more) = match pieces.piece_at(&position, to)? {
+                Piece::RowsUntil(end) => (end, PIECE_ROWS),
+                Piece::Columns(block) => match self.skip_to(&block) {
+                    Some(next) => (next, 0),
+                    None => (key_after(&block), block.rows() as u64),
+                },
+            };
+            (position, count) = (next, count + more);
+            if count >= rows || *position >= *to {
+                ends.push(position[..].min(to).to_vec());
+                count = 0;
+            }
+        }
+        Ok(ends)
     }
 
     /// Examines the next key or column block. The caller tests items with `filter`, and reports
@@ -82,10 +165,11 @@ impl Measurements {
         &mut self,
         state: &dyn ReadableState,
         filter: Option<&Filter>,
-    ) -> Result<ScanStep<Entry>, QueryError> {
+    ) -> Result<ScanStep<(&Slice, Slice)>, QueryError> {
         let (key, value) = match self.next_entry(state)? {
             ScanStep::Item(entry) => entry,
-            other => return Ok(other),
+            ScanStep::Skipped => return Ok(ScanStep::Skipped),
+            ScanStep::End => return Ok(ScanStep::End),
         };
         let parts = parse(keyspace::id_part(&key))?;
         let series = &key[..keyspace::PREFIX_BYTES + parts.series.len()];
@@ -116,7 +200,7 @@ impl Measurements {
                     self.jump_to_latest(state, &key, filter)?;
                 }
             }
-            return Ok(ScanStep::Item((key, value)));
+            return Ok(ScanStep::Item((self.last_key.insert(key), value)));
         }
         self.steps += 1;
         if self.steps == STEPS_BEFORE_SEEK {
@@ -162,11 +246,18 @@ impl Measurements {
 
     /// See [`crate::Suspend`].
     pub fn suspend(&mut self) -> usize {
-        if let Some(rows) = &mut self.rows {
-            rows.suspend();
-        }
+        let decoded_bytes = match &mut self.rows {
+            Some(Rows::Range(rows)) => {
+                rows.suspend();
+                0
+            }
+            Some(Rows::Block(rows)) => rows.memory_bytes(),
+            None => 0,
+        };
+        // A key shares the memory of its block.
+        self.last_key = self.last_key.as_deref().map(Slice::new);
         self.pieces = None;
-        self.spans.capacity() * size_of::<(Vec<u8>, Vec<u8>)>()
+        decoded_bytes + self.spans.capacity() * size_of::<(Vec<u8>, Vec<u8>)>()
     }
 
     fn next_entry(&mut self, state: &dyn ReadableState) -> Result<ScanStep<Entry>, QueryError> {
@@ -180,14 +271,21 @@ impl Measurements {
                 if is_new_piece && !self.find_piece(state, &from, &to)? {
                     return Ok(ScanStep::Skipped);
                 }
+                if self.rows.is_some() {
+                    continue;
+                }
                 let to = self.piece_end.iter().cloned().fold(to, Ord::min);
                 let direction = self.plan.direction;
                 self.rows = (from < to)
-                    .then(|| RangeScan::part_of(self.bytes, state, from, Some(to), direction));
+                    .then(|| RangeScan::part_of(self.bytes, state, from, Some(to), direction))
+                    .map(Rows::Range);
             }
-            if let Some(rows) = &mut self.rows
-                && let Some(entry) = rows.next(state)?
-            {
+            let entry = match &mut self.rows {
+                Some(Rows::Range(rows)) => rows.next(state)?,
+                Some(Rows::Block(rows)) => rows.next(),
+                None => None,
+            };
+            if let Some(entry) = entry {
                 self.bytes += entry.1.len() as u64;
                 return Ok(ScanStep::Item(entry));
             }
@@ -195,7 +293,12 @@ impl Measurements {
                 self.cross_gap(state)?;
                 return Ok(ScanStep::Skipped);
             }
+            // A block without items must not delay the interrupt check.
+            let was_block = matches!(self.rows, Some(Rows::Block(_)));
             self.finish_piece();
+            if was_block {
+                return Ok(ScanStep::Skipped);
+            }
         }
     }
 
@@ -219,7 +322,7 @@ impl Measurements {
         Ok(())
     }
 
-    /// Sets `piece_end`. False if the piece is a column block that it has passed or offers.
+    /// Sets `piece_end`, and `rows` if it decodes a block. False if the piece is a column block that it has passed or offers.
     fn find_piece(
         &mut self,
         state: &dyn ReadableState,
@@ -245,21 +348,35 @@ impl Measurements {
                 return Ok(true);
             }
         };
-        let after = [&block.last_key()[..], &[0]].concat();
+        if let Some(next) = self.skip_to(&block) {
+            self.move_to(next);
+            return Ok(false);
+        }
+        self.piece_end = Some(key_after(&block));
+        if self.plan.offers_columns {
+            self.offered = Some((block, from.to_vec()));
+            return Ok(false);
+        }
+        if self.plan.ends.is_none()
+            && (self.plan.is_selective() || self.bytes > RANGE_READ_BYTES_MAX)
+            && let Some(rows) = BlockRows::new(&block, from, to, &self.plan)
+        {
+            self.probed += rows.excluded;
+            self.rows = Some(Rows::Block(rows));
+        }
+        Ok(true)
+    }
+
+    /// Where the scan continues if the header of a block shows that it has no match.
+    fn skip_to(&self, block: &ColumnBlock) -> Option<Vec<u8>> {
         let (times, wanted) = (block.time_range(), &self.plan.times);
-        let next = if times.start() > wanted.end() || !self.plan.includes_series_of_block(&block) {
-            span_of(block.series()).1
+        if times.start() > wanted.end() || !self.plan.includes_series_of_block(block) {
+            Some(span_of(block.series()).1)
         } else if times.end() < wanted.start() {
-            key_at(block.series(), *wanted.start(), 0)
-        } else if !self.plan.includes_values_of(&block) {
-            after
+            Some(key_at(block.series(), *wanted.start(), 0))
         } else {
-            self.piece_end = Some(after);
-            self.offered = self.plan.offers_columns.then(|| (block, from.to_vec()));
-            return Ok(self.offered.is_none());
-        };
-        self.move_to(next);
-        Ok(false)
+            (!self.plan.includes_values_of(block)).then(|| key_after(block))
+        }
     }
 
     /// Moves from `current` to the latest matches of its series that are wanted, if it finds them.
@@ -327,6 +444,10 @@ impl Measurements {
         }
         (self.rows, self.steps) = (None, 0);
     }
+}
+
+fn key_after(block: &ColumnBlock) -> Vec<u8> {
+    [&block.last_key()[..], &[0]].concat()
 }
 
 /// The key of a measurement in the series with this key prefix.

@@ -1,9 +1,10 @@
 //! Executes a plan's access path and returns the matching stored documents in scan order, one at a
 //! time.
 
+mod block_rows;
 pub(crate) mod entries;
 mod entry_order;
-mod fetch;
+pub(crate) mod fetch;
 mod gaps;
 pub(crate) mod intersection;
 pub(crate) mod key_check;
@@ -12,7 +13,7 @@ mod long_keys;
 pub(crate) mod measurements;
 mod nearest;
 pub(crate) mod parallel;
-mod range;
+pub(crate) mod range;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
 pub(crate) mod step;
@@ -20,7 +21,8 @@ mod union;
 
 use std::sync::Arc;
 
-use bson::RawDocumentBuf;
+use bson::{RawDocument, RawDocumentBuf};
+use document::DocumentError;
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
@@ -217,7 +219,9 @@ impl Scan {
                 self.source = Source::Finished;
                 item_or_end(found)
             }
-            Source::Documents(documents) => item_or_end(documents.next_value(state)?.is_some()),
+            Source::Documents(documents) => {
+                item_or_end(documents.next_value(state, &mut |_, _| true)?.is_some())
+            }
             Source::Entries(entries) => match entries.next(state)? {
                 ScanStep::Item(entry) if !entries.is_first_of_document(&entry) => ScanStep::Skipped,
                 step => step.map(drop),
@@ -284,12 +288,52 @@ impl Scan {
             {
                 return Ok(Some(row));
             }
-            match self.advance()? {
+            let step = self.search_documents();
+            match step.inspect_err(|_| self.source = Source::Finished)? {
                 ScanStep::Item(row) => return Ok(Some(row)),
                 ScanStep::Skipped => {}
                 ScanStep::End => return Ok(None),
             }
         }
+    }
+
+    /// [`Scan::advance`], except that a filtered collection scan tests documents in place until one
+    /// matches, or an interrupt check or the workers are due.
+    #[inline]
+    fn search_documents(&mut self) -> Result<ScanStep<Row>, QueryError> {
+        let until_check = u64::from(self.steps.wrapping_neg() % STEPS_PER_CHECK);
+        let count_max = until_check.min(self.documents_until_parallel());
+        let is_plain = self.skip == 0 && self.covering.is_none() && self.measurement_key.is_none();
+        let (Source::Documents(documents), Some(filter), true) =
+            (&mut self.source, &self.filter, is_plain && count_max > 0)
+        else {
+            return self.try_advance();
+        };
+        let test = |bytes: &[u8]| -> Result<bool, DocumentError> {
+            crate::large_rows::admit(bytes.len())?;
+            filter.try_matches(RawDocument::from_bytes(bytes)?)
+        };
+        crate::large_rows::admit(self.average_document_bytes)?;
+        let (mut count, mut matches, mut failure) = (0, false, None);
+        let last = documents.next_value(&*self.state, &mut |_, bytes| {
+            count += 1;
+            match test(bytes) {
+                Ok(result) => matches = result,
+                Err(error) => failure = Some(error),
+            }
+            matches || failure.is_some() || count == count_max
+        });
+        self.counts.documents += count;
+        self.steps = self.steps.wrapping_add(count as u32);
+        failure.map_or(Ok(()), Err)?;
+        Ok(match last? {
+            Some(document) if matches => {
+                self.counts.matched += 1;
+                ScanStep::Item(Row::stored(document)?)
+            }
+            Some(_) => ScanStep::Skipped,
+            None => ScanStep::End,
+        })
     }
 
     /// Examines one key or document.
@@ -367,7 +411,7 @@ impl Scan {
                 self.counts.keys += 1;
                 document.map_or(ScanStep::End, |found| ScanStep::Item(found.bytes))
             }
-            Source::Documents(documents) => match documents.next_value(state)? {
+            Source::Documents(documents) => match documents.next_value(state, &mut |_, _| true)? {
                 Some(document) => ScanStep::Item(document),
                 None => ScanStep::End,
             },
@@ -410,15 +454,16 @@ impl Scan {
                 ScanStep::End => ScanStep::End,
             },
             Source::Measurements(measurements) => {
-                self.counts.keys += 1;
+                self.counts.keys += u64::from(measurements.is_bounded);
                 let step = measurements.next(state, self.filter.as_ref())?;
-                self.counts.documents += measurements.take_probed();
-                step.map(|(key, document)| {
+                let step = step.map(|(key, document)| {
                     if let Some(last) = &mut self.measurement_key {
-                        keyspace::id_part(&key).clone_into(last);
+                        keyspace::id_part(key).clone_into(last);
                     }
                     document
-                })
+                });
+                self.counts.documents += measurements.take_probed();
+                step
             }
             Source::Intersection(intersection) => {
                 let before = intersection.keys;

@@ -5,22 +5,27 @@
 
 use std::ops::Bound;
 
-use state_machine::{EntryScan, ReadableState, Slice};
+use state_machine::{EntryScan, EntryTest, ForwardScan, ReadableState, Slice};
 
 use super::entries::Entry;
 use crate::request::{QueryError, ScanDirection};
 
 /// A running scan in one direction.
-pub(super) struct RangeScan {
+pub(crate) struct RangeScan {
     from: Bound<Vec<u8>>,
     to: Bound<Vec<u8>>,
     direction: ScanDirection,
     /// `None` while suspended.
-    iterator: Option<EntryScan>,
+    iterator: Option<OpenRange>,
     /// The last key that `iterator` returned.
     last_key: Option<Slice>,
     /// See [`ReadableState::partial_range`].
     scan_bytes: u64,
+}
+
+enum OpenRange {
+    Forward(Box<dyn ForwardScan>),
+    Entries(EntryScan),
 }
 
 impl RangeScan {
@@ -45,7 +50,7 @@ impl RangeScan {
         let from = Bound::Included(from);
         let to = to.map_or(Bound::Unbounded, Bound::Excluded);
         RangeScan {
-            iterator: Some(open(state, &from, &to, scan_bytes)),
+            iterator: Some(open(state, &from, &to, direction, scan_bytes)),
             from,
             to,
             direction,
@@ -56,25 +61,54 @@ impl RangeScan {
 
     /// The next entry. `state` must be the state that the scan was created on.
     pub fn next(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
-        let entry = self.advance(state)?;
+        self.next_where(state, &mut |_, _| true)
+    }
+
+    /// The next entry that `is_wanted` accepts. The others cost less than with [`RangeScan::next`].
+    pub fn next_where(
+        &mut self,
+        state: &dyn ReadableState,
+        is_wanted: EntryTest<'_>,
+    ) -> Result<Option<Entry>, QueryError> {
+        let entry = self.advance(state, is_wanted)?;
         Ok(entry.inspect(|(key, _)| self.last_key = Some(key.clone())))
     }
 
-    /// Like [`RangeScan::next`], without the cost of sharing the key.
-    pub fn next_value(&mut self, state: &dyn ReadableState) -> Result<Option<Slice>, QueryError> {
-        Ok(self.advance(state)?.map(|(key, value)| {
+    /// Like [`RangeScan::next_where`], without the cost of sharing the key.
+    pub fn next_value(
+        &mut self,
+        state: &dyn ReadableState,
+        is_wanted: EntryTest<'_>,
+    ) -> Result<Option<Slice>, QueryError> {
+        Ok(self.advance(state, is_wanted)?.map(|(key, value)| {
             self.last_key = Some(key);
             value
         }))
     }
 
-    fn advance(&mut self, state: &dyn ReadableState) -> Result<Option<Entry>, QueryError> {
+    #[inline]
+    fn advance(
+        &mut self,
+        state: &dyn ReadableState,
+        is_wanted: EntryTest<'_>,
+    ) -> Result<Option<Entry>, QueryError> {
+        let (from, to, direction) = (&self.from, &self.to, self.direction);
         let iterator = self
             .iterator
-            .get_or_insert_with(|| open(state, &self.from, &self.to, self.scan_bytes));
-        let entry = match self.direction {
-            ScanDirection::Forward => iterator.next(),
-            ScanDirection::Backward => iterator.next_back(),
+            .get_or_insert_with(|| open(state, from, to, direction, self.scan_bytes));
+        let entry = match iterator {
+            OpenRange::Forward(scan) => scan.next_where(is_wanted),
+            OpenRange::Entries(entries) => {
+                let ends_search = |entry: &Result<Entry, _>| {
+                    entry
+                        .as_ref()
+                        .map_or(true, |(key, value)| is_wanted(key, value))
+                };
+                match direction {
+                    ScanDirection::Forward => entries.find(ends_search),
+                    ScanDirection::Backward => entries.rfind(ends_search),
+                }
+            }
         };
         Ok(entry.transpose()?)
     }
@@ -115,11 +149,17 @@ fn open(
     state: &dyn ReadableState,
     from: &Bound<Vec<u8>>,
     to: &Bound<Vec<u8>>,
+    direction: ScanDirection,
     scan_bytes: u64,
-) -> EntryScan {
-    state.partial_range(
+) -> OpenRange {
+    let (from, to) = (
         from.as_ref().map(Vec::as_slice),
         to.as_ref().map(Vec::as_slice),
-        scan_bytes,
-    )
+    );
+    if direction == ScanDirection::Forward
+        && let Some(scan) = state.forward_scan(from, to, scan_bytes)
+    {
+        return OpenRange::Forward(scan);
+    }
+    OpenRange::Entries(state.partial_range(from, to, scan_bytes))
 }

@@ -3,14 +3,16 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
 
+use super::Column;
+
 /// The running value of one accumulator in one group.
 pub(crate) trait Accumulator: Send {
     /// Adds the value of the next document; `None` is a missing value.
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError>;
 
     /// [`Accumulator::add`] for each, with one virtual call.
-    fn add_all(&mut self, values: &[Option<RawBsonRef<'_>>]) -> Result<(), DocumentError> {
-        values.iter().try_for_each(|value| self.add(*value))
+    fn add_all(&mut self, values: Column<'_>) -> Result<(), DocumentError> {
+        values.try_for_each(|value| self.add(value))
     }
 
     /// [`Accumulator::add`] with the document's `sortBy` key.

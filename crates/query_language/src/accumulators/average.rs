@@ -4,6 +4,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::{DocumentError, Edition};
 
+use super::Column;
 use super::accumulator::Accumulator;
 use super::total::Total;
 
@@ -25,6 +26,11 @@ impl Accumulator for Average {
             self.total.add(number);
             self.count += 1;
         }
+        Ok(())
+    }
+
+    fn add_all(&mut self, values: Column<'_>) -> Result<(), DocumentError> {
+        self.count += self.total.add_column(values);
         Ok(())
     }
 

@@ -6,6 +6,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
 use document::{DocumentError, raw};
 
+use super::Column;
 use super::accumulator::{Accumulator, value_bytes};
 
 struct MinMax {
@@ -46,6 +47,31 @@ impl Accumulator for MinMax {
             self.best = Some(raw::owned(value));
         }
         Ok(())
+    }
+
+    fn add_all(&mut self, values: Column<'_>) -> Result<(), DocumentError> {
+        let is_min = self.replaces_when == Ordering::Less;
+        match values {
+            Column::Integers(values) => {
+                let values = values.iter().copied();
+                let best = if is_min { values.min() } else { values.max() };
+                self.add(best.map(RawBsonRef::Int32))
+            }
+            Column::Doubles(values) if !values.iter().fold(false, |any, it| any | it.is_nan()) => {
+                let best = match is_min {
+                    true => values.iter().copied().fold(f64::INFINITY, f64::min),
+                    false => values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
+                };
+                // Of 0.0 and -0.0, the first is kept.
+                self.add(
+                    values
+                        .iter()
+                        .find(|it| **it == best)
+                        .map(|it| RawBsonRef::Double(*it)),
+                )
+            }
+            _ => values.try_for_each(|value| self.add(value)),
+        }
     }
 
     fn so_far(&self) -> Option<RawBson> {

@@ -3,6 +3,7 @@
 mod accumulator;
 mod add_to_set;
 mod average;
+mod column;
 mod deviation;
 mod first_last;
 mod merge_objects;
@@ -17,6 +18,8 @@ mod total;
 
 use document::Edition;
 use document::value_order::ValueOrder;
+
+pub use column::Column;
 
 pub(crate) use accumulator::Accumulator;
 pub(crate) use merged::MergedObject;

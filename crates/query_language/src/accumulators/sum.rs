@@ -4,6 +4,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::{DocumentError, Edition};
 
+use super::Column;
 use super::accumulator::Accumulator;
 use super::total::Total;
 
@@ -18,6 +19,11 @@ impl Accumulator for Sum {
         if let Some(number) = value.and_then(Numeric::of) {
             self.0.add(number);
         }
+        Ok(())
+    }
+
+    fn add_all(&mut self, values: Column<'_>) -> Result<(), DocumentError> {
+        self.0.add_column(values);
         Ok(())
     }
 

@@ -6,10 +6,14 @@
 //! arrival, which reproduces MongoDB's last bits. Before the third edition they joined it at the
 //! end.
 
+use std::convert::Infallible;
+
 use bson::raw::RawBson;
 use document::Edition;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
+
+use super::Column;
 
 /// Significant digits of a sum of doubles when it is converted to a decimal.
 const SUM_DIGITS: usize = 34;
@@ -46,6 +50,7 @@ impl Total {
         }
     }
 
+    #[inline]
     pub fn add(&mut self, number: Numeric) {
         let width = match number {
             Numeric::Int32(integer) => {
@@ -78,6 +83,39 @@ impl Total {
             }
         }
         self.widest = self.widest.max(width);
+    }
+
+    /// [`Total::add`] for each number of the column; returns how many there are.
+    pub fn add_column(&mut self, column: Column<'_>) -> u64 {
+        match column {
+            // While no partial sum is rounded, the order of the additions does not matter.
+            Column::Integers(values) if self.stays_exact(values.len()) => {
+                let sum: i64 = values.iter().map(|it| i64::from(*it)).sum();
+                self.integers += i128::from(sum);
+                if !values.is_empty() {
+                    self.doubles.add_with_carry(sum as f64);
+                }
+                values.len() as u64
+            }
+            _ => {
+                let mut count = 0;
+                let Ok(()) = column.try_for_each(|value| {
+                    if let Some(number) = value.and_then(Numeric::of) {
+                        self.add(number);
+                        count += 1;
+                    }
+                    Ok::<_, Infallible>(())
+                });
+                count
+            }
+        }
+    }
+
+    /// Whether the compensated sum is an integer that `count` more 32-bit integers keep below 2^53.
+    fn stays_exact(&self, count: usize) -> bool {
+        let CompensatedSum { sum, carry, .. } = self.doubles;
+        let reach = sum.abs() + count as f64 * (1_u64 << 31) as f64;
+        !self.is_legacy() && carry == 0.0 && sum.fract() == 0.0 && reach < (1_u64 << 52) as f64
     }
 
     /// Merges two running sums.

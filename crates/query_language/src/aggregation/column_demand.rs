@@ -7,6 +7,8 @@ use bson::RawBsonRef;
 use document::path::split_first;
 use document::raw;
 
+use crate::accumulators::Column;
+
 const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -31,7 +33,7 @@ pub struct Followers<'a> {
     /// The number of documents.
     pub count: usize,
     /// Their values in each of [`ColumnDemand::inputs`].
-    pub columns: Vec<&'a [Option<RawBsonRef<'static>>]>,
+    pub columns: Vec<Column<'a>>,
 }
 
 impl ColumnDemand {

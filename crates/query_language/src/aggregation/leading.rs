@@ -34,6 +34,8 @@ pub struct LeadingFind {
     /// The top-level fields that the rest of the pipeline reads; other fields may be omitted.
     /// `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
+    /// Those, and the fields that the filter and the sort read.
+    pub stored_fields: Option<BTreeSet<String>>,
     /// Set if the rest begins with a `$group` that needs only the ends of each group.
     pub group_ends: Option<GroupEnds>,
     /// Set if the rest begins with a `$group` that can take columns.
@@ -121,14 +123,27 @@ fn split(pipeline: &Pipeline) -> Result<(LeadingFind, Pipeline), DocumentError> 
         written,
         context: pipeline.context.clone(),
     };
+    // The stages after a count read its result, not the documents.
+    let needed = rest.needs().filter(|_| count.is_none());
+    let later = count
+        .as_ref()
+        .map_or_else(|| needed.clone(), |_| Some(BTreeSet::new()));
+    let later = match &sort {
+        Some(sort) => super::needs::with_sort(later, sort),
+        None => later,
+    };
+    let stored_fields = later.and_then(|mut fields| {
+        super::pushdown::add_needs(&filter_document, &pipeline.context, &mut fields)
+            .then_some(fields)
+    });
     let leading = LeadingFind {
         filter: Filter::parse_in(&filter_document, &pipeline.context)?,
         filter_document,
         sort,
         skip,
         limit,
-        // The stages after a count read its result, not the documents.
-        needed: rest.needs().filter(|_| count.is_none()),
+        needed,
+        stored_fields,
         count,
         group_ends,
         column_demand,

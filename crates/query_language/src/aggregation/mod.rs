@@ -30,6 +30,7 @@ mod stages;
 mod tests;
 mod unwinding;
 
+pub use crate::accumulators::Column;
 pub use crate::context::{Collections, DocumentStream, EqualityIndex, JoinQuery};
 pub use borrowed::{BorrowedDocuments, LendDocuments};
 pub use column_demand::{ColumnDemand, Followers};

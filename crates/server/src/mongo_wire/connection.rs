@@ -142,7 +142,7 @@ impl Connection<'_> {
                 }
                 NextStep::Stream(watch) => self.stream_hello(watch).await?,
             }
-            if self.io.output.len() >= REPLY_BATCH_BYTES_MAX {
+            if self.io.output.len() + self.io.large_body.len() >= REPLY_BATCH_BYTES_MAX {
                 self.io.flush().await?;
             }
             // A small reply may stay queued while the next command waits.
@@ -245,12 +245,20 @@ impl Connection<'_> {
         more: bool,
         compressor: Option<Compressor>,
     ) -> i32 {
+        assert!(
+            self.io.large_body.is_empty(),
+            "a large reply is sent before the next"
+        );
         let id = self.take_request_id();
         let flags = if more { frame::MORE_TO_COME } else { 0 };
         if let Some(compressor) = compressor {
             let mut plain = Vec::new();
             frame::write_message(&mut plain, id, response_to, flags, &reply.body);
             compression::compress(&mut self.io.output, compressor, &plain, id, response_to);
+        } else if reply.body.len() >= REPLY_BATCH_BYTES_MAX && self.io.encrypted.is_none() {
+            let bytes = reply.body.len();
+            frame::write_message_head(&mut self.io.output, id, response_to, flags, bytes);
+            self.io.large_body = reply.body;
         } else {
             frame::write_message(&mut self.io.output, id, response_to, flags, &reply.body);
         }

@@ -4,7 +4,7 @@
 //! the connection waits on its peer, a large message or reply is either in the transfer pool or in
 //! a spool file, so a slow peer delays no other connection; see [`super::budget`].
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -80,6 +80,9 @@ pub(super) struct MessageIo<'s> {
     pub input: BytesMut,
     /// Replies that have not been sent.
     pub output: Vec<u8>,
+    /// The body of the last reply, if it is too large to be copied to `output`, which ends with its
+    /// header. Never set on an encrypted connection.
+    pub large_body: Vec<u8>,
     pub output_memory: Reservation,
 }
 
@@ -92,6 +95,7 @@ impl<'s> MessageIo<'s> {
             encrypted: None,
             input: BytesMut::new(),
             output: Vec::new(),
+            large_body: Vec::new(),
             output_memory: Reservation::default(),
         }
     }
@@ -289,7 +293,11 @@ impl<'s> MessageIo<'s> {
         if let Some(encrypted) = &self.encrypted {
             encrypted.seal(&mut self.output);
         }
-        let written = self.try_write(&self.output)?;
+        let written = if self.large_body.is_empty() {
+            self.try_write(&self.output)?
+        } else {
+            self.write_large_body()?
+        };
         if written < self.output.len() {
             Box::pin(self.flush_blocked(written)).await?;
         }
@@ -299,6 +307,20 @@ impl<'s> MessageIo<'s> {
         }
         self.output_memory = Reservation::default();
         Ok(())
+    }
+
+    /// Writes as much of `output` and `large_body` as the socket takes. Leaves the rest in `output`,
+    /// from the returned position on.
+    fn write_large_body(&mut self) -> io::Result<usize> {
+        let body = std::mem::take(&mut self.large_body);
+        let parts = [IoSlice::new(&self.output), IoSlice::new(&body)];
+        let written = self.count_written(self.stream.try_write_vectored(&parts))?;
+        let Some(of_body) = written.checked_sub(self.output.len()) else {
+            self.output.extend_from_slice(&body);
+            return Ok(written);
+        };
+        self.output = body;
+        Ok(of_body)
     }
 
     /// Sends the output that did not fit the socket buffer. Every reply is accounted for here,
@@ -347,7 +369,11 @@ impl<'s> MessageIo<'s> {
 
     /// Writes as much as the socket takes without waiting.
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let written = match self.stream.try_write(bytes) {
+        self.count_written(self.stream.try_write(bytes))
+    }
+
+    fn count_written(&self, result: io::Result<usize>) -> io::Result<usize> {
+        let written = match result {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
             written => written?,
         };

@@ -355,6 +355,16 @@ impl ReadableState for Snapshot {
         self.range(from, to)
     }
 
+    fn forward_scan(
+        &self,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        scan_bytes: u64,
+    ) -> Option<Box<dyn storage_engine::ForwardScan>> {
+        self.engine()
+            .forward_scan(from, to, self.as_of(), scan_bytes)
+    }
+
     fn partial_range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, scan_bytes: u64) -> EntryScan {
         self.engine()
             .partial_range(from, to, self.as_of(), scan_bytes)

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use storage_engine::{ColumnScan, Lookup, Slice, StorageFault};
+use storage_engine::{ColumnScan, ForwardScan, Lookup, Slice, StorageFault};
 
 use super::CollectionCounts;
 use crate::catalog::{Catalog, Namespace};
@@ -50,6 +50,16 @@ pub trait ReadableState: Send + Sync {
     /// [`storage_engine::Engine::partial_range`].
     fn partial_range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, _scan_bytes: u64) -> EntryScan {
         self.range(from, to)
+    }
+
+    /// See [`storage_engine::Engine::forward_scan`].
+    fn forward_scan(
+        &self,
+        _from: Bound<&[u8]>,
+        _to: Bound<&[u8]>,
+        _scan_bytes: u64,
+    ) -> Option<Box<dyn ForwardScan>> {
+        None
     }
 
     /// A collection's counters; `None` if it does not exist. They include every write that this

@@ -6,17 +6,18 @@
 //! memtables and files, until it is dropped.
 
 use std::io;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::engine::Version;
+use crate::engine::{EntryTest, ForwardScan, Version};
 use crate::files::corrupt;
 use crate::lsm::dead_ranges::Trail;
 use crate::lsm::memtable::Mark;
 use crate::lsm::order::{Direction, KeyRange, Versioned, prefix_end, successor};
 use crate::lsm::source::{ScanContext, Source};
 use crate::lsm::view::View;
-use crate::lsm::{Shared, maintenance};
+use crate::lsm::{MARKER_KEY, Shared, key_limit, maintenance};
 use crate::{Slice, StorageFault};
 
 /// Recording a run holds up the writer while the entries written since the scan began are checked.
@@ -45,7 +46,25 @@ struct Origin {
 }
 
 impl MergeScan {
-    pub fn new(shared: Arc<Shared>, range: KeyRange, as_of: Version, scan_bytes: u64) -> Self {
+    pub fn between(
+        shared: &Arc<Shared>,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+        as_of: Version,
+        scan_bytes: u64,
+    ) -> Self {
+        let (from, to) = key_limit::cut(from, to);
+        let low = match from {
+            Bound::Included(key) if key > &MARKER_KEY[..] => Slice::from(key),
+            Bound::Excluded(key) if key > &MARKER_KEY[..] => successor(key),
+            _ => successor(&MARKER_KEY),
+        };
+        let high = match to {
+            Bound::Included(key) => Some(successor(key)),
+            Bound::Excluded(key) => Some(Slice::from(key)),
+            Bound::Unbounded => None,
+        };
+        let (shared, range) = (Arc::clone(shared), KeyRange { low, high });
         let view = shared.views.current();
         let mark = view.active.mark();
         Self {
@@ -87,6 +106,27 @@ impl MergeScan {
         };
         self.has_ended = true;
         fault.map(Err)
+    }
+}
+
+impl ForwardScan for MergeScan {
+    fn next_where(
+        &mut self,
+        is_wanted: EntryTest<'_>,
+    ) -> Option<Result<(Slice, Slice), StorageFault>> {
+        debug_assert!(self.back.is_none(), "a forward scan has one end");
+        loop {
+            if let Some(front) = &mut self.front
+                && !(self.has_ended || self.origin.may_meet_deleted_prefix)
+                && let Some(value) = front.next_in_block(is_wanted)
+            {
+                return Some(Ok((Slice::from(front.key()), value)));
+            }
+            match self.take(Direction::Forward)? {
+                Ok((key, value)) if !is_wanted(&key, &value) => {}
+                other => return Some(other),
+            }
+        }
     }
 }
 
@@ -153,6 +193,17 @@ impl Merge {
     #[inline]
     fn key(&self) -> &[u8] {
         &self.sources[0].1.key
+    }
+
+    /// See [`Source::next_in_block`]. The order of the sources stays the same.
+    #[inline]
+    fn next_in_block(&mut self, is_wanted: EntryTest<'_>) -> Option<Slice> {
+        let ((_, first), others) = self
+            .sources
+            .split_first_mut()
+            .filter(|_| self.on_key == 1)?;
+        let next = others.first().map(|(_, source)| &source.key[..]);
+        first.next_in_block(next, &mut self.context, is_wanted)
     }
 
     /// [`Merge::next_live`] outside deleted prefixes.

@@ -5,7 +5,8 @@
 
 use std::io;
 
-use crate::engine::Version;
+use crate::Slice;
+use crate::engine::{EntryTest, Version};
 use crate::files::{corrupt, in_file};
 use crate::lsm::memtable::Position;
 use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
@@ -87,6 +88,50 @@ impl Source {
     #[inline]
     pub fn is_open(&self) -> bool {
         !matches!(self.place, Place::Run { keys: None, .. })
+    }
+
+    /// Moves forward through the loaded block until `is_wanted` accepts an entry, and returns its
+    /// value. The other entries are neither shared nor merged.
+    ///
+    /// Stops with `None` where [`Source::advance`] is needed: at the end of the block or the range, at
+    /// the `next` key of another source, and at a key that is deleted or has several versions.
+    #[inline]
+    pub fn next_in_block(
+        &mut self,
+        next: Option<&[u8]>,
+        context: &mut ScanContext,
+        is_wanted: EntryTest<'_>,
+    ) -> Option<Slice> {
+        let Place::Run {
+            keys: Some(keys), ..
+        } = &mut self.place
+        else {
+            return None;
+        };
+        let limits = [next, context.range.high.as_deref()];
+        let is_clear = keys.state == CursorState::OnKey && keys.cursor.block_precedes(limits);
+        let entry = &mut keys.cursor.entry;
+        while keys.state == CursorState::OnKey && entry.step(Direction::Forward) {
+            if entry.has_key(&self.key) {
+                context.skipped += 1;
+                return None;
+            }
+            let is_next = entry.version() <= context.as_of
+                && (is_clear
+                    || limits
+                        .iter()
+                        .flatten()
+                        .all(|it| entry.compare_key(it).is_lt()));
+            let Some(value) = entry.value().filter(|_| is_next) else {
+                keys.state = CursorState::OnNextKey;
+                break;
+            };
+            entry.copy_key(&mut self.key);
+            if is_wanted(&self.key, value) {
+                return entry.versioned().value;
+            }
+        }
+        None
     }
 
     /// Opens the source, or moves it to its next key; false if there is none. The source is closed

@@ -53,6 +53,31 @@ fn all(engine: &dyn Engine, as_of: Version) -> Pairs {
     collect(engine.range(Bound::Unbounded, Bound::Unbounded, as_of))
 }
 
+/// A forward scan shows the entries of the range, and returns those where the pattern has a 1 bit.
+fn check_forward_scan(
+    engine: &dyn Engine,
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
+    as_of: Version,
+    pattern: u64,
+) {
+    let Some(mut scan) = engine.forward_scan(from, to, as_of, 0) else {
+        return;
+    };
+    let is_wanted = |position: usize| pattern >> (position % 64) & 1 == 1;
+    let (mut shown, mut returned) = (Vec::new(), Vec::new());
+    while let Some(entry) = scan.next_where(&mut |key, value| {
+        shown.push((key.to_vec(), value.to_vec()));
+        is_wanted(shown.len() - 1)
+    }) {
+        let (key, value) = entry.unwrap();
+        returned.push((key.to_vec(), value.to_vec()));
+    }
+    assert_eq!(shown, collect(engine.range(from, to, as_of)));
+    let wanted = shown.iter().enumerate().filter(|(at, _)| is_wanted(*at));
+    assert!(wanted.map(|(_, entry)| entry).eq(&returned));
+}
+
 /// Takes from the front where the pattern has a 1 bit, from the back where it has a 0.
 fn both_ends(
     engine: &dyn Engine,
@@ -61,6 +86,7 @@ fn both_ends(
     as_of: Version,
     mut pattern: u64,
 ) -> Pairs {
+    check_forward_scan(engine, from, to, as_of, pattern);
     let mut entries = engine.range(from, to, as_of);
     let (mut front, mut back) = (Vec::new(), Vec::new());
     loop {

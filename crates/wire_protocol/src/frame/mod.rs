@@ -315,12 +315,28 @@ pub fn write_message(
     flags: u32,
     body: &[u8],
 ) {
-    let length = BODY_OFFSET + body.len();
-    out.reserve(length);
-    write_header(out, length, request_id, response_to, OP_MSG);
+    out.reserve(BODY_OFFSET + body.len());
+    write_message_head(out, request_id, response_to, flags, body.len());
+    out.extend_from_slice(body);
+}
+
+/// Appends what precedes the body in [`write_message`].
+pub fn write_message_head(
+    out: &mut Vec<u8>,
+    request_id: i32,
+    response_to: i32,
+    flags: u32,
+    body_bytes: usize,
+) {
+    write_header(
+        out,
+        BODY_OFFSET + body_bytes,
+        request_id,
+        response_to,
+        OP_MSG,
+    );
     out.extend_from_slice(&flags.to_le_bytes());
     out.push(SECTION_BODY);
-    out.extend_from_slice(body);
 }
 
 /// Appends an OP_REPLY with one document.

@@ -50,6 +50,17 @@ impl Keys {
     }
 }
 
+/// Adjacent ranges in the order of the scan.
+pub(super) type Ranges = Box<dyn Iterator<Item = Keys> + Send>;
+
+/// The ascending ranges from `from` to each of `ends`.
+pub(super) fn listed(mut from: Vec<u8>, ends: Vec<Vec<u8>>) -> Ranges {
+    Box::new(ends.into_iter().map(move |to| Keys {
+        from: std::mem::replace(&mut from, to.clone()),
+        to,
+    }))
+}
+
 /// Yields the ranges in the order of the scan.
 pub(super) struct Boundaries {
     rest: Keys,

@@ -1,8 +1,8 @@
-//! Collection scans, and index scans that fetch documents, on idle cores.
+//! Collection scans, time series scans, and index scans that fetch documents, on idle cores.
 //!
 //! A scan starts serially. Once it has examined two ranges' worth of documents in one batch of its
 //! cursor, it knows how dense the keys are and splits what follows into key ranges
-//! ([`boundaries`]). Workers and the query's own thread filter and reduce those ranges
+//! ([`boundaries`]); a time series is split at the ends of its column blocks. Workers and the query's own thread filter and reduce those ranges
 //! ([`preparation`]), and the scan returns their rows in key order ([`read_ahead`]).
 //!
 //! Rows, their order, errors and examined counts are those of a serial scan:
@@ -21,18 +21,20 @@ pub(crate) mod pipeline;
 mod preparation;
 mod read_ahead;
 mod stages;
+mod top_rows;
 
 use std::sync::Arc;
 
 use query_language::resources::QueryResources;
 
 use super::entries::EntryLayout;
+use super::measurements::Measurements;
 use super::range::RangeScan;
 use super::{Scan, Source};
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use crate::workers::Workers;
-use boundaries::{Boundaries, Keys};
+use boundaries::{Boundaries, Keys, Ranges};
 pub(crate) use preparation::Preparation;
 use preparation::{Batch, Job, Refusal};
 use read_ahead::ReadAhead;
@@ -57,6 +59,8 @@ pub(super) struct Parallel {
     resources: QueryResources,
     /// Set for an index scan.
     entries: Option<EntryLayout>,
+    /// Whether each document counts as a key too.
+    counts_keys: bool,
     direction: ScanDirection,
     /// The documents that a range should have.
     range_documents: u64,
@@ -73,6 +77,8 @@ pub(super) struct Parallel {
 struct Split {
     /// All keys of the scan, or of the range of the index that it is in.
     bounds: Keys,
+    /// The end of the last range, if the ranges cover only some of the rest.
+    listed_end: Option<Vec<u8>>,
     read_ahead: ReadAhead,
     /// The range whose rows are being returned.
     current: Option<(Keys, Batch)>,
@@ -92,7 +98,12 @@ impl Scan {
             Source::Entries(entries) if entries.plain_layout().is_some() => {
                 (entries.direction(), entries.plain_layout())
             }
+            Source::Measurements(it) if it.is_divisible() => (ScanDirection::Forward, None),
             _ => return,
+        };
+        let series = match &self.source {
+            Source::Measurements(measurements) => Some(measurements),
+            _ => None,
         };
         let is_suitable = self.skip == 0
             && self.average_document_bytes <= AVERAGE_DOCUMENT_BYTES_MAX
@@ -115,6 +126,7 @@ impl Scan {
         let preparation = preparation();
         // Workers would do nothing but copy.
         if self.filter.is_none()
+            && series.is_none()
             && entries.is_none_or(|it| it.is_id)
             && matches!(preparation, Preparation::Whole)
         {
@@ -125,6 +137,7 @@ impl Scan {
             preparation: Arc::new(preparation),
             resources: resources.clone(),
             entries,
+            counts_keys: entries.is_some() || series.is_some_and(|it| it.is_bounded),
             direction,
             range_documents,
             collection_bytes: counts.map_or(0, |it| it.bytes),
@@ -142,6 +155,15 @@ impl Scan {
         parallel.is_some_and(|it| self.counts.documents >= it.due_at)
     }
 
+    /// How many more documents the serial scan may examine before that.
+    #[inline]
+    pub(super) fn documents_until_parallel(&self) -> u64 {
+        let parallel = self.parallel.as_ref();
+        parallel.map_or(u64::MAX, |it| {
+            it.due_at.saturating_sub(self.counts.documents)
+        })
+    }
+
     /// The next row that was read ahead; `None` if the scan continues serially.
     pub(super) fn next_of_ranges(&mut self) -> Result<Option<Row>, QueryError> {
         let Some(mut parallel) = self.parallel.take() else {
@@ -153,7 +175,7 @@ impl Scan {
         // An error drops `parallel`, which stops the workers.
         let before = self.counts.documents;
         let row = parallel.next_row(self);
-        if parallel.entries.is_some() {
+        if parallel.counts_keys {
             self.counts.keys += self.counts.documents - before;
         }
         let row = row.inspect_err(|_| self.source = Source::Finished)?;
@@ -182,6 +204,9 @@ impl Scan {
     }
 
     fn continue_with(&mut self, keys: Keys, parallel: &Parallel) {
+        if let Source::Measurements(measurements) = &mut self.source {
+            return measurements.resume_at(keys.from);
+        }
         let rest = (keys.from < keys.to).then(|| {
             let (bytes, state) = (parallel.scan_bytes(), &*self.state);
             RangeScan::part_of(bytes, state, keys.from, Some(keys.to), parallel.direction)
@@ -199,38 +224,70 @@ impl Parallel {
         self.entries.map_or(self.collection_bytes, |_| 0)
     }
 
-    /// Takes a sample of the keys, and splits the rest of the scan if a core is idle.
+    /// Takes a sample of the keys. If it is the second and a core is idle, returns the keys of the
+    /// scan and the ranges of the rest.
+    fn sampled_ranges(&mut self, current: &RangeScan) -> Option<(Keys, Ranges)> {
+        let earlier = std::mem::replace(&mut self.sample, current.last_key().map(<[u8]>::to_vec))?;
+        let last = self
+            .sample
+            .as_ref()
+            .filter(|_| self.workers.has_idle_core())?;
+        let (from, to) = current.bounds()?;
+        let (from, to) = (from.to_vec(), to.to_vec());
+        let bounds = Keys { from, to };
+        let boundaries = Boundaries::new(&bounds, &earlier, last, self.direction)?;
+        Some((bounds, Box::new(boundaries)))
+    }
+
+    /// The same for a time series, with the end of the last range. Few ranges are listed at first,
+    /// because a limit may end the scan.
+    fn listed_ranges(
+        &self,
+        measurements: &Measurements,
+        scan: &Scan,
+    ) -> Option<(Keys, Ranges, Vec<u8>)> {
+        let (from, to) = measurements
+            .rest_of_span()
+            .filter(|_| self.workers.has_idle_core())?;
+        let ranges_max = PAYING_RANGES * (1 + scan.counts.documents / self.range_documents);
+        let sizes = (self.range_documents, ranges_max);
+        // The serial scan reports a failure when it gets there.
+        let ends = measurements
+            .range_ends(&*scan.state, (&from, &to), sizes)
+            .ok()?;
+        let end = ends.last().filter(|_| ends.len() > 1)?.clone();
+        let ranges = boundaries::listed(from.clone(), ends);
+        Some((Keys { from, to }, ranges, end))
+    }
+
+    /// Splits the rest of the scan, if that is possible now.
     fn try_split(&mut self, scan: &mut Scan) {
         self.due_at = scan.counts.documents + self.range_documents;
-        let current = match &mut scan.source {
-            Source::Documents(documents) => Some(&*documents),
-            Source::Entries(entries) => entries.current().as_ref(),
-            _ => None,
+        let (mut series, mut listed_end) = (None, None);
+        let ranges = match &mut scan.source {
+            Source::Documents(documents) => self.sampled_ranges(documents),
+            Source::Entries(entries) => entries
+                .current()
+                .as_ref()
+                .and_then(|it| self.sampled_ranges(it)),
+            _ => match &scan.source {
+                Source::Measurements(it) => {
+                    self.listed_ranges(it, scan).map(|(bounds, ranges, end)| {
+                        (series, listed_end) = (Some(it.plan().clone()), Some(end));
+                        (bounds, ranges)
+                    })
+                }
+                _ => None,
+            },
         };
-        let Some(documents) = current else {
-            return;
-        };
-        let earlier = std::mem::replace(&mut self.sample, documents.last_key().map(<[u8]>::to_vec));
-        let (Some(earlier), Some(last)) = (earlier, &self.sample) else {
-            return;
-        };
-        if !self.workers.has_idle_core() {
-            return;
-        }
-        let Some((from, to)) = documents.bounds() else {
-            return;
-        };
-        let bounds = Keys {
-            from: from.to_vec(),
-            to: to.to_vec(),
-        };
-        let Some(boundaries) = Boundaries::new(&bounds, &earlier, last, self.direction) else {
+        let Some((bounds, boundaries)) = ranges else {
             return;
         };
         let job = Job {
             state: Arc::clone(&scan.state),
             collection_id: scan.collection_id,
             entries: self.entries,
+            series,
             direction: self.direction,
             filter: scan.filter.clone(),
             preparation: Arc::clone(&self.preparation),
@@ -243,11 +300,13 @@ impl Parallel {
         };
         match &mut scan.source {
             Source::Entries(entries) => *entries.current() = None,
+            Source::Measurements(measurements) => measurements.resume_at(bounds.from.clone()),
             source => *source = Source::Finished,
         }
         self.due_at = 0;
         self.split = Some(Split {
             bounds,
+            listed_end,
             read_ahead,
             current: None,
             sparse_ranges: 0,
@@ -273,7 +332,7 @@ impl Parallel {
                 let rest = split.bounds.following(keys, self.direction);
                 split.current = None;
                 scan.report();
-                if rest.from >= rest.to
+                if rest.from >= *split.listed_end.as_ref().unwrap_or(&rest.to)
                     || split.sparse_ranges >= SPARSE_RANGES_MAX
                     || !split.read_ahead.is_staffed()
                 {

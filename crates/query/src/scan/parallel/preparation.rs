@@ -7,17 +7,20 @@ use document::DocumentError;
 use query_language::filter::Filter;
 use query_language::projection::{Projection, TopLevelFields};
 use query_language::sort::SortSpec;
-use state_machine::{ReadableState, Slice, keyspace};
+use state_machine::{ReadableState, keyspace};
 
 use super::boundaries::Keys;
 use super::stages::Stages;
+use super::top_rows::TopRows;
 use crate::large_rows;
+use crate::planner::series_scan::SeriesScan;
 use crate::request::{QueryError, ScanDirection};
 use crate::row::Row;
 use crate::scan::entries::EntryLayout;
 use crate::scan::fetch::Fetcher;
+use crate::scan::measurements::Measurements;
 use crate::scan::range::RangeScan;
-use crate::scan::step::ScanCounts;
+use crate::scan::step::{ScanCounts, ScanStep};
 
 /// Maximum size of a range's output, and of the documents held for it.
 pub(super) const BATCH_BYTES_MAX: usize = 2 << 20;
@@ -85,6 +88,8 @@ pub(super) struct Job {
     pub collection_id: u32,
     /// Set if the keys are those of an index.
     pub entries: Option<EntryLayout>,
+    /// Set if the keys are those of measurements.
+    pub series: Option<SeriesScan>,
     pub direction: ScanDirection,
     pub filter: Option<Filter>,
     pub preparation: Arc<Preparation>,
@@ -95,80 +100,132 @@ pub(super) struct Job {
 impl Job {
     /// Evaluates one range, unless `should_stop` becomes true first.
     pub fn evaluate(&self, keys: &Keys, should_stop: &dyn Fn() -> bool) -> Result<Batch, Refusal> {
-        let (from, to) = (keys.from.clone(), Some(keys.to.clone()));
-        let mut range = RangeScan::part_of(
-            self.collection_bytes,
-            &*self.state,
-            from,
-            to,
-            self.direction,
-        );
-        let (mut output, mut counts) = (Output::default(), ScanCounts::default());
-        let (mut held, mut held_bytes) = (Vec::new(), 0);
-        let mut fetcher = Fetcher::default();
-        while let Some(bytes) = self.next_document(&mut range, &mut fetcher)? {
-            if counts.documents >= DENSITY_MAX * self.range_documents
-                || bytes.len() > large_rows::SMALL_BYTES_MAX
-                || (counts.documents.is_multiple_of(DOCUMENTS_PER_CHECK) && should_stop())
-            {
-                return Err(Refusal::Other);
-            }
-            counts.documents += 1;
-            let document = RawDocument::from_bytes(&bytes[..]).map_err(DocumentError::from)?;
-            if let Some(filter) = &self.filter
-                && !filter.try_matches(document)?
-            {
-                continue;
-            }
-            counts.matched += 1;
-            match &*self.preparation {
-                Preparation::Whole => output.append(document)?,
-                Preparation::Fields(fields) => fields.append(document, &mut output.bytes),
-                Preparation::Projected(projection, filter) => {
-                    output.append(&projection.apply_to_match(document, Some(filter))?)?;
-                }
-                Preparation::Top(..) | Preparation::Stages(_) => {
-                    held_bytes += bytes.len();
-                    check_size(held_bytes)?;
-                    // Each fetched document could keep another block in memory.
-                    let own = self.entries.map(|_| Slice::new(&bytes));
-                    held.push(Row::stored(own.unwrap_or(bytes))?);
-                    continue;
-                }
-            }
-            output.end_row(range.last_key().unwrap_or_default(), counts)?;
+        let mut evaluation = Evaluation {
+            job: self,
+            should_stop,
+            output: Output::default(),
+            counts: ScanCounts::default(),
+            visits: 0,
+            held: Vec::new(),
+            held_bytes: 0,
+            top: TopRows::default(),
+        };
+        match &self.series {
+            Some(plan) => self.visit_measurements(plan, keys, &mut evaluation)?,
+            None => self.visit_range(keys, &mut evaluation)?,
         }
-        match &*self.preparation {
-            Preparation::Top(sort, keep) => output.add_top(&held, sort, *keep)?,
-            Preparation::Stages(stages) => output.add_all(stages.run(held), stages.kept())?,
+        evaluation.finish()
+    }
+
+    fn visit_range(&self, keys: &Keys, evaluation: &mut Evaluation<'_>) -> Result<(), Refusal> {
+        let (state, from, to) = (&*self.state, keys.from.clone(), Some(keys.to.clone()));
+        let mut range = RangeScan::part_of(self.collection_bytes, state, from, to, self.direction);
+        let (mut fetcher, mut outcome) = (Fetcher::default(), Ok(()));
+        let mut visit = |key: &[u8], value: &[u8]| {
+            let Some(layout) = self.entries.filter(|it| !it.is_id) else {
+                return evaluation.visit(key, value);
+            };
+            let parts =
+                keyspace::index_entry_parts(layout.unique, key, value).ok_or(Refusal::Other)?;
+            let document = fetcher.fetch(state, self.collection_id, parts.id)?;
+            evaluation.visit(key, &document.ok_or(Refusal::Other)?)
+        };
+        range.next_value(state, &mut |key, value| {
+            outcome = visit(key, value);
+            outcome.is_err()
+        })?;
+        outcome
+    }
+
+    fn visit_measurements(
+        &self,
+        plan: &SeriesScan,
+        keys: &Keys,
+        evaluation: &mut Evaluation<'_>,
+    ) -> Result<(), Refusal> {
+        let (from, to) = (keys.from.clone(), keys.to.clone());
+        let mut measurements = Measurements::part_of(self.collection_bytes, plan, from, to);
+        loop {
+            match measurements.next(&*self.state, None)? {
+                ScanStep::Item((key, document)) => evaluation.visit(key, &document)?,
+                ScanStep::Skipped if (evaluation.should_stop)() => return Err(Refusal::Other),
+                ScanStep::Skipped => {}
+                ScanStep::End => return Ok(()),
+            }
+            evaluation.counts.documents += measurements.take_probed();
+        }
+    }
+}
+
+/// A range that is being evaluated.
+struct Evaluation<'a> {
+    job: &'a Job,
+    should_stop: &'a dyn Fn() -> bool,
+    output: Output,
+    counts: ScanCounts,
+    visits: u64,
+    /// The input of [`Preparation::Stages`].
+    held: Vec<Row>,
+    held_bytes: usize,
+    top: TopRows,
+}
+
+impl Evaluation<'_> {
+    #[inline]
+    fn visit(&mut self, key: &[u8], bytes: &[u8]) -> Result<(), Refusal> {
+        if self.visits >= DENSITY_MAX * self.job.range_documents
+            || bytes.len() > large_rows::SMALL_BYTES_MAX
+            || (self.visits.is_multiple_of(DOCUMENTS_PER_CHECK) && (self.should_stop)())
+        {
+            return Err(Refusal::Other);
+        }
+        self.visits += 1;
+        self.counts.documents += 1;
+        let document = RawDocument::from_bytes(bytes).map_err(DocumentError::from)?;
+        if let Some(filter) = &self.job.filter
+            && !filter.try_matches(document)?
+        {
+            return Ok(());
+        }
+        self.counts.matched += 1;
+        let output = &mut self.output;
+        match &*self.job.preparation {
+            Preparation::Whole => output.append(document)?,
+            Preparation::Fields(fields) => fields.append(document, &mut output.bytes),
+            Preparation::Projected(projection, filter) => {
+                output.append(&projection.apply_to_match(document, Some(filter))?)?;
+            }
+            Preparation::Top(sort, keep) => {
+                self.top.offer(document, sort, *keep)?;
+                return check_size(self.top.bytes());
+            }
+            Preparation::Stages(stages) => {
+                let input = stages.input(document);
+                self.held_bytes += input.as_bytes().len();
+                self.held.push(input.into());
+                return check_size(self.held_bytes);
+            }
+        }
+        output.end_row(key, self.counts)
+    }
+
+    fn finish(self) -> Result<Batch, Refusal> {
+        let mut output = self.output;
+        match &*self.job.preparation {
+            Preparation::Top(_, keep) => output.add_all(self.top.finish(*keep).map(Ok), None)?,
+            Preparation::Stages(stages) => output.add_all(stages.run(self.held), stages.kept())?,
             Preparation::Whole | Preparation::Fields(_) | Preparation::Projected(..) => {}
         }
         // An interrupted evaluation may have produced a wrong result.
-        if should_stop() {
+        if (self.should_stop)() {
             return Err(Refusal::Other);
         }
         Ok(Batch {
             bytes: Arc::new(output.bytes),
             rows: output.rows.into_iter(),
             last: RowEnd::default(),
-            total: counts,
+            total: self.counts,
         })
-    }
-
-    #[inline]
-    fn next_document(
-        &self,
-        range: &mut RangeScan,
-        fetcher: &mut Fetcher,
-    ) -> Result<Option<Slice>, Refusal> {
-        let value = range.next_value(&*self.state)?;
-        let (Some(layout), Some(entry)) = (self.entries.filter(|it| !it.is_id), &value) else {
-            return Ok(value);
-        };
-        let key = range.last_key().unwrap_or_default();
-        let parts = keyspace::index_entry_parts(layout.unique, key, entry).ok_or(Refusal::Other)?;
-        let document = fetcher.fetch(&*self.state, self.collection_id, parts.id)?;
-        document.map(Some).ok_or(Refusal::Other)
     }
 }
 
@@ -227,27 +284,6 @@ impl Output {
                 Some(fields) => fields.append(&document, &mut self.bytes),
                 None => self.append(&document)?,
             }
-            self.end_row(&[], ScanCounts::default())?;
-        }
-        Ok(())
-    }
-
-    /// Of equal keys the earlier row wins, as in the sorter.
-    fn add_top(&mut self, rows: &[Row], sort: &SortSpec, keep: usize) -> Result<(), Refusal> {
-        let (mut keys, mut ends) = (Vec::new(), vec![0]);
-        for row in rows {
-            sort.encode_key(row, &mut keys)?;
-            check_size(keys.len())?;
-            ends.push(keys.len());
-        }
-        let mut chosen: Vec<usize> = (0..rows.len()).collect();
-        if keep < chosen.len() {
-            chosen.select_nth_unstable_by_key(keep, |&at| (&keys[ends[at]..ends[at + 1]], at));
-            chosen.truncate(keep);
-            chosen.sort_unstable();
-        }
-        for at in chosen {
-            self.append(&rows[at])?;
             self.end_row(&[], ScanCounts::default())?;
         }
         Ok(())

@@ -13,7 +13,7 @@ use parking_lot::{Condvar, Mutex};
 use query_language::interruption::{self, Requester};
 use query_language::resources::MemoryShare;
 
-use super::boundaries::{Boundaries, Keys};
+use super::boundaries::{Keys, Ranges};
 use super::preparation::{BATCH_BYTES_MAX, Batch, Job, Refusal};
 use crate::workers::Workers;
 
@@ -48,7 +48,7 @@ struct Shared {
 }
 
 struct Window {
-    boundaries: Boundaries,
+    boundaries: Ranges,
     /// Ranges that a thread has claimed, each with its outcome once there is one.
     slots: VecDeque<(Keys, Option<Outcome>)>,
     capacity: usize,
@@ -58,7 +58,7 @@ impl ReadAhead {
     /// `None` if there is no memory or no worker for it.
     pub fn start(
         job: Job,
-        boundaries: Boundaries,
+        boundaries: Ranges,
         workers: &Arc<dyn Workers>,
         mut share: MemoryShare,
     ) -> Option<ReadAhead> {

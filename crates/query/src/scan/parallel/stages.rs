@@ -25,6 +25,13 @@ impl Stages {
             .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
     }
 
+    /// A copy of a stored document for [`Stages::run`].
+    pub(super) fn input(&self, document: &RawDocument) -> RawDocumentBuf {
+        self.needed
+            .as_ref()
+            .map_or_else(|| document.to_owned(), |it| it.of(document))
+    }
+
     /// The output fields that the next stage reads; `None` for all.
     pub(super) fn kept(&self) -> Option<&TopLevelFields> {
         self.kept.as_ref()

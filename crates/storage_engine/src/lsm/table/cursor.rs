@@ -25,6 +25,7 @@ impl Table {
             partition: None,
             index,
             block: None,
+            precedes_limits: None,
             sought: 0,
             sampled: None,
             entry: DataCursor::default(),
@@ -42,6 +43,8 @@ pub(crate) struct TableCursor {
     index: IndexBlock,
     /// The number of the loaded data block in `index`.
     block: Option<usize>,
+    /// The result of [`TableCursor::block_precedes`] for that block.
+    precedes_limits: Option<bool>,
     /// The number of the block that [`TableCursor::seek_columns`] found.
     sought: usize,
     /// The offset of the column block of which a single row was read last.
@@ -219,6 +222,16 @@ impl TableCursor {
         Ok(true)
     }
 
+    /// Whether all keys of the loaded block are below the limits, which must not decrease from call
+    /// to call. Only the first call for a block compares them.
+    #[inline]
+    pub fn block_precedes(&mut self, limits: [Option<&[u8]>; 2]) -> bool {
+        *self.precedes_limits.get_or_insert_with(|| {
+            let last = self.block.map(|number| self.index.last_key(number));
+            last.is_some_and(|last| limits.iter().flatten().all(|limit| last < *limit))
+        })
+    }
+
     /// Moves by one entry.
     #[inline]
     pub fn step(
@@ -284,7 +297,7 @@ impl TableCursor {
                 table.data_block(handle, BlockKind::Data, ahead, allowance)?
             };
             self.entry.load(bytes);
-            self.block = Some(number);
+            (self.block, self.precedes_limits) = (Some(number), None);
         }
         Ok(())
     }

@@ -1,0 +1,64 @@
+//! Keeps the documents of a range that sort first, and copies few of the others.
+
+use bson::{RawDocument, RawDocumentBuf};
+use document::DocumentError;
+use query_language::sort::SortSpec;
+
+/// Candidates in the order of the scan. Of equal keys the earlier wins, as in the sorter.
+#[derive(Default)]
+pub(super) struct TopRows {
+    rows: Vec<(Vec<u8>, RawDocumentBuf)>,
+    bytes: usize,
+    /// A later document needs a lower key than this.
+    threshold: Option<Vec<u8>>,
+    key: Vec<u8>,
+}
+
+impl TopRows {
+    pub fn offer(
+        &mut self,
+        document: &RawDocument,
+        sort: &SortSpec,
+        keep: usize,
+    ) -> Result<(), DocumentError> {
+        self.key.clear();
+        sort.encode_key(document, &mut self.key)?;
+        if self.threshold.as_ref().is_none_or(|it| self.key < *it) {
+            self.bytes += self.key.len() + document.as_bytes().len();
+            self.rows.push((self.key.clone(), document.to_owned()));
+            if self.rows.len() > 2 * keep {
+                self.trim(keep);
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of the candidates.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The first `keep` documents by key, in the order of the scan.
+    pub fn finish(mut self, keep: usize) -> impl Iterator<Item = RawDocumentBuf> {
+        self.trim(keep);
+        self.rows.into_iter().map(|(_, document)| document)
+    }
+
+    fn trim(&mut self, keep: usize) {
+        if self.rows.len() <= keep {
+            return;
+        }
+        let mut ranks: Vec<_> = self.rows.iter().map(|(key, _)| key).zip(0..).collect();
+        let (key, at) = *ranks.select_nth_unstable(keep).1;
+        let (first_lost, mut position) = ((key.clone(), at), 0_usize);
+        self.rows.retain(|(key, document)| {
+            let is_kept = (key, position) < (&first_lost.0, first_lost.1);
+            position += 1;
+            if !is_kept {
+                self.bytes -= key.len() + document.as_bytes().len();
+            }
+            is_kept
+        });
+        self.threshold = Some(first_lost.0);
+    }
+}

@@ -1,9 +1,10 @@
-//! What can go wrong on this machine alone.
+//! Storage errors, which are local to one member.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// This machine's storage failed. The node must stop answering; never retried.
+/// A local storage failure. Except for a full disk, it is not retried and the node must stop
+/// serving.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageFault {
     /// Reading or writing failed.
@@ -11,9 +12,9 @@ pub enum StorageFault {
     Io {
         /// The engine's directory.
         dir: PathBuf,
-        /// What was being done.
+        /// The operation that failed.
         action: &'static str,
-        /// The operating system's answer.
+        /// The operating system error.
         source: io::Error,
     },
     /// A file is missing or its content is wrong.
@@ -23,15 +24,15 @@ pub enum StorageFault {
     Damaged {
         /// The engine's directory.
         dir: PathBuf,
-        /// What was being done.
+        /// The operation that detected the corruption.
         action: &'static str,
-        /// What was found.
+        /// A description of the corruption.
         detail: String,
     },
-    /// The disk is full. Nothing is lost, and it is tried again.
+    /// The disk is full. No data is lost, and the operation is retried.
     #[error("{what}")]
     DiskFull {
-        /// What was tried, where, and the operating system's answer.
+        /// The operation, the directory and the operating system error.
         what: String,
     },
     /// An earlier fault stopped the engine.
@@ -42,24 +43,23 @@ pub enum StorageFault {
         /// The earlier fault.
         first: String,
     },
-    /// The caller of a bulk load broke its rules.
+    /// The caller violated the contract of a bulk load.
     #[error("bulk load into {}: {detail}", dir.display())]
     BulkLoad {
         /// The engine's directory.
         dir: PathBuf,
-        /// What was wrong.
+        /// The violation.
         detail: &'static str,
     },
 }
 
 impl StorageFault {
-    /// Whether what was written cannot be read back: to be repaired from a copy, not by trying
-    /// again.
+    /// Whether stored data is corrupt. It must be repaired from a copy; a retry does not help.
     pub fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
     }
 
-    /// Whether the disk is full, and nothing else is wrong.
+    /// Whether the only problem is a full disk.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::DiskFull { .. })
     }
@@ -69,7 +69,7 @@ impl StorageFault {
         matches!(self, Self::Io { source, .. } if platform::is_descriptor_shortage(source))
     }
 
-    /// The same fault, for a second hearer.
+    /// Duplicates the fault for a second recipient, since `io::Error` is not `Clone`.
     pub(crate) fn copy(&self) -> Self {
         match self {
             Self::Io {
@@ -130,7 +130,7 @@ impl FaultContext {
         }
     }
 
-    /// Corruption, or else the disk's answer.
+    /// Classifies `error` as corruption or as an I/O failure.
     pub fn fault(&self, action: &'static str, error: io::Error) -> StorageFault {
         if crate::files::is_corruption(&error) {
             return self.damaged(action, error.to_string());

@@ -29,7 +29,7 @@ pub(crate) trait Files: Send + Sync {
         read_exact(&*file, 0, file.len()?)
     }
 
-    /// Replaces the contents of a file and syncs them, but not its name.
+    /// Replaces the contents of a file and syncs them, but not its directory entry.
     fn write_synced(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let options = OpenOptions {
             create: true,
@@ -134,7 +134,7 @@ impl<'a> Fields<'a> {
         self.array().map(u128::from_le_bytes)
     }
 
-    /// Bytes after their length as a u16.
+    /// A byte string with a `u16` length prefix.
     pub fn key(&mut self) -> Option<&'a [u8]> {
         let length = self.u16()?;
         self.bytes(usize::from(length))
@@ -160,7 +160,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Writes what [`Fields::key`] reads.
+/// The inverse of [`Fields::key`].
 pub(crate) fn put_key(out: &mut Vec<u8>, key: &[u8]) {
     let length = u16::try_from(key.len()).expect("the engine accepts no longer key");
     out.extend(length.to_le_bytes());

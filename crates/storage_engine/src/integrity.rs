@@ -15,21 +15,21 @@ use crate::lsm::manifest::{self, Manifest};
 use crate::lsm::table::{TableId, TableStore, short_write};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// Releases that listed wrong checksums wrote no larger table.
+/// The largest table written by the releases that recorded wrong checksums.
 const SHORT_WRITE_TABLE_BYTES_MAX: u64 = 128 << 20;
 
-/// What [`verify`] read.
+/// Totals reported by [`verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VerifiedTables {
     /// Table files.
     pub tables: u64,
-    /// Their bytes.
+    /// Their total size.
     pub bytes: u64,
 }
 
-/// Reads every file that the engine in `dir` uses, and compares it with its checksum. The engine
-/// may be open: a table that it merged meanwhile is left out. An engine that was never written to
-/// has nothing to verify.
+/// Verifies the checksum of every file that the engine in `dir` uses. The engine may be open: a
+/// table that it compacts away meanwhile is skipped. An engine that was never written to has
+/// nothing to verify.
 pub fn verify(dir: &Path) -> Result<VerifiedTables, StorageFault> {
     verify_on(OsDisk, dir)
 }
@@ -62,9 +62,9 @@ pub fn verify_on(disk: impl Disk, dir: &Path) -> Result<VerifiedTables, StorageF
     Ok(verified)
 }
 
-/// Reads a whole table, and returns how many bytes it has. `go_on` is called between steps; if it
-/// returns false, the rest of the table counts as sound. An unreadable file counts as corrupt, but
-/// not one that exists and cannot be opened.
+/// Verifies a whole table and returns its size. `go_on` is called between steps; if it returns
+/// false, the rest of the table is assumed valid. A read error counts as corruption, but a failure
+/// to open an existing file does not.
 pub(crate) fn verify_table(
     store: &TableStore,
     id: TableId,

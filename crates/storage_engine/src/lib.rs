@@ -1,13 +1,13 @@
 //! An LSM tree of versioned keys.
 //!
-//! A version is the log index of the command that wrote the value. Reads name the version they read
-//! as of. Nothing here is durable when `write` returns: the log is. What was sealed by
-//! [`Engine::rotate`] becomes durable on the maintenance thread, and [`Engine::durable_version`]
-//! tells from where a restart must replay.
+//! A version is the log index of the command that wrote the value. Each read specifies a version.
+//! Data is not durable here when `write` returns; the WAL provides durability. A memtable sealed by
+//! [`Engine::rotate`] is flushed in the background, and a restart must replay the WAL after
+//! [`Engine::durable_version`].
 //!
-//! Assumed of the caller: one writer at a time; versions never go back; keys that are written are 1
-//! to 65,535 bytes and never exactly `[0x00]`, which the engine keeps for its durable version;
-//! reads name only the versions last given to [`Engine::set_readers`].
+//! The caller must ensure: one writer at a time; versions never decrease; written keys are 1 to
+//! 65,535 bytes and never exactly `[0x00]`, which is reserved for the durable version; reads use
+//! only the versions last passed to [`Engine::set_readers`].
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]

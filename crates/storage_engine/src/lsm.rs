@@ -67,35 +67,34 @@ pub(crate) mod verification;
 pub(crate) mod version_filter;
 pub(crate) mod view;
 
-/// The engine's own key; smaller than every key a caller may use.
+/// The key reserved for the durable version; smaller than every key a caller may use.
 pub(crate) const MARKER_KEY: [u8; 1] = [0];
-/// Version of bulk-loaded entries: below every version a caller writes after the load, above
-/// "nothing" (0).
+/// The version of bulk-loaded entries: below every version written after the load, and above 0, the
+/// empty state.
 pub(crate) const BULK_VERSION: Version = 1;
 
-/// How to run an [`LsmEngine`].
+/// The configuration of an [`LsmEngine`].
 pub struct Options {
-    /// Memtable size at which `wants_rotation` says so.
+    /// The memtable size at which `wants_rotation` returns true.
     pub memtable_bytes: u64,
-    /// Most bytes of table blocks kept in memory; grows with use.
+    /// The capacity of the block cache, which is allocated on demand.
     pub cache_bytes: u64,
     /// Tables in level 0 before they are compacted.
     pub level_0_tables_max: u8,
     /// Size of the tables that compaction writes in a small tree.
     pub table_bytes: u64,
-    /// Only to be read: nothing is flushed, compacted or verified, and no file of the directory is
-    /// touched.
+    /// Disables flushes, compactions and verification. No file in the directory is modified.
     pub read_only: bool,
-    /// Called on the flush thread before a flush takes effect, with the version that will be durable
-    /// then: what belongs to it elsewhere has to be on disk when this returns.
+    /// Called on the flush thread before a flush is installed, with the new durable version.
+    /// External state that belongs to that version must be on disk when this returns.
     pub on_flushing: Box<dyn Fn(Version) + Send + Sync>,
     /// Called on the flush thread after each flush with the new durable version.
     pub on_flushed: Box<dyn Fn(Version) + Send + Sync>,
     /// Called once, at the first fault: of a read, a flush, a compaction, or of the verification of
     /// all tables that follows each start. Nothing becomes durable after that.
     pub on_fault: Box<dyn Fn(StorageFault) + Send + Sync>,
-    /// Called when a flush finds the disk full, and with `None` once one has succeeded again.
-    /// Nothing is lost meanwhile, but memtables gather.
+    /// Called when a flush finds the disk full, and with `None` once a flush succeeds again. No
+    /// data is lost meanwhile, but sealed memtables accumulate.
     pub on_full: OnFull,
 }
 
@@ -126,13 +125,13 @@ impl Options {
 }
 
 /// An engine in a directory, with its own flush and compaction threads. Dropping it stops them
-/// without a flush: what was not durable must be replayed.
+/// without a flush, so unflushed writes must be replayed.
 pub struct LsmEngine {
     shared: Arc<Shared>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// What the engine and its threads share.
+/// State shared by the engine and its threads.
 pub(crate) struct Shared {
     pub store: Arc<TableStore>,
     pub lists: Lists,
@@ -145,7 +144,7 @@ pub(crate) struct Shared {
     pub compactor: Mutex<Compactor>,
     pub garbage: Mutex<Garbage>,
     pub options: Options,
-    /// Otherwise the caller drives flushes and compactions, or there are none.
+    /// If false, the caller drives flushes and compactions, or the engine is read-only.
     pub has_threads: bool,
     /// The table that is being verified.
     pub verification_cursor: AtomicU64,
@@ -156,7 +155,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The format of new files. It never goes back.
+    /// The format of new files. It is never downgraded.
     pub fn format(&self) -> TableFormat {
         if self.is_upgraded.load(Ordering::Acquire) {
             TableFormat::Current
@@ -201,7 +200,7 @@ impl Shared {
     }
 }
 
-/// State of the one writer.
+/// State of the single writer.
 struct Writer {
     last_version: Option<Version>,
     memtables: Memtables,
@@ -345,8 +344,8 @@ impl LsmEngine {
         FaultContext::new(&self.shared.store.dir)
     }
 
-    /// The value of `key` as of a version; `known` may tell, by the key's hash, what the tables
-    /// hold of it.
+    /// The value of `key` as of a version. Given the key's hash, `known` may return a prefetched
+    /// result in place of the table lookup.
     fn read(
         &self,
         key: &[u8],
@@ -385,7 +384,7 @@ impl Drop for LsmEngine {
     }
 }
 
-/// Whether a caller can have written this key.
+/// Whether callers may write this key.
 fn is_callers_key(key: &[u8]) -> bool {
     key != MARKER_KEY && !key.is_empty() && key_limit::can_be_stored(key)
 }
@@ -441,7 +440,7 @@ impl Engine for LsmEngine {
         }
         let view = self.shared.views.current();
         let hash = memtable::hash(key);
-        // What stands in memory is found there again.
+        // A key in a memtable needs no prefetch.
         if view.find_in_memory(key, hash, Version::MAX).is_some() {
             return Ok(());
         }
@@ -459,7 +458,7 @@ impl Engine for LsmEngine {
     fn get_ahead(&self, key: &[u8], as_of: Version) -> Result<Option<Slice>, StorageFault> {
         self.read(key, as_of, |hash, tables| {
             let found = self.shared.prefetched.take(hash, key, tables.number);
-            // Tables hold nothing newer than what the writer has written.
+            // The prefetched entry is the newest in the tables; use it only if visible at `as_of`.
             found.filter(|entry| entry.as_ref().is_none_or(|it| it.version <= as_of))
         })
     }
@@ -603,7 +602,8 @@ impl Engine for LsmEngine {
             if thread.thread().name() == Some(maintenance::DELETION_THREAD) {
                 self.shared.stop_deletions();
             }
-            // A callback may hold the last reference: then this runs on the thread itself.
+            // If a callback drops the last reference, this runs on a thread that cannot join
+            // itself.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }

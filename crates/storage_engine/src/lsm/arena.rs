@@ -8,7 +8,7 @@ const STEP_BITS: u32 = 3;
 const FIRST_BITS: u32 = 5;
 const CHUNKS: usize = ((u32::BITS + 1 - FIRST_BITS - STEP_BITS) as usize) << STEP_BITS;
 
-/// Elements by number, allocated in chunks of default values at first use.
+/// An indexed array whose chunks are allocated, filled with default values, on first use.
 pub(crate) struct Arena<T> {
     chunks: Box<[OnceLock<Box<[T]>>; CHUNKS]>,
 }

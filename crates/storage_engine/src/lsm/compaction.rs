@@ -1,10 +1,9 @@
-//! Schedules compactions, on one thread of lower priority and at a pace that leaves the machine to
-//! clients.
+//! Schedules compactions on one low-priority thread, throttled to leave CPU time for clients.
 //!
-//! The [`picker`] chooses them. A sweep of a large tree takes hours, so the compactions in progress
-//! take turns, piece by piece, in proportion to their weights. When the estimate of garbage is high,
-//! or on request, a *major compaction* merges everything into the last level and then rewrites
-//! that, because versions that reached it while they had readers are found in no other way.
+//! The [`picker`] chooses them. A sweep of a large tree takes hours, so running compactions are
+//! time-sliced in proportion to their weights. When the garbage estimate is high, or on request, a
+//! *major compaction* merges everything into the last level and then rewrites that level: nothing
+//! else reclaims versions that reached it while they still had readers.
 
 use std::io;
 use std::sync::Arc;
@@ -27,20 +26,20 @@ mod purge;
 use job::Job;
 use picker::{Compaction, Picker, Reason};
 
-/// Level 0 waits for the readable window to pass it, so that its compaction drops old versions,
-/// until it has this many times the runs that trigger one.
+/// Level 0 compaction waits for the readable window to advance, so that it can drop old versions,
+/// until level 0 has this multiple of the trigger's run count.
 const READERS_AWAITED: usize = 2;
-/// Up to this many times those runs, compaction takes all of its rest; beyond, less and less.
+/// Up to this multiple of the trigger, compaction is fully throttled; beyond it, pauses shorten.
 const FULL_REST: usize = 1;
-/// From this many times those runs on, it does not rest. That is after the write stall begins:
-/// while all members compact without rest, clients wait for the CPU.
+/// From this multiple on, compaction is unthrottled. That is after the write stall begins, because
+/// unthrottled compaction on all members makes clients wait for the CPU.
 const NO_REST: usize = 5;
-/// The part of its rest that compaction takes when the upper runs are far over their budget.
+/// The fraction of its pause that compaction takes when the upper runs are far over budget.
 const REST_WHEN_URGENT: f64 = 0.1;
-/// Clients go first, but not by much: when compaction falls behind, all reads cost more and writes
-/// stall. At 8 it starved beside compilers, and writers with it.
+/// Clients have only slightly higher priority: when compaction falls behind, reads slow down and
+/// writes stall. At 8, CPU-bound processes starve compaction, and with it the writers.
 pub(crate) const COMPACTION_NICENESS: i32 = 2;
-/// Pause after the disk was found full: compaction takes space from others while it tries.
+/// The backoff after a full disk: each attempt temporarily takes space that other writers need.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(20);
 
 const _: () = assert!(FULL_REST < READERS_AWAITED && READERS_AWAITED < NO_REST);
@@ -49,7 +48,7 @@ const _: () = assert!(FULL_REST < READERS_AWAITED && READERS_AWAITED < NO_REST);
 #[derive(Default)]
 pub(crate) struct Compactor {
     turns: Vec<Turn>,
-    /// Whether the list has changed since compactions were last picked.
+    /// Whether the table list has changed since compactions were last picked.
     is_outdated: bool,
     urgency: f64,
     major: MajorCompaction,
@@ -58,23 +57,23 @@ pub(crate) struct Compactor {
 struct Turn {
     job: Job,
     weight: f64,
-    /// The pieces that it has had, divided by its weight. The least goes next.
+    /// The time slices received, divided by the weight. The job with the lowest value runs next.
     served: f64,
 }
 
 #[derive(Default)]
 struct MajorCompaction {
-    /// How far the last level has been rewritten.
+    /// The key up to which the last level has been rewritten.
     rewritten_to: Vec<u8>,
-    /// The same once the rewrite in progress has succeeded.
+    /// The value of `rewritten_to` once the rewrite in progress succeeds.
     rewriting_to: Option<Vec<u8>>,
-    /// Once it has begun: the last request by then, or 0. A later request needs another one.
+    /// Set at the start to the latest request number, or 0. A later request needs another pass.
     answers: Option<u64>,
 }
 
 /// The body of the compaction thread.
 pub(crate) fn run_compactions(shared: &Shared) {
-    // Where the system refuses, compaction competes as an equal.
+    // If this fails, compaction runs at normal priority.
     let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
     let maintenance = &shared.maintenance;
     let (mut retired, mut in_a_hurry) = (RetiredViews::default(), false);
@@ -106,7 +105,7 @@ pub(crate) fn run_compactions(shared: &Shared) {
     shared.compactor.lock().cancel();
 }
 
-/// All of the rest while few runs wait in level 0, none when many do.
+/// The fraction of the pause to take: 1 while level 0 has few runs, falling to 0 with many.
 fn part_of_rest(shared: &Shared) -> f64 {
     let trigger = usize::from(shared.options.level_0_tables_max);
     let runs = shared.views.current().tables.level_0_runs;
@@ -133,7 +132,7 @@ impl Compactor {
         work().inspect_err(|_| self.cancel())
     }
 
-    /// Merges all tables into the last level, without rest.
+    /// Merges all tables into the last level, unthrottled.
     pub fn compact_all(&mut self, shared: &Shared) -> io::Result<()> {
         let _changing = shared.maintenance.change_files();
         self.cancel();
@@ -197,7 +196,7 @@ impl Compactor {
         Ok(true)
     }
 
-    /// Starts a compaction or changes the list; false if there is nothing to do now.
+    /// Starts a compaction or changes the table list; false if there is nothing to do now.
     fn start_one(&mut self, shared: &Shared, retired: &mut RetiredViews) -> io::Result<bool> {
         let list = shared.lists.current();
         let picker = shared.picker(&list);
@@ -324,7 +323,7 @@ impl Compactor {
             let wanted = shared.maintenance.wanted_full_compaction();
             let tables = shared.views.current().tables.clone();
             let is_due = wanted.is_some() || shared.garbage.lock().is_high(&tables);
-            // To drop nothing would only hide what there is to drop.
+            // While older readers remain, it would drop nothing but still reset the estimate.
             if !is_due || shared.maintenance.awaits_readers(durable(shared)) {
                 return None;
             }
@@ -340,7 +339,7 @@ impl Compactor {
                 self.major.rewriting_to = Some(successor(inputs.last()?.last()).to_vec());
                 return Some(rewrite);
             }
-            // What is left now cannot be dropped: the estimate was too high.
+            // The remaining entries cannot be dropped, so any remaining estimate is too high.
             let done = std::mem::take(&mut self.major);
             shared.garbage.lock().compacted_all(&tables);
             shared

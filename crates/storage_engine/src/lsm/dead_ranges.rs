@@ -1,13 +1,13 @@
-//! Remembers key ranges that hold only tombstones, so that scans can jump over them.
+//! Caches key ranges that hold only tombstones, so that scans can skip them.
 //!
 //! Compaction cannot solve this: it must keep tombstones while readers need the values under them,
-//! and a queue leaves new ones in the memtable all the time.
+//! and a queue workload keeps adding new ones to the memtable.
 //!
 //! Invariant: no key of a range, its ends included, has a value at any version from the range's
-//! `since` on. Scans add the ranges that they have walked, and the writer cuts a range before it
-//! puts a key into it. Ranges overlap only in their ends; those that share an end form a *chain*,
-//! which a scan crosses with one seek. This is a bounded cache in memory: a range that is evicted,
-//! or lost in a restart, is walked once more.
+//! `since` on. Scans add the ranges that they have traversed, and the writer splits a range before
+//! it puts a key into it. Ranges overlap only in their ends; those that share an end form a
+//! *chain*, which a scan crosses with one seek. The cache is bounded and in memory only: a range
+//! that is evicted, or lost in a restart, is scanned again.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,9 +21,9 @@ use crate::lsm::order::{Direction, compare};
 const RANGES_MAX: usize = 128;
 /// Sample keys of one range.
 const SAMPLES_MAX: usize = 16;
-/// A scan looks for a known range at every this many tombstones in a row.
+/// A scan checks for a known range after every this many consecutive tombstones.
 const CHECKPOINT_INTERVAL: usize = 4;
-/// Shorter runs cost less to walk than to remember.
+/// Shorter runs of tombstones cost less to scan than to cache.
 const TOMBSTONES_MIN: usize = 32;
 
 /// The known ranges of an engine.
@@ -46,7 +46,7 @@ pub(crate) struct Trail {
     samples: Vec<Slice>,
     /// The latest checkpoint, where the trail ends.
     last: Vec<u8>,
-    /// How often the distance between samples has doubled.
+    /// The number of times that the distance between samples has doubled.
     thinnings: u32,
     tombstones: usize,
     since: Version,
@@ -146,8 +146,8 @@ impl DeadRanges {
 }
 
 impl Trail {
-    /// Notes a key whose newest version is a tombstone. True at a checkpoint, where the scan should
-    /// look for a known range.
+    /// Records a key whose newest version is a tombstone. True at a checkpoint, where the scan
+    /// should check for a known range.
     #[inline]
     pub fn pass(&mut self, key: &[u8], version: Version) -> bool {
         self.tombstones += 1;
@@ -183,7 +183,7 @@ impl Trail {
         self.tombstones
     }
 
-    /// Whether it is long, or joins two known ranges.
+    /// Whether the trail is long, or joins two known ranges.
     #[inline]
     pub fn is_worth_recording(&self) -> bool {
         self.tombstones >= TOMBSTONES_MIN || (self.starts_at_range && self.ends_in_range)
@@ -301,7 +301,7 @@ impl DeadRange {
         Self::new(samples, self.since, tombstones).inspect(|part| part.touch(clock))
     }
 
-    /// Extends it by the range that starts at its end.
+    /// Appends the range that starts at this one's end.
     fn append(&mut self, next: DeadRange, clock: u64) {
         self.since = self.since.max(next.since);
         self.tombstones += next.tombstones;

@@ -33,7 +33,7 @@ impl DeletedPrefixes {
         self.versions.contains_key(prefix)
     }
 
-    /// Those that were deleted at or before `version`.
+    /// The prefixes that were deleted at or before `version`.
     pub fn through(&self, version: Version) -> Self {
         self.iter()
             .filter(|(_, deleted)| *deleted <= version)

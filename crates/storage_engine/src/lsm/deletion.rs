@@ -1,10 +1,9 @@
 //! Deletes the files of obsolete tables at a limited rate.
 //!
-//! A file system that is mounted with `discard` tells the disk of freed blocks within the call that
-//! deletes a file, and the WAL's next sync waits behind it. So a file is opened before its name is
-//! removed, and then truncated piece by piece. After a crash nothing is left over: the file system
-//! frees a file without a name. A file that still has a name elsewhere, a hard link of a copy, is
-//! only closed.
+//! A file system that is mounted with `discard` trims freed blocks within the call that deletes a
+//! file, which delays the WAL's next sync. So a file is opened, unlinked, and then truncated
+//! incrementally. A crash leaks nothing, because the file system frees unlinked files. A file that
+//! has another hard link, such as in a copy of the directory, is only closed.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -16,16 +15,16 @@ use platform::OpenOptions;
 use crate::files::{File, Files};
 use crate::lsm::Shared;
 
-/// How much is freed at a time, if little waits.
+/// The minimum number of bytes freed per step.
 const PIECE_BYTES: u64 = 1 << 20;
-/// If much waits, a piece is this fraction of it, so the backlog shrinks exponentially.
+/// With a large backlog, each step frees this fraction of it, so it shrinks exponentially.
 const PIECES: u64 = 256;
-/// The pause after a piece.
+/// The pause between steps.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Files without names whose space is still to be freed.
+/// Unlinked files whose space has yet to be freed.
 pub(crate) struct Deletions {
-    /// Each takes a descriptor. Further files are freed at once.
+    /// Each queued file holds a descriptor. Files beyond this limit are freed immediately.
     files_max: usize,
     state: Mutex<State>,
     changed: Condvar,
@@ -33,7 +32,7 @@ pub(crate) struct Deletions {
 
 #[derive(Default)]
 struct State {
-    /// With the bytes that they still take.
+    /// Each file with its remaining size.
     files: VecDeque<(File, u64)>,
     stopping: bool,
 }
@@ -47,7 +46,7 @@ impl Deletions {
         }
     }
 
-    /// Removes the name of a file that has no reader left. If that fails, the next start does it.
+    /// Unlinks a file that has no readers left. If that fails, the next start removes it.
     pub fn delete(&self, files: &dyn Files, path: &Path) {
         let state = self.state.lock();
         // The directory may belong to another engine by now, which may reuse the name.
@@ -73,7 +72,7 @@ impl Deletions {
         }
     }
 
-    /// Ends the thread and all deleting. What is left is freed as the files are closed.
+    /// Stops the thread and further deletions. Queued files are freed as they are closed.
     pub fn stop(&self) {
         let mut state = self.state.lock();
         state.stopping = true;
@@ -98,7 +97,7 @@ impl Deletions {
                 let _ = file.set_len(0);
                 continue;
             }
-            // What cannot be truncated goes when the file is closed.
+            // If truncation fails, closing the file frees its space.
             if file.set_len(bytes - piece).is_ok() {
                 self.state.lock().files.push_front((file, bytes - piece));
             }
@@ -118,7 +117,7 @@ impl Deletions {
     }
 }
 
-/// The body of the thread.
+/// The body of the deletion thread.
 pub(crate) fn run_deletions(shared: &Shared) {
     let Some(deletions) = &shared.store.deletions else {
         return;
@@ -136,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// A file of three pieces and a half, and a second descriptor of it.
+    /// Creates a file of 3.5 pieces and returns a descriptor for it.
     fn file(path: &Path) -> File {
         std::fs::write(path, vec![1; 7 * PIECE_BYTES as usize / 2]).unwrap();
         File::open(path).unwrap()

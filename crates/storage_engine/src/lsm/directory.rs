@@ -14,7 +14,8 @@ use crate::lsm::list::{TableList, Tier};
 use crate::lsm::manifest::{self, CURRENT_NEW, ListedTable, number_in};
 use crate::lsm::table::{Table, TableId, TableStore};
 
-/// Changes nothing. With a format 4 manifest, it opens only the tables of level 0.
+/// Reads the table list without modifying files. With a format 4 manifest, it opens only the tables
+/// of level 0.
 pub(crate) fn read(store: &Arc<TableStore>) -> io::Result<Option<TableList>> {
     let Some(manifest) = manifest::read(store)? else {
         return Ok(None);
@@ -26,7 +27,7 @@ pub(crate) fn read(store: &Arc<TableStore>) -> io::Result<Option<TableList>> {
     };
     let mut runs = Vec::new();
     for (tier, listed) in &manifest.runs {
-        // Taking the length out rejects a table that is listed twice.
+        // Removing the length from the map rejects a table that is listed twice.
         let tables = listed
             .iter()
             .map(|it| open_table(store, it, lengths.remove(&it.id)));
@@ -54,9 +55,9 @@ pub(crate) fn read(store: &Arc<TableStore>) -> io::Result<Option<TableList>> {
     Ok(Some(list))
 }
 
-/// Makes the directory of a list, or a new one, ready for writing.
+/// Prepares the directory for writing: removes unlisted files, or creates the first manifest.
 pub(crate) fn prepare(store: &TableStore, found: Option<TableList>) -> io::Result<TableList> {
-    // Also syncs the directory: the manifest must be durable before the files that it replaced go.
+    // Also syncs the directory: the manifest must be durable before obsolete files are deleted.
     store.files.create_directory(&store.dir)?;
     store.files.create_directory(&store.tables_dir())?;
     let Some(list) = found else {
@@ -111,7 +112,7 @@ fn open_table(
     Err(in_file(&store.path(listed.id), corrupt(problem)))
 }
 
-/// The table files, listed or not.
+/// The size of each table file, whether or not the manifest lists it.
 fn table_lengths(store: &TableStore) -> io::Result<BTreeMap<TableId, u64>> {
     let dir = store.tables_dir();
     let entries = store

@@ -1,11 +1,11 @@
-//! Which keys a flushed table can hold, more closely than by its first and last.
+//! The key ranges of a flushed table, which are tighter than its first and last key.
 //!
-//! A memtable holds keys of every kind, so the tables of level 0 all reach from one end of the keys
-//! to the other, and a look-up would have to ask the filter of each. But new keys of one kind
-//! mostly lie behind the older ones (identifiers begin with the time), so first and last key *by
-//! kind* rule most tables out without touching their filters.
+//! A memtable holds keys of every kind, so each level 0 table spans the whole key space, and a
+//! lookup would have to probe every table's Bloom filter. But new keys of one kind mostly sort
+//! after the older ones (identifiers begin with a timestamp), so the first and last key *per kind*
+//! exclude most tables without touching their filters.
 //!
-//! Only in memory: a flush notes the keys that it writes, and a restart finds them by seeking.
+//! Extents are not persisted: a flush records them, and a restart rebuilds them by seeking.
 
 use std::io;
 
@@ -13,9 +13,9 @@ use crate::Slice;
 use crate::lsm::order::{KeyRange, Target, compare, prefix_end, successor};
 use crate::lsm::table::{Allowance, Table};
 
-/// Keys that agree in so many bytes are of one kind.
+/// The length of the key prefix that defines a kind.
 const KIND_BYTES: usize = 5;
-/// Kinds beyond these are taken as one.
+/// Further kinds are merged into the last range.
 const KINDS_MAX: usize = 64;
 
 /// First and last keys, kind by kind, in ascending order.
@@ -43,7 +43,7 @@ impl Extent {
         Ok(extent)
     }
 
-    /// Adds a key, not below the ones before.
+    /// Adds a key. Keys must be added in ascending order.
     pub fn push(&mut self, key: &Slice) {
         let is_full = self.kinds.len() >= KINDS_MAX;
         match self.kinds.last_mut() {
@@ -64,7 +64,7 @@ impl Extent {
         &self.kinds
     }
 
-    /// Between which keys those lie that are within the range; `None` if there are none.
+    /// Bounds on the table's keys within `range`; `None` if it has none there.
     pub fn within(&self, range: &KeyRange) -> Option<(&[u8], &[u8])> {
         let start = self
             .kinds
@@ -75,7 +75,7 @@ impl Extent {
     }
 }
 
-/// What keys of one kind have in common.
+/// The prefix that keys of one kind share.
 pub(crate) fn kind(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KIND_BYTES)]
 }

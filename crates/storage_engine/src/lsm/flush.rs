@@ -1,7 +1,7 @@
 //! Writes sealed memtables to level 0, oldest first.
 //!
-//! A flush that finds the disk full changes nothing and deletes its table, so it is repeated.
-//! Memtables gather meanwhile: the writer is notified ([`crate::OnFull`]) and must stop.
+//! A flush that finds the disk full deletes its partial table and is retried. Memtables accumulate
+//! meanwhile: the writer is notified ([`crate::OnFull`]) and must stop.
 
 use std::io;
 use std::sync::Arc;
@@ -21,22 +21,22 @@ use crate::lsm::view::{RetiredViews, SealedMemtable};
 use crate::lsm::{MARKER_KEY, Shared};
 
 const FLUSH_NICENESS: i32 = 2;
-/// A flush rests so many times less than compaction: what it has not written yet must be applied
-/// again after a crash.
+/// Divides the pauses of a flush relative to those of compaction, because unflushed writes must be
+/// replayed after a crash.
 const FLUSH_HURRY: u32 = 2;
-/// Pauses before a flush that found the disk full is repeated.
+/// Bounds of the backoff before retrying a flush that found the disk full.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The body of the flush thread.
 pub(crate) fn run_flushes(shared: &Shared) {
-    // Where the system refuses, it competes as an equal.
+    // If this fails, flushes run at normal priority.
     let _ = platform::lower_thread_priority(FLUSH_NICENESS);
     let maintenance = &shared.maintenance;
     let (mut retired, mut pause) = (RetiredViews::default(), PAUSE_MIN);
     while maintenance.wait_for(&mut retired, |state| &mut state.flush_wanted) {
         while !shared.views.current().sealed.is_empty() {
-            // A last write stall: writers are slowed down long before.
+            // The hard limit on runs; writers are throttled long before it.
             let is_stalled = shared.views.current().tables.runs.len() >= RUNS_MAX;
             let flushed = (!is_stalled).then(|| flush_oldest(shared, &mut retired));
             maintenance.free(&mut retired);
@@ -107,7 +107,7 @@ fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -
     Ok(())
 }
 
-/// The durable table, which keys it holds, and about how many older values they supersede.
+/// Returns the synced table, its extent, and an estimate of the older values that it supersedes.
 fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent, u64)> {
     let format = shared.format();
     let style = TableStyle {
@@ -131,7 +131,8 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, E
             bytes += (key.len() + entry.value.as_deref().map_or(0, <[u8]>::len)) as u64;
             if bytes >= piece.bytes {
                 builder.write_back()?;
-                // More memtables wait: they hold memory, and replay after a crash would take longer.
+                // Skip the pause if more memtables are queued: they use memory and prolong
+                // recovery.
                 let in_a_hurry = !shared.has_threads || shared.views.current().sealed.len() > 1;
                 if !in_a_hurry {
                     shared.maintenance.pause(piece.rest() / FLUSH_HURRY);

@@ -1,22 +1,19 @@
-//! How much of what the tables hold nobody can see any more: by how much compaction would shrink
-//! them.
+//! Estimates how many table entries are no longer visible to any reader, and thus reclaimable.
 //!
-//! An estimate: of the keys that a flush writes, every few-th is looked up in the tables, where it
-//! supersedes a value. Tombstones are counted in the tables. What compaction drops is known
-//! exactly.
+//! Superseded values are estimated by looking up a sample of each flush's keys in the tables. The
+//! counts of tombstones and of entries dropped by compaction are exact.
 
 use std::io;
 
 use crate::lsm::order::Versioned;
 use crate::lsm::tables::Tables;
 
-/// One key of so many is looked up.
+/// The sampling interval, in keys.
 const SAMPLED_ONE_IN: u64 = 64;
-/// Garbage is worth a compaction of its own when it makes up more than this share (in percent) of
-/// the tables.
+/// A major compaction is due when garbage exceeds this percentage of the tables' entries.
 const GARBAGE_PERCENT_MAX: u64 = 40;
 
-/// Looks up some of the keys that a flush writes.
+/// Samples the keys that a flush writes.
 #[derive(Default)]
 pub(crate) struct Sampler {
     keys: u64,
@@ -24,7 +21,7 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// `key` is flushed, with however many versions.
+    /// Called once per flushed key, regardless of its number of versions.
     pub fn flushed(
         &mut self,
         key: &[u8],
@@ -37,16 +34,16 @@ impl Sampler {
         Ok(())
     }
 
-    /// About how many values in tables have been superseded.
+    /// The estimated number of values in tables that the flush supersedes.
     pub fn superseded(self) -> u64 {
         self.hits * SAMPLED_ONE_IN
     }
 }
 
-/// What is known since the start.
+/// The garbage estimate. It is not persisted across restarts.
 #[derive(Default)]
 pub(crate) struct Garbage {
-    /// Values in tables that newer ones hide.
+    /// Values in tables that newer entries supersede.
     hidden: u64,
     /// Tombstones that the last major compaction has left.
     kept_tombstones: u64,
@@ -57,28 +54,29 @@ impl Garbage {
         self.hidden += values;
     }
 
-    /// A compaction wrote so many entries less than it read.
+    /// Records the entries that a compaction dropped.
     pub fn dropped(&mut self, entries: u64) {
         self.hidden = self.hidden.saturating_sub(entries);
     }
 
-    /// Whole tables are removed, with their share of the garbage.
+    /// Records the removal of whole tables, which are assumed to hold a proportional share of
+    /// garbage.
     pub fn removed(&mut self, entries: u64, of: u64) {
         let share = entries as f64 / of.max(1) as f64;
         self.dropped((self.hidden as f64 * share) as u64);
     }
 
-    /// A major compaction has dropped all that can be dropped: the estimate was too high.
+    /// Resets the estimate after a major compaction has dropped all reclaimable entries.
     pub fn compacted_all(&mut self, tables: &Tables) {
         self.hidden = 0;
         self.kept_tombstones = tables.tombstones;
     }
 
-    /// Entries that could be dropped.
+    /// The estimated number of reclaimable entries.
     pub fn entries(&self, tables: &Tables) -> u64 {
         let tombstones = tables.tombstones.saturating_sub(self.kept_tombstones);
-        // A tombstone hides a value, which was counted when it was flushed in this life of the
-        // process, and goes itself.
+        // Each tombstone is garbage itself and hides a value. `hidden` includes that value only if
+        // the tombstone was flushed since the last restart.
         self.hidden.max(tombstones) + tombstones
     }
 

@@ -1,27 +1,27 @@
-//! The greatest length of a key, and what a question about longer ones means.
+//! The maximum key length, and the handling of longer keys in lookups and range bounds.
 //!
-//! Tables keep the length of a key in two bytes. No longer key is ever written, but whoever
-//! searches may name one: a client's value of 16 MB is as good a bound as any. So every question
-//! comes through here before the tables see its keys.
+//! Tables store the length of a key in two bytes. No longer key is ever written, but a query may
+//! contain one: a client's 16 MB value is a valid bound. So every lookup and range passes through
+//! this module before its keys reach the tables.
 
 use std::ops::Bound;
 
-/// Bytes of the longest key.
+/// The maximum key length.
 pub(crate) const KEY_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Whether a key can be there at all.
+/// Whether the key is within the length limit.
 pub(crate) fn can_be_stored(key: &[u8]) -> bool {
     key.len() <= KEY_BYTES_MAX
 }
 
-/// Bounds between which the same keys lie, neither of them longer than a key can be.
+/// Truncates the bounds to the maximum key length, without changing which storable keys they
+/// include.
 pub(crate) fn cut<'k>(
     from: Bound<&'k [u8]>,
     to: Bound<&'k [u8]>,
 ) -> (Bound<&'k [u8]>, Bound<&'k [u8]>) {
-    // Of a longer bound, its longest beginning that can be a key is less than the bound, and all
-    // keys above that beginning are above the bound: to lie between the two, a key would have to be
-    // longer than that beginning.
+    // A truncated bound sorts before the original, and only keys over the length limit can lie
+    // between the two.
     let beginning = |bound: &Bound<&'k [u8]>| match bound {
         Bound::Included(key) | Bound::Excluded(key) if !can_be_stored(key) => {
             Some(&key[..KEY_BYTES_MAX])
@@ -38,7 +38,7 @@ pub(crate) fn cut<'k>(
 mod tests {
     use super::*;
 
-    /// Keys of one letter around the greatest length.
+    /// Keys of a repeated letter, with lengths around the limit.
     fn keys() -> Vec<Vec<u8>> {
         let lengths = [
             1,

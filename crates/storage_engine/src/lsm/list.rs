@@ -1,6 +1,6 @@
-//! The tables of one moment, as runs from the newest to the oldest.
+//! The table list: the set of live tables, as runs from the newest to the oldest.
 //!
-//! Invariant: of two entries of one key, the one in the newer run does not have the lower version.
+//! Invariant: for any key, versions in a newer run are not lower than those in an older run.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -33,7 +33,7 @@ pub(crate) enum Tier {
     Last = 2,
 }
 
-/// At least one table; they have no key in common and are in key order.
+/// A sorted run: one or more tables with disjoint key ranges, in key order.
 #[derive(Clone)]
 pub(crate) struct Run {
     pub id: RunId,
@@ -78,10 +78,10 @@ impl Run {
     }
 }
 
-/// What a manifest says.
+/// The in-memory form of a manifest.
 #[derive(Clone)]
 pub(crate) struct TableList {
-    /// Of the manifest's file.
+    /// The number in the manifest's file name.
     pub number: u64,
     pub format: TableFormat,
     pub runs: Vec<Run>,
@@ -95,9 +95,9 @@ pub(crate) struct TableList {
 #[derive(Default)]
 pub(crate) struct Edit {
     pub removed: BTreeSet<TableId>,
-    /// They replace the tables of the same ids, even if those are also removed.
+    /// These replace the tables with the same ids, even if those are also in `removed`.
     pub truncated: Vec<Table>,
-    /// A run, the tier that it then has, and the tables that join it.
+    /// The target run, its new tier, and the tables to add to it.
     pub added: Option<(RunId, Tier, Vec<Table>)>,
 }
 
@@ -200,7 +200,7 @@ pub(crate) struct Lists {
 
 struct State {
     list: TableList,
-    /// A failed change may have reached the disk, so no other may follow.
+    /// Set when a failed change may have reached the disk; no further change is allowed.
     is_uncertain: bool,
 }
 
@@ -216,10 +216,10 @@ impl Lists {
         self.state.lock().list.clone()
     }
 
-    /// Makes a changed list durable and current; `then` sees each list before the next is made.
-    /// Tables that leave the list are deleted after their last reader.
+    /// Persists and installs a changed list; `then` runs on it before any later change. Removed
+    /// tables are deleted once their last reader is done.
     ///
-    /// After an error that says that the disk is full, nothing has changed.
+    /// After a disk-full error, nothing has changed.
     pub fn change<T>(
         &self,
         store: &TableStore,
@@ -251,7 +251,7 @@ impl Lists {
         }
         let result = then(&state.list);
         drop(state);
-        // What stays is removed by the next start.
+        // If this fails, the next start removes the file.
         let _ = store
             .files
             .remove(&manifest::path(&store.dir, previous.number));

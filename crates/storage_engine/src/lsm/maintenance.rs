@@ -23,10 +23,10 @@ use crate::{Readers, StorageFault};
 
 /// The last thread to be started and joined.
 pub(crate) const DELETION_THREAD: &str = "engine-free";
-/// How soon a thread looks again whether what it replaced can be freed.
+/// How often a thread rechecks whether its retired views can be freed.
 const FREE_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What the engine tells its threads, and they tell it.
+/// Coordination state shared by the engine and its background threads.
 #[derive(Default)]
 pub(crate) struct Maintenance {
     pub(super) state: Mutex<State>,
@@ -36,9 +36,9 @@ pub(crate) struct Maintenance {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) stopping: bool,
-    /// The first failure, in words; both threads end after it.
+    /// The message of the first failure, after which the flush and compaction threads exit.
     fault: Option<String>,
-    /// The disk is full, in words: flushes are repeated until it is not.
+    /// The error message while the disk is full; flushes are retried until one succeeds.
     full: Option<String>,
     pub(super) flush_wanted: bool,
     pub(super) compaction_wanted: bool,
@@ -47,15 +47,15 @@ pub(super) struct State {
     awaited_reader: Option<Version>,
     pub(super) readers: Readers,
     pub(super) counters: WorkCounters,
-    /// Somebody copies the files.
+    /// Set while the files are being copied; see `hold_files`.
     pub(super) held: bool,
-    /// Threads that may change them.
+    /// The number of threads that may be changing files.
     changing: usize,
-    /// Compactions of all tables that were asked for.
+    /// The number of full compactions requested.
     full_compactions_wanted: u64,
 }
 
-/// A thread may change files until this is dropped.
+/// A guard that permits its thread to change files.
 pub(super) struct FileChange<'a>(&'a Maintenance);
 
 impl Drop for FileChange<'_> {
@@ -69,7 +69,7 @@ impl Drop for FileChange<'_> {
     }
 }
 
-/// What the threads have done since the start.
+/// Counters of background work since the engine was opened.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct WorkCounters {
     pub flushes: u64,
@@ -143,7 +143,8 @@ impl Maintenance {
         self.state.lock().counters
     }
 
-    /// To be called before files are changed: waits while they are held, unless the engine closes.
+    /// Must be called before changing files. Blocks while they are held, unless the engine is
+    /// closing.
     pub(super) fn change_files(&self) -> FileChange<'_> {
         let mut state = self.state.lock();
         self.changed
@@ -152,7 +153,7 @@ impl Maintenance {
         FileChange(self)
     }
 
-    /// Frees what was retired, which deletes files, unless those are held; whether nothing is left.
+    /// Frees retired views, which deletes files, unless files are held. True if none remain.
     pub(super) fn free(&self, retired: &mut RetiredViews) -> bool {
         let mut state = self.state.lock();
         if state.held {
@@ -177,7 +178,7 @@ impl Maintenance {
         self.changed.notify_all();
     }
 
-    /// Asks for a compaction of all tables; returns its number.
+    /// Requests a full compaction; returns the request's number.
     pub fn request_full_compaction(&self) -> u64 {
         let mut state = self.state.lock();
         state.full_compactions_wanted += 1;
@@ -186,20 +187,20 @@ impl Maintenance {
         state.full_compactions_wanted
     }
 
-    /// The number of the last one that was asked for, if it is not done.
+    /// The number of the latest request, if it is still pending.
     pub(super) fn wanted_full_compaction(&self) -> Option<u64> {
         let state = self.state.lock();
         let wanted = state.full_compactions_wanted;
         (wanted > state.counters.full_compactions).then_some(wanted)
     }
 
-    /// All up to this one are done.
+    /// Marks all requests up to `number` as complete.
     pub(super) fn full_compaction_done(&self, number: u64) {
         let done = &mut self.state.lock().counters.full_compactions;
         *done = number.max(*done);
     }
 
-    /// Waits until `flushed` holds; returns what prevents it.
+    /// Waits until `flushed` returns true, or returns the obstacle that prevents it.
     pub fn wait_flushed(&self, flushed: impl Fn() -> bool) -> Option<FlushObstacle> {
         let mut state = self.state.lock();
         while !flushed() {
@@ -217,7 +218,7 @@ impl Maintenance {
         None
     }
 
-    /// Notes whether the disk is full; true if that is news.
+    /// Records whether the disk is full; true if that state changed.
     pub fn set_full(&self, full: Option<String>) -> bool {
         let mut state = self.state.lock();
         let changed = full.is_some() != state.full.is_some();
@@ -236,8 +237,8 @@ impl Maintenance {
         state.held || state.full.is_some()
     }
 
-    /// Waits for work of one kind, freeing what was retired meanwhile; false when the thread must
-    /// end.
+    /// Waits until the `wanted` flag is set, freeing retired views meanwhile; false if the thread
+    /// must exit.
     pub(super) fn wait_for(
         &self,
         retired: &mut RetiredViews,
@@ -260,7 +261,7 @@ impl Maintenance {
         }
     }
 
-    /// Waits for all of this time; false when the engine is closing.
+    /// Sleeps for the whole duration; returns false early if the engine is closing or has failed.
     pub(super) fn pause(&self, pause: Duration) -> bool {
         let deadline = Instant::now() + pause;
         let mut state = self.state.lock();
@@ -272,7 +273,7 @@ impl Maintenance {
         false
     }
 
-    /// Whether this is the first failure, and not a consequence of stopping.
+    /// Records a failure; true if it is the first and the engine is not closing.
     fn fail(&self, description: String) -> bool {
         let mut state = self.state.lock();
         let first = state.fault.is_none() && !state.stopping;
@@ -284,17 +285,16 @@ impl Maintenance {
     }
 }
 
-/// Why not everything is durable.
+/// The reason that sealed memtables cannot be flushed.
 pub(crate) enum FlushObstacle {
     Fault(String),
-    /// The disk is full; it is tried again.
+    /// The disk is full; the flush is being retried.
     DiskFull(String),
 }
 
-/// What a thread does until the engine is closed.
+/// The main loop of a background thread.
 type Body = fn(&Shared);
 
-/// Starts the threads.
 pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
     let spawn = |name: &str, body: Body| {
         let shared = Arc::clone(shared);

@@ -17,7 +17,7 @@ use crate::lsm::table::{Summary, TableId, TableStore};
 pub(crate) mod format_3;
 
 const CURRENT: &str = "current";
-/// Becomes `current` by a rename.
+/// The temporary file that is renamed to `current`.
 pub(crate) const CURRENT_NEW: &str = "current.new";
 const MAGIC: &[u8; 8] = b"CSTORMAN";
 const VERSION: u32 = 4;
@@ -38,7 +38,7 @@ pub(crate) struct Manifest {
 pub(crate) struct ListedTable {
     pub id: TableId,
     pub checksum: u128,
-    /// Format 3 has none.
+    /// `None` in format 3.
     pub summary: Option<Summary>,
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn read(store: &TableStore) -> io::Result<Option<Manifest>> {
     }
 }
 
-/// The number that `current` names, if it can be read.
+/// The manifest number in `current`, if that file is readable.
 pub(crate) fn current_number(store: &TableStore) -> Option<u64> {
     let bytes = store.files.read(&store.dir.join(CURRENT)).ok()?;
     parse_current(&bytes).map(|(number, _)| number)
@@ -128,13 +128,13 @@ pub(crate) fn commit(store: &TableStore) -> io::Result<()> {
     store.files.sync_directory(dir)
 }
 
-/// The number that a file name consists of, if it is written as the engine writes it.
+/// Parses a file name as a number, accepting only the canonical form that the engine writes.
 pub(crate) fn number_in(name: &str) -> Option<u64> {
     let number: u64 = name.parse().ok()?;
     (number.to_string() == name).then_some(number)
 }
 
-/// Tables without a manifest must not be taken for an empty engine.
+/// Tables without a manifest must not be mistaken for an empty engine.
 fn reject_tables(store: &TableStore) -> io::Result<Option<Manifest>> {
     match store.files.list_directory(&store.tables_dir()) {
         Ok(entries) if entries.iter().any(|entry| number_in(&entry.name).is_some()) => Err(
@@ -150,7 +150,7 @@ fn parse_current(bytes: &[u8]) -> Option<(u64, u128)> {
     Some((fields.u64()?, fields.u128()?)).filter(|_| fields.0 == [0])
 }
 
-/// In format 4.
+/// Encodes the list in format 4.
 pub(crate) fn encode(list: &TableList, next_table_id: TableId) -> Vec<u8> {
     let mut out = [&MAGIC[..], &VERSION.to_le_bytes()].concat();
     out.extend(next_table_id.to_le_bytes());

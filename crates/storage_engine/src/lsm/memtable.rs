@@ -1,11 +1,11 @@
-//! The memtable: a skip list of keys with a hash index, for one writer and readers that never wait.
+//! The memtable: a skip list of keys with a hash index, for one writer and non-blocking readers.
 //!
 //! Each key has one node, and its later versions form a chain, so that a scan passes a key in one
-//! step however often it was written. Point reads and overwrites use the hash index. A new key is
-//! searched from the last insert of its [`kind`], which takes two comparisons if keys ascend.
+//! step however often it was written. Point reads and overwrites use the hash index. The search for
+//! a new key starts at the last insert of its [`kind`], which takes two comparisons if keys ascend.
 //!
-//! Nothing is ever removed. The writer completes a node before it links it with release ordering,
-//! and a reader names only versions whose write had returned, so it finds all that it may see.
+//! Nothing is ever removed. The writer initializes a node before linking it with release ordering,
+//! and readers use only versions whose write has returned, so they find every visible entry.
 
 use std::ops::Range;
 use std::sync::OnceLock;
@@ -20,19 +20,19 @@ use crate::lsm::arena::Arena;
 use crate::lsm::extent::kind;
 use crate::lsm::order::{Direction, Versioned, compare};
 
-/// What an entry counts as beside its key and value.
+/// The fixed size charged per entry, in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 /// Levels of the skip list; each has a quarter of the nodes of the one below.
 const LEVELS: usize = 10;
-/// Bytes of a memtable for each bucket of its hash index; entries take a hundred and more.
+/// Memtable bytes per bucket of the hash index; an entry takes 100 bytes or more.
 const BYTES_PER_BUCKET: u64 = 256;
 /// In a memtable that grows far beyond its size, further keys are only in the skip list.
 const KEYS_PER_BUCKET_MAX: usize = 4;
-/// Kinds of keys whose last insert is remembered.
+/// The number of key kinds whose last insert position is cached.
 const FINGERS: usize = 16;
-/// The node before all keys. As a link, it means that there is no node.
+/// The sentinel node before all keys. As a link, it is the null pointer.
 const HEAD: u32 = 0;
-/// As the number of an overwrite, it means the version in the node itself.
+/// The overwrite number that denotes the version stored in the node itself.
 const ORIGINAL: u32 = 0;
 
 /// The hash of a key, for memtables and the filters of tables alike.
@@ -57,11 +57,11 @@ pub(crate) struct Memtable {
     writer: Mutex<WriterState>,
 }
 
-/// A key of a memtable.
+/// The position of a key in a memtable.
 #[derive(Clone, Copy)]
 pub(crate) struct Position(u32);
 
-/// The extent of a memtable at one moment.
+/// A point in the memtable's write history.
 #[derive(Clone, Copy)]
 pub(crate) struct Mark {
     node: u32,
@@ -74,7 +74,7 @@ struct Node {
     newest: AtomicU32,
     next: AtomicU32,
     previous: AtomicU32,
-    /// Where its link of level 1 is in `towers`.
+    /// The index of its level 1 link in `towers`.
     tower: u32,
     next_in_bucket: u32,
 }
@@ -98,7 +98,7 @@ struct WriterState {
 }
 
 impl Memtable {
-    /// An empty one that is to grow to about `bytes`.
+    /// An empty memtable, sized for about `bytes`.
     pub fn new(id: u64, bytes: u64) -> Self {
         let buckets = (bytes / BYTES_PER_BUCKET).max(1);
         let memtable = Self {
@@ -203,7 +203,8 @@ impl Memtable {
         (original, newest != ORIGINAL || original.is_none())
     }
 
-    /// All keys in order, each with its entries, newest first. Of two writes at one version, the later one counts.
+    /// All keys in order, each with its entries, newest first. Of two writes at one version, the
+    /// later one wins.
     pub fn iter(&self) -> impl Iterator<Item = (&Slice, impl Iterator<Item = &Versioned>)> {
         let next = |at: &Position| self.step(*at, Direction::Forward);
         std::iter::successors(next(&Position(HEAD)), next).map(|at| {
@@ -218,7 +219,7 @@ impl Memtable {
         })
     }
 
-    /// A reader finds all entries up to the mark.
+    /// The current mark. All entries up to it are reachable by readers.
     pub fn mark(&self) -> Mark {
         Mark {
             node: self.last_node.load(Acquire),

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use crate::Slice;
 use crate::engine::Version;
 
-/// What one version of a key holds.
+/// One version of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Versioned {
     pub version: Version,

@@ -1,17 +1,17 @@
-//! Keeps flush and compaction from disturbing clients: they work in pieces, hand each piece to the
-//! disk, and rest in between, the less the more work waits.
+//! Throttles flush and compaction to limit their impact on clients: they work in pieces, start
+//! writeback after each piece, and pause in between. Pauses shorten as the backlog grows.
 //!
-//! Without the pieces, the sync at the end of a table would write tens of megabytes, for which the
-//! WAL's next sync would have to wait.
+//! Otherwise, the sync at the end of a table would write tens of megabytes and delay the WAL's next
+//! sync.
 
 use std::time::{Duration, Instant};
 
-/// Bytes of entries in a piece. The WAL's next sync may have to wait for one piece of each member
-/// on the disk.
+/// Bytes of entries in a piece. The WAL's next sync may have to wait for one piece from each member
+/// that shares the disk.
 const PIECE_BYTES: u64 = 256 << 10;
-/// The same in a hurry: more time goes into work, less into waiting for the disk.
+/// The piece size when unthrottled: larger pieces spend less time waiting for the disk.
 const HURRIED_PIECE_BYTES: u64 = 1 << 20;
-/// How many times as long as the piece its rest is.
+/// The ratio of pause time to work time.
 const REST_RATIO: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(50);
 
@@ -33,7 +33,7 @@ impl Piece {
         }
     }
 
-    /// The full rest that is due if the piece ends now.
+    /// The full pause that is due if the piece ends now.
     pub fn rest(&self) -> Duration {
         (self.began.elapsed() * REST_RATIO).min(REST_MAX)
     }

@@ -1,29 +1,29 @@
-//! What was looked up in the tables for the writer, before it asks.
+//! Caches the results of table lookups that were prefetched for the writer.
 //!
-//! Promises: what is handed out is what the tables would answer, for it is kept with the number of
-//! the tables it came from. Bounded: there is place for some keys with small values, and a newer
-//! one takes the place of an older one. Each is handed out once.
+//! Each entry is tagged with the number of the table set that it came from, so a hit always equals
+//! a lookup in the current tables. The cache is direct-mapped and holds only small values; a
+//! collision evicts the older entry. Each entry is returned at most once.
 
 use parking_lot::Mutex;
 
 use crate::lsm::order::Versioned;
 
-/// Keys there is place for: several rounds of writes.
+/// The number of slots: enough for several write batches.
 const PLACES: usize = 1024;
-/// The longest value that is kept. What is found keeps the block of its table in memory, some KiB
-/// more than the value.
+/// The largest value that is cached. An entry pins its table block, which is a few KiB larger than
+/// the value.
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
-/// What the tables of one moment hold of a key.
+/// The result of looking up a key in one table set.
 pub(crate) struct PrefetchedEntry {
     /// [`crate::lsm::tables::Tables::number`].
     pub tables: u64,
     pub key: Box<[u8]>,
-    /// The newest entry; `None` if they have none.
+    /// The newest entry; `None` if the tables do not have the key.
     pub entry: Option<Versioned>,
 }
 
-/// Looked-up entries, by the hash of their keys.
+/// Prefetched entries, indexed by key hash.
 pub(crate) struct PrefetchCache {
     places: Box<[Mutex<Option<PrefetchedEntry>>]>,
 }
@@ -48,7 +48,7 @@ impl PrefetchCache {
         }
     }
 
-    /// What was found of a key in the tables with this number.
+    /// Removes the key's prefetched result, and returns it if it came from table set `tables`.
     pub fn take(&self, hash: u64, key: &[u8], tables: u64) -> Option<Option<Versioned>> {
         let mut place = self.place(hash).lock();
         let found = place.take_if(|found| *found.key == *key)?;

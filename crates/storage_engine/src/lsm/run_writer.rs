@@ -1,8 +1,8 @@
-//! Writes sorted entries as tables, and decides where one table ends and the next begins.
+//! Writes sorted entries as tables, and chooses the table boundaries.
 //!
-//! A table that reached from the end of one [`kind`] of keys to the beginning of the next would
-//! overlap everything that is later appended to the first. So a table ends where a kind ends, unless
-//! there is so little of both kinds that tables would become too many.
+//! A table that spanned the end of one [`kind`] of keys and the start of the next would overlap
+//! everything that is later appended to the first. So a table ends where a kind ends, unless both
+//! kinds are so small that this would create too many tables.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::lsm::table::{Table, TableBuilder, TableStore, TableStyle};
 
 /// A kind shares a table with others if it has less than this fraction of a table's bytes.
 const SHARED_DIVISOR: u64 = 16;
-/// Such a kind is held in memory until its size is known.
+/// Limits that size in bytes, because a kind is buffered until it is known to be small or not.
 const SHARED_BYTES_MAX: u64 = 1 << 20;
 /// A table ends at the latest when its uncompressed entries take this many times its size.
 const COMPRESSION_MAX: u64 = 4;
@@ -24,10 +24,10 @@ const ENTRIES_MAX: u64 = 4 << 20;
 /// Chooses the style of a table from its first key.
 pub(crate) type StyleOf = Box<dyn Fn(&[u8]) -> TableStyle + Send>;
 
-/// Keys across which a table must not reach; both lists are sorted.
+/// Keys that a table must not span; both lists are sorted.
 #[derive(Default)]
 pub(crate) struct Fences {
-    /// The first keys of the tables that stay in the run that is written to.
+    /// The first keys of the tables that remain in the target run.
     pub same_run: Vec<Slice>,
     /// The first keys of the tables of older runs. They matter only between two kinds.
     pub older: Vec<Slice>,
@@ -40,7 +40,7 @@ fn one_begins_between(firsts: &[Slice], from: &[u8], to: &[u8]) -> bool {
     firsts.get(at).is_some_and(|first| first[..] < *to)
 }
 
-/// See the module. Dropping it deletes its tables.
+/// Writes the tables of one run. Dropping it deletes them.
 pub(crate) struct RunWriter {
     store: Arc<TableStore>,
     style_of: StyleOf,
@@ -49,10 +49,10 @@ pub(crate) struct RunWriter {
     open: Option<TableBuilder>,
     /// Uncompressed bytes in the open table.
     bytes: u64,
-    /// Of the newest kind, in this table and the ones before.
+    /// The size of the current kind, in this table and earlier ones.
     kind_bytes: u64,
     last_key: Vec<u8>,
-    /// The entries of the newest kind, while it may still share the open table.
+    /// The buffered entries of the current kind, while it may still share the open table.
     held: Option<Vec<(Slice, Version, Option<Slice>)>>,
     finished: Vec<Table>,
     finished_bytes: u64,
@@ -119,7 +119,7 @@ impl RunWriter {
         self.open.as_mut().map_or(Ok(()), TableBuilder::write_back)
     }
 
-    /// The tables in key order, durable with their names.
+    /// Returns the tables in key order, with their contents and directory entries synced.
     pub fn finish(mut self) -> io::Result<Vec<Table>> {
         self.append_held()?;
         self.end_table()?;
@@ -133,7 +133,7 @@ impl RunWriter {
         self.kind_bytes < (self.table_bytes / SHARED_DIVISOR).min(SHARED_BYTES_MAX)
     }
 
-    /// Ends the open table if it must not reach from the last key to `next`.
+    /// Ends the open table if there must be a boundary between the last key and `next`.
     #[inline]
     fn begin_key(&mut self, next: &[u8]) -> io::Result<()> {
         let is_fenced = one_begins_between(&self.fences.same_run, &self.last_key, next);

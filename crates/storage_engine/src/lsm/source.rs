@@ -15,7 +15,7 @@ use crate::lsm::view::View;
 /// After stepping over this many versions of a key, a seek is cheaper.
 const VERSION_STEPS_MAX: usize = 8;
 
-/// What the sources of one end of a scan have in common.
+/// State shared by the sources of one end of a scan.
 pub(crate) struct ScanContext {
     /// The part of the range that is left after the last jump.
     pub range: KeyRange,
@@ -28,7 +28,7 @@ pub(crate) struct ScanContext {
 
 /// A position in a memtable or run of a [`View`], which every call must pass.
 pub(crate) struct Source {
-    /// The current key. Until the source is open, a key that its next one does not precede.
+    /// The current key. Until the source is open, a bound on its next key in scan order.
     pub key: Vec<u8>,
     /// The newest version of the key that the scan may see.
     pub visible: Option<Versioned>,
@@ -220,7 +220,8 @@ impl TableKeys {
         Ok((None, true))
     }
 
-    /// The same from the oldest version. Leaves the cursor on the next key.
+    /// `newest_first` for backward scans, from the oldest version. Leaves the cursor on the next
+    /// key.
     fn oldest_first(
         &mut self,
         table: &Table,

@@ -1,8 +1,8 @@
-//! One compaction in progress: merges its inputs piece by piece, and drops what no reader sees.
+//! One compaction in progress: merges its inputs incrementally and drops invisible versions.
 //!
-//! In format 4, a long compaction installs its outputs after every few tables. Inputs that it has
-//! passed leave the list, and those that it is in the middle of are *truncated*. It therefore needs
-//! little extra space, and a crash loses little work.
+//! In format 4, a long compaction installs its outputs after every few tables. Fully consumed
+//! inputs are removed from the table list, and partly consumed ones are *truncated*. It therefore
+//! needs little extra space, and a crash loses little work.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -19,17 +19,17 @@ use crate::lsm::run_writer::{Fences, RunWriter, bytes_of};
 use crate::lsm::table::{Allowance, Codec, Table, TableCursor, TableId, TableStyle};
 use crate::lsm::version_filter::VersionFilter;
 
-/// Tables' worth of output between two changes of the list.
+/// The output between two manifest updates, in multiples of the table size.
 const CHECKPOINT_TABLES: u64 = 8;
 /// Format 3 partitions the indexes and filters of a last level with this many tables' worth of bytes.
 const LEGACY_PARTITIONED_TABLES: u64 = 120;
-/// What an entry counts as in a piece, beside its bytes.
+/// The fixed cost charged per entry against a step's byte budget.
 const ENTRY_OVERHEAD_BYTES: u64 = 8;
 
-/// The merge up to the next change of the list. Dropping it deletes its outputs.
+/// The part of a compaction up to the next manifest update. Dropping it deletes its outputs.
 pub(super) struct Job {
     pub plan: Compaction,
-    /// Those that have not ended: by key, then newest run first.
+    /// The sources that are not exhausted, ordered by key, then newest run first.
     #[expect(
         clippy::vec_box,
         reason = "interleaved sources change places at every entry"
@@ -45,16 +45,16 @@ pub(super) struct Job {
     is_key_purged: bool,
     /// The oldest tombstone of the key so far, unless a value has followed it.
     tombstone: Option<Version>,
-    /// Entries that were read and not written, without those of deleted prefixes.
+    /// Entries that were read but not written, excluding those of deleted prefixes.
     dropped: u64,
 }
 
-/// What a job has achieved.
+/// The result of a finished job.
 pub(super) struct Outcome {
     pub edit: Edit,
     pub dropped_entries: u64,
     pub written_bytes: u64,
-    /// What remains of the compaction after the edit.
+    /// The remainder of the compaction after the edit.
     pub rest: Option<Compaction>,
 }
 
@@ -68,7 +68,7 @@ struct Source {
     key: Vec<u8>,
 }
 
-/// The first and last keys of the tables of some runs. It does not keep their files.
+/// The first and last keys of the tables of some runs. It does not pin their files.
 struct KeyRanges(Vec<Vec<(Slice, Slice)>>);
 
 impl Job {
@@ -99,7 +99,7 @@ impl Job {
         };
         fences.older.sort();
 
-        // Zstandard is for tables that will stay. A small tree rewrites its last level with every
+        // Zstandard is for long-lived tables. A small tree rewrites its last level with every
         // compaction of level 0, except where keys are appended.
         let is_rewritten_soon = plan.reason == Reason::Level0 && plan.tier == Tier::Last;
         let rewritten = KeyRanges::of(target.filter(|_| is_rewritten_soon));
@@ -184,7 +184,7 @@ impl Job {
         })
     }
 
-    /// Preferably where a table ends anyway.
+    /// Prefers to checkpoint at a table boundary.
     fn is_checkpoint_due(&self) -> bool {
         let bytes = self.writer.finished_bytes();
         bytes >= self.checkpoint_bytes
@@ -202,7 +202,7 @@ impl Job {
         if !self.versions.keeps(version) {
             self.dropped += 1;
         } else if value.is_none() {
-            // Of two tombstones in a row, the older serves the readers of both.
+            // Of two consecutive tombstones, the older one suffices for the readers of both.
             self.dropped += u64::from(self.tombstone.replace(version).is_some());
         } else {
             if let Some(deleted) = self.tombstone.take() {

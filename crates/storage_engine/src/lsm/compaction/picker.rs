@@ -22,9 +22,9 @@ use crate::lsm::table::{Table, TableId};
 
 /// The budget of the upper runs is this fraction of the last level.
 const BUDGET_DIVISOR: u64 = 3;
-/// Tables grow with the tree, so that the last level has about this many...
+/// Tables grow with the tree, so that the last level has about this many.
 const TABLES_AIM: u64 = 1024;
-/// ...until they are this many times their initial size.
+/// Tables grow to at most this multiple of their initial size.
 const TABLE_GROWTH_MAX: u64 = 16;
 /// A table below this fraction of the usual size is merged instead of moved, to keep tables few.
 const MOVED_DIVISOR: u64 = 4;
@@ -33,12 +33,12 @@ const UPPER_RUNS_MIN: usize = 3;
 const STEP_TABLES: usize = 8;
 /// The share of a sweep, relative to that of level 0, when the upper runs are far over budget.
 const SWEEP_WEIGHT_MAX: f64 = 12.0;
-/// That of other merges. While one is in progress, new runs gather above it, and reads consult them.
+/// The share of other merges. While one runs, new runs accumulate above it and slow down reads.
 const MERGE_WEIGHT: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CompactionOptions {
-    /// Runs of level 0 that are enough for a compaction.
+    /// The number of level 0 runs that triggers a compaction.
     pub level_0_trigger: usize,
     /// The size of a small tree's tables.
     pub table_bytes: u64,
@@ -100,7 +100,7 @@ impl CompactionOptions {
     }
 }
 
-/// The policy for one list.
+/// The compaction policy, applied to one table list.
 pub(crate) struct Picker<'a> {
     pub list: &'a TableList,
     pub options: CompactionOptions,
@@ -116,7 +116,7 @@ impl Picker<'_> {
         self.options.table_bytes_at(self.list.bytes(Tier::Last))
     }
 
-    /// How far the upper runs are over their budget: 0 within it, 1 from half as much again.
+    /// How far the upper runs are over their budget: 0 within it, 1 at 150% or more.
     pub fn urgency(&self) -> f64 {
         let excess = self.list.bytes(Tier::Upper) as f64 / self.budget() as f64 - 1.0;
         (excess * 2.0).clamp(0.0, 1.0)
@@ -131,7 +131,7 @@ impl Picker<'_> {
         }
     }
 
-    /// The next compaction that can start beside those in progress.
+    /// The next compaction that can run concurrently with those in progress.
     pub fn pick(&self, running: &[&Compaction]) -> Option<Compaction> {
         let is_free = |run: &Run| running.iter().all(|it| !it.runs.contains(&run.id));
         let is_last_free = running.iter().all(|it| it.target() != RunId::LAST);
@@ -149,7 +149,7 @@ impl Picker<'_> {
             return None;
         }
         let newest = &upper[..upper.iter().take_while(|run| is_free(run)).count()];
-        // The runs of a merge in progress will be one, and those of a sweep none.
+        // A merge in progress counts as one upper run, and a sweep as none.
         let merges = running.iter().filter(|it| it.tier == Tier::Upper).count();
         let older = upper.iter().filter(|run| is_free(run)).count() - newest.len() + merges;
         if let Some(merge) = self.merge_newest(newest, older) {
@@ -186,7 +186,7 @@ impl Picker<'_> {
 
     /// The least `k` for which `k` runs and `k` writes per byte fill the budget.
     fn upper_runs_max(&self) -> usize {
-        // A compaction of level 0 yields about a quarter of the least budget.
+        // A compaction of level 0 yields about a quarter of the minimum budget.
         let compactions = self.budget() as f64 * 4.0 / self.options.budget_min() as f64;
         let absorbed = |k: usize| (1..=k).map(|i| (k + i) as f64 / i as f64).product::<f64>();
         let runs = (UPPER_RUNS_MIN..).find(|k| absorbed(*k) >= compactions);
@@ -205,7 +205,8 @@ impl Picker<'_> {
         self.merge(runs, runs[runs.len() - 1].id, Tier::Upper, Reason::Level0)
     }
 
-    /// Merges the oldest upper runs into the last level, if that is due and they are enough.
+    /// Merges the oldest upper runs into the last level, if a sweep is due and they hold more than
+    /// half of the upper runs' bytes.
     fn sweep(&self, oldest: &[Run]) -> Option<Compaction> {
         let all = self.list.bytes(Tier::Upper);
         let is_due = all > self.budget() || self.is_small();
@@ -233,7 +234,8 @@ impl Picker<'_> {
         self.merge(&[part], RunId::LAST, Tier::Last, Reason::Sweep)
     }
 
-    /// Merges some of the newest upper runs if they and the `older` ones are too many.
+    /// Merges some of the newest upper runs if, together with the `older` ones, they exceed the
+    /// limit.
     fn merge_newest(&self, runs: &[Run], older: usize) -> Option<Compaction> {
         let limit = self.upper_runs_max();
         if runs.len() < UPPER_RUNS_MIN || runs.len() + older <= limit {

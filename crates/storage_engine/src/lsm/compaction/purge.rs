@@ -1,4 +1,4 @@
-//! Finds what deleted prefixes have left in the tables, once no reader is older than their deletion.
+//! Finds the keys of deleted prefixes that remain in tables, once no reader predates the deletion.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;

@@ -19,7 +19,7 @@ use crate::lsm::table::sections::Sections;
 
 const LEVELS: usize = 7;
 pub(crate) const UPPER_LEVELS: usize = LEVELS - 2;
-/// The runs of a level are counted in a byte.
+/// A level's run count is stored in one byte.
 pub(crate) const RUNS_MAX: usize = 250;
 
 pub(super) fn encode(list: &TableList) -> io::Result<Vec<u8>> {

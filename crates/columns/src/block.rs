@@ -157,7 +157,7 @@ impl<B: AsRef<[u8]>> Block<B> {
         Some(())
     }
 
-    /// The value of a field in each row; `None` if one is no [`Number`].
+    /// The value of a field in each row; `None` if any value is not a [`Number`].
     pub fn numbers(&self, name: &str) -> Option<Vec<Number>> {
         let mut numbers = vec![None; self.rows];
         for (at, column) in self.named(name) {

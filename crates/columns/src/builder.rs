@@ -11,7 +11,7 @@ use crate::integers::{put, put_bytes, put_list, put_signed};
 use crate::{COLUMNS_MAX, PLAIN_BYTES_MAX, POSITION_BYTES, ROWS_MAX, cells};
 use crate::{series_of, split_position};
 
-/// The header of a block would outweigh what fewer rows save.
+/// With fewer rows, the block header would outweigh the savings.
 const ROWS_MIN: usize = 16;
 
 /// The rows of the next block.

@@ -1,4 +1,4 @@
-//! The values of one column: BSON values of one type, as they stand behind their names.
+//! The values of one column: encoded BSON values of one type, without their field names.
 
 use bson::spec::ElementType;
 

@@ -5,7 +5,7 @@
 //! document that begins with the same time. Its *series* is the rest of the key. Decoding returns the
 //! same bytes, so it does no harm if another entry happens to look like one.
 //!
-//! The decoder accepts any bytes, and returns `None` for those that are no block.
+//! The decoder accepts any bytes, and returns `None` if they are not a valid block.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -23,7 +23,7 @@ pub use builder::Builder;
 /// The time and the record id at the end of a key.
 const POSITION_BYTES: usize = 16;
 const ROWS_MAX: usize = 1024;
-/// Of the keys and values in a block, all of which a point read decodes.
+/// The limit on a block's unencoded keys and values, all of which a point read decodes.
 const PLAIN_BYTES_MAX: usize = 192 << 10;
 const COLUMNS_MAX: usize = 256;
 

@@ -1,5 +1,5 @@
-//! The engine as a plain ordered map: the model that tests compare with, and an engine for
-//! simulations. What `rotate` seals is durable at once.
+//! An engine backed by an ordered map: the reference model for tests, and an engine for
+//! simulations. Writes count as durable as soon as `rotate` is called.
 
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use crate::engine::{Batch, Engine, EngineStats, RangeIterator, Version};
 use crate::{Readers, Slice, StorageFault, TableFormat, VersionedMap};
 
-/// What an entry costs beside its bytes.
+/// The fixed size charged per entry, in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 const MEMTABLE_BYTES: u64 = 16 << 20;
 

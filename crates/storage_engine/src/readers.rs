@@ -1,8 +1,8 @@
-//! The versions that reads may still name, which decide what garbage collection must keep.
+//! The set of readable versions, which determines what garbage collection must keep.
 
 use crate::Version;
 
-/// Every version from `since` on, and single older ones.
+/// Every version from `since` on, and individual older ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readers {
     since: Version,
@@ -19,7 +19,7 @@ impl Readers {
         Self { since, older }
     }
 
-    /// The version from which all are readable.
+    /// The start of the contiguous window of readable versions.
     pub fn since(&self) -> Version {
         self.since
     }
@@ -29,13 +29,13 @@ impl Readers {
         self.older.first().copied().unwrap_or(self.since)
     }
 
-    /// Whether a read may name this version.
+    /// Whether this version is readable.
     pub fn contains(&self, version: Version) -> bool {
         self.first_from(version) == version
     }
 
-    /// The oldest readable version that sees a write at `version`. Of the writes to one key that
-    /// have the same result, only the newest is visible to any reader.
+    /// The oldest readable version that sees a write at `version`. Among the writes to one key for
+    /// which this returns the same version, only the newest is visible to any reader.
     pub fn first_from(&self, version: Version) -> Version {
         if version >= self.since {
             return version;

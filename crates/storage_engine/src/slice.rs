@@ -28,7 +28,7 @@ impl Slice {
         Self(builder.freeze())
     }
 
-    /// No bytes.
+    /// An empty slice.
     pub fn empty() -> Self {
         Self::default()
     }

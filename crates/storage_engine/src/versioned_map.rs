@@ -91,13 +91,13 @@ impl VersionedMap {
         self.readers = readers;
     }
 
-    /// Keeps every version from this one on, whatever the readers: a restart may return to any.
+    /// Keeps every version from this one on, regardless of readers: a restart may roll back to any.
     pub fn set_restart_version(&mut self, version: Version) {
         self.restart_version = Some(version);
     }
 
     /// Discards everything after `durable`, as a crash does. Replay makes the later versions
-    /// readable again; older ones that were released stay so.
+    /// readable again; older ones that were released stay unreadable.
     pub fn roll_back(&mut self, durable: Option<Version>) {
         self.last_version = durable;
         let durable = durable.unwrap_or(0);
@@ -134,7 +134,7 @@ fn visible(versions: &Versions, as_of: Version) -> Option<&Slice> {
     versions.range(..=as_of).next_back()?.1.as_ref()
 }
 
-/// Of the versions that the same reader sees first, keeps the newest.
+/// Among versions with the same oldest reader, keeps only the newest.
 fn prune(versions: &mut Versions, readers: &Readers, restart_version: Option<Version>) {
     let end = readers.since().min(restart_version.unwrap_or(Version::MAX));
     let mut newer = None;
@@ -150,7 +150,7 @@ fn prune(versions: &mut Versions, readers: &Readers, restart_version: Option<Ver
     }
 }
 
-/// Whether no key can lie between the bounds (`BTreeMap::range` panics on such).
+/// Whether the bounds are empty or inverted, on which `BTreeMap::range` can panic.
 fn is_void(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,

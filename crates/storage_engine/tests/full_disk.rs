@@ -1,6 +1,5 @@
-//! A real file system that fills up under the engine: flushes and compactions wait for free space,
-//! leave nothing behind, and go on. Where the machine cannot mount a small one the tests say that
-//! they were skipped.
+//! Fills a real file system under the engine: flushes and compactions must wait for free space,
+//! leak no files, and resume. The tests report a skip if they cannot mount a small file system.
 
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used)]
@@ -19,7 +18,7 @@ const DISK_MIB: u64 = 8;
 const VALUE_BYTES: usize = 4 << 10;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A file system in memory; unmounted when dropped.
+/// A tmpfs mount; unmounted when dropped.
 struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -42,7 +41,7 @@ impl SmallDisk {
         self.0.join("engine")
     }
 
-    /// Leaves so many bytes free.
+    /// Fills the disk, leaving `free_bytes` free.
     fn fill(&self, free_bytes: usize) {
         let mut file = File::create(self.0.join("filler")).unwrap();
         let mut block = vec![1; 64 << 10];
@@ -142,7 +141,7 @@ fn a_flush_that_finds_the_disk_full_is_repeated_and_leaves_nothing_behind() {
     write(&engine, 3);
     expect(&engine, 1..=3);
     assert_eq!(engine.durable_version(), Some(1));
-    // It is tried again, and again, without taking more and more.
+    // The flush is retried, and failed attempts must not leak space.
     disk.free_space();
     assert_eq!(hear(&hears), None);
     wait_flushed(&engine, 3);
@@ -169,7 +168,7 @@ fn a_crash_while_the_disk_is_full_leaves_what_was_durable() {
     disk.fill(100 << 10);
     write(&engine, 2);
     assert!(hear(&hears).is_some());
-    // What was sealed and not flushed is gone with the process, as after kill -9.
+    // Sealed but unflushed memtables are lost, as after `kill -9`.
     drop(engine);
     let (engine, hears) = open(&disk);
     assert_eq!(engine.durable_version(), Some(1));

@@ -82,7 +82,7 @@ fn receiver(disk: &SimulatedDisk) -> CheckpointReceiver {
     CheckpointReceiver::open(disk.clone(), Path::new(INCOMING)).unwrap()
 }
 
-/// Receives the rest, loses power, and opens the copy.
+/// Receives the remaining chunks, simulates a power loss, and opens the copy.
 fn complete(
     disk: &SimulatedDisk,
     mut receiver: CheckpointReceiver,

@@ -14,7 +14,7 @@ fn options() -> Options {
     }
 }
 
-/// An engine of several tables, closed.
+/// Creates an engine with several tables, and closes it.
 fn filled(dir: &Path) {
     filled_in(dir, TableFormat::Legacy);
 }
@@ -64,7 +64,7 @@ fn copy(from: &Path, to: &Path) {
 
 type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// Everything there is, read by point, from both ends, and after a full compaction.
+/// Reads all data by point lookups, by a reverse scan, and again after a full compaction.
 fn read_all(engine: &Arc<LsmEngine>) -> Result<Pairs, StorageFault> {
     for version in 0..120 {
         engine.get(format!("key {version:03}").as_bytes(), 200)?;
@@ -98,7 +98,7 @@ fn a_flipped_byte_is_found_in_format_3() {
     flip_bytes(TableFormat::Legacy);
 }
 
-/// Never a panic, never wrong data: bytes of each file in turn.
+/// Corrupts bytes of each file in turn. Reads must never panic or return wrong data.
 fn flip_bytes(format: TableFormat) {
     let source = tempfile::tempdir().unwrap();
     filled_in(source.path(), format);
@@ -170,8 +170,8 @@ fn a_cut_or_missing_table_is_named() {
     }
 }
 
-/// A table of many blocks, one in the middle of which went bad: the first block and the index are
-/// read at the opening.
+/// Writes a table of many blocks and corrupts one in the middle, because opening the engine reads
+/// the first block and the index.
 fn with_a_bad_block(dir: &Path) {
     let engine = LsmEngine::open(dir, Options::default()).unwrap();
     let noise = |version: u64| -> Vec<u8> {

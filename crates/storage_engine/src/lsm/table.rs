@@ -36,10 +36,10 @@ pub(crate) use compression::Codec;
 pub(crate) use cursor::TableCursor;
 pub(crate) use store::TableStore;
 
-/// The name of a table's file.
+/// A table's number, which is also its file name.
 pub(crate) type TableId = u64;
 
-/// What is known about a table without reading it.
+/// The metadata of a table that is available without reading its file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub format: TableFormat,
@@ -48,14 +48,15 @@ pub(crate) struct Summary {
     pub last: Slice,
     /// Whether the file has keys before `first`, which a compaction has already merged.
     pub is_truncated: bool,
-    /// From `first` on. In a truncated table, `bytes` and `tombstones` are estimates. `bytes` is the
-    /// size for compaction, in which rows of column blocks count for more than they take.
+    /// These count from `first` on. In a truncated table, `bytes` and `tombstones` are estimates.
+    /// `bytes` is the size that compaction uses, in which rows of column blocks weigh more than
+    /// their size on disk.
     pub bytes: u64,
     pub entries: u64,
     pub tombstones: u64,
 }
 
-/// The entries of a file from a key on.
+/// An SSTable: the entries of a file from `summary.first` on.
 #[derive(Clone)]
 pub(crate) struct Table {
     pub summary: Summary,
@@ -64,14 +65,14 @@ pub(crate) struct Table {
     file: Arc<TableFile>,
 }
 
-/// Names a table without keeping its file.
+/// A weak reference to a table, which does not prevent the deletion of its file.
 pub(crate) struct WeakTable {
     pub id: TableId,
     pub checksum: u128,
     file: Weak<TableFile>,
 }
 
-/// Deletes its file when it is dropped, unless the manifest names it.
+/// Deletes its file when it is dropped, unless the manifest lists it.
 struct TableFile {
     id: TableId,
     store: Arc<TableStore>,
@@ -109,7 +110,7 @@ struct Root {
     is_partitioned: bool,
 }
 
-/// What the footer of a file says.
+/// The contents of a file's footer.
 #[derive(Clone, Copy, Debug, Default)]
 struct Layout {
     id: TableId,
@@ -118,7 +119,7 @@ struct Layout {
     index: Root,
     filter: Option<Root>,
     dictionary: Option<Handle>,
-    /// Whether it has a column block. The filter has the series of its rows instead of their keys.
+    /// Whether the table has a column block. The filter holds such rows' series, not their keys.
     has_columns: bool,
     /// Format 3 has one codec for all data blocks and one for all index blocks.
     data_codec: Codec,
@@ -215,7 +216,7 @@ impl Table {
         &self.file.purged_through
     }
 
-    /// Asks the Bloom filter: false only if the table has no entry of the key with this hash.
+    /// Probes the Bloom filter: false only if the table has no entry for the key.
     pub fn may_contain(&self, key: &[u8], hash: u64) -> io::Result<bool> {
         let unpinned;
         let filter = match self.file.filter.get() {
@@ -307,7 +308,7 @@ impl Drop for TableFile {
 }
 
 impl Root {
-    /// Its memory while it is pinned; the abbreviations of an index add up to half.
+    /// Its memory use while pinned; the abbreviated keys of an index add up to 50%.
     fn pinned_bytes(self) -> u64 {
         u64::from(self.handle.bytes) * 3 / 2
     }

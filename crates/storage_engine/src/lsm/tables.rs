@@ -1,6 +1,6 @@
-//! The SSTables of one moment, as readers use them, and point lookups in them.
+//! An immutable set of SSTables as readers use it, and point lookups in it.
 //!
-//! Runs are ordered newest first, so the first run with a visible entry of a key decides it.
+//! Runs are ordered newest first, so a lookup stops at the first run with a visible entry.
 
 use std::io;
 use std::sync::Arc;
@@ -12,14 +12,14 @@ use crate::lsm::memtable;
 use crate::lsm::order::{Direction, KeyRange, Versioned, compare};
 use crate::lsm::table::{Allowance, Summary, Table, TableCursor, TableId};
 
-/// The tables of one moment.
+/// A snapshot of the table list, with totals.
 #[derive(Clone, Default)]
 pub(crate) struct Tables {
     /// Newest first.
     pub runs: Arc<[Run]>,
-    /// Those in the manifest.
+    /// The deleted prefixes in the manifest.
     pub deleted: Arc<DeletedPrefixes>,
-    /// How many there were before, since the start.
+    /// A generation number, incremented by each change of the table list.
     pub number: u64,
     pub tables: usize,
     pub level_0_runs: usize,
@@ -29,7 +29,7 @@ pub(crate) struct Tables {
 }
 
 impl Tables {
-    /// The successor of these tables.
+    /// The next generation, built from `list`.
     pub fn next(&self, list: &TableList) -> Self {
         let sum = |of: fn(&Summary) -> u64| {
             list.tables()
@@ -78,8 +78,8 @@ impl Tables {
 }
 
 impl Run {
-    /// Where a scan of `range` enters this run: the number of a table, and a key that no key of
-    /// the run within the range precedes. `None` if the run has no such key.
+    /// Where a scan of `range` enters this run: a table's index, and a bound on the run's first key
+    /// in scan order. `None` if the run has no key in the range.
     pub fn entrance<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -122,7 +122,7 @@ impl Run {
 pub(crate) struct TableLookups {
     cursors: Vec<Option<(TableId, TableCursor)>>,
     allowance: Allowance,
-    /// While keys are found, the filter of the only table left would just confirm the next one.
+    /// While lookups keep hitting, the Bloom filter of the last candidate table is skipped.
     expects_hit: bool,
 }
 

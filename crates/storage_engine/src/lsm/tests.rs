@@ -96,7 +96,7 @@ enum Step {
     Compact,
     Reopen,
     LookAhead(u8),
-    /// What the writer reads, whether it was looked up ahead or not, and however long ago.
+    /// A read by the writer, whether the key was prefetched recently, long ago or never.
     GetAhead(u8),
     /// Moves the oldest reader to a share (of 255) of the way to the newest version.
     Advance(u8),
@@ -359,7 +359,7 @@ fn a_scan_goes_over_many_tables_of_several_runs_from_both_ends() {
     let mut write = |number: u64, value: Option<&str>| {
         version += 1;
         let key = [b"document-", &number.to_be_bytes()[..]].concat();
-        // Digits that a table cannot make much shorter.
+        // Poorly compressible digits.
         let digits = |which: u64| (number * 31 + which).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let long: String = (0..8).map(|which| digits(which).to_string()).collect();
         let batch = [(key, value.map(|value| [value, &long].concat().into_bytes()))];
@@ -369,7 +369,7 @@ fn a_scan_goes_over_many_tables_of_several_runs_from_both_ends() {
     (0..600).for_each(|number| write(number, Some("first")));
     engine.flush_all().unwrap();
     engine.compact_all().unwrap();
-    // What follows, what lies in between, and what is no more.
+    // Appends, overwrites and deletes.
     (600..650).for_each(|number| write(number, Some("later")));
     engine.flush_all().unwrap();
     (90..200)
@@ -565,8 +565,7 @@ fn a_failing_flush_is_reported_once_and_stops_the_engine() {
     assert_eq!(engine.durable_version(), None);
 }
 
-/// What is deleted or overwritten gives its space back: nobody has to ask for it, and nothing is
-/// written in the end.
+/// The space of deleted and overwritten values is reclaimed without a request or further writes.
 #[test]
 fn space_of_deleted_and_overwritten_values_comes_back_by_itself() {
     const KEYS: u64 = 4_000;
@@ -626,7 +625,7 @@ fn space_of_deleted_and_overwritten_values_comes_back_by_itself() {
     }
 }
 
-/// All of it stands in the last level then, where nothing that comes later merges with it.
+/// The garbage is then in the last level, where no later write triggers a merge with it.
 #[test]
 fn what_was_merged_while_readers_needed_it_goes_when_they_have_gone() {
     const KEYS: u64 = 2_000;
@@ -660,8 +659,8 @@ fn what_was_merged_while_readers_needed_it_goes_when_they_have_gone() {
     assert_eq!(all(&*engine, newest).len() as u64, KEYS / 10);
 }
 
-/// A client may search for a value of any length. Keys around the greatest length stand in a
-/// memtable, then in a table.
+/// A client may search for a value of any length. Keys near the length limit are read from a
+/// memtable, then from a table.
 #[test]
 fn questions_about_keys_longer_than_any_are_answered() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,8 +1,7 @@
-//! Verifies the tables that exist at a start, slowly, so that corruption is found while the other
-//! members still have intact copies.
+//! A throttled background scrub of the tables that exist at startup, so that corruption is found
+//! while the other members still have intact copies.
 //!
-//! A terabyte takes hours. The manifest therefore records the position, and the next start
-//! continues there.
+//! A terabyte takes hours, so the manifest records the position, and the next start resumes there.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,12 +13,12 @@ use crate::lsm::{Shared, maintenance};
 
 /// Pause after each MiB: 50 MiB/s at most.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Pause before a table that could not be opened for lack of descriptors is tried again.
+/// The delay before retrying a table that could not be opened for lack of file descriptors.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_secs(1);
 
-/// The body of the thread.
+/// The body of the verification thread.
 pub(crate) fn run_verification(shared: &Shared) {
-    // Where the system refuses, it competes as an equal.
+    // If this fails, verification runs at normal priority.
     let _ = platform::lower_thread_priority(COMPACTION_NICENESS);
     let mut tables: Vec<WeakTable> = shared
         .lists

@@ -1,9 +1,9 @@
-//! Which versions of a key a reader can still see.
+//! Selects the versions of a key that are still visible to a reader.
 
 use crate::Readers;
 use crate::engine::Version;
 
-/// Is shown the versions of each key, newest first, and keeps the newest for each reader.
+/// Takes the versions of each key, newest first, and keeps the newest one visible to each reader.
 pub(crate) struct VersionFilter {
     readers: Readers,
     /// The oldest reader of the version that was kept last.

@@ -1,5 +1,5 @@
-//! What a read sees: the memtables and tables of one moment, immutable but for inserts into the
-//! active memtable, which carry versions that no reader names yet.
+//! Read views: snapshots of the memtables and tables. A view is immutable except for inserts into
+//! the active memtable, whose versions no reader uses yet.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(crate) struct View {
     pub sealed: Vec<SealedMemtable>,
     pub tables: Tables,
     pub durable: Option<Version>,
-    /// Those of the tables and of all memtables.
+    /// The deleted prefixes of the tables and of all memtables.
     pub deleted: Arc<DeletedPrefixes>,
     deleted_in_active: Vec<(Slice, Version)>,
 }
@@ -63,13 +63,13 @@ impl View {
     }
 }
 
-/// The current view and the ways it changes.
+/// Holds and replaces the current view.
 pub(crate) struct Views {
     current: RwLock<Arc<View>>,
 }
 
 impl Views {
-    /// The views of an engine that is opened.
+    /// Creates the initial view.
     pub fn new(tables: Tables, durable: Option<Version>, active: Arc<Memtable>) -> Self {
         let view = View {
             active,
@@ -107,10 +107,10 @@ impl Views {
         view.deleted_in_active.push((prefix.into(), version));
     }
 
-    /// Takes a list's tables into the view, each list before the next one is made; `flushed` is the
-    /// oldest sealed memtable, now among them. Returns the view that was replaced.
+    /// Installs the tables of `list`; calls must be serialized in list order. `flushed` is the
+    /// oldest sealed memtable, if `list` now contains it. Returns the view that was replaced.
     pub fn refresh(&self, list: &TableList, flushed: Option<&SealedMemtable>) -> Arc<View> {
-        // Only lists change it, and they wait for each other.
+        // Only list changes modify `tables`, and they are serialized.
         let previous = self.current().tables.clone();
         let tables = previous.next(list);
         let mut current = self.current.write();
@@ -136,8 +136,8 @@ impl Views {
 }
 
 /// Views and memtables that were replaced and may still be in use. Freeing a memtable takes
-/// milliseconds, and whoever lets go last pays: that must be a maintenance thread, never a reader
-/// or the writer.
+/// milliseconds, so a maintenance thread must drop the last reference, never a reader or the
+/// writer.
 #[derive(Default)]
 pub(crate) struct RetiredViews {
     views: Vec<Arc<View>>,
@@ -150,7 +150,7 @@ impl RetiredViews {
         self.memtables.extend(memtable);
     }
 
-    /// Frees what nobody else holds; true if nothing is left.
+    /// Drops the views and memtables that have no other references; true if none remain.
     pub fn free(&mut self) -> bool {
         self.views.retain(|view| Arc::strong_count(view) > 1);
         self.memtables
@@ -162,7 +162,7 @@ impl RetiredViews {
 /// Makes memtables with increasing ids.
 pub(crate) struct Memtables {
     next_id: u64,
-    /// What one grows to.
+    /// The target size of a memtable.
     bytes: u64,
 }
 

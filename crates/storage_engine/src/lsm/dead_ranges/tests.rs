@@ -6,7 +6,7 @@ fn key(number: u64) -> [u8; 8] {
     number.to_be_bytes()
 }
 
-/// Walks keys of which each was deleted at the version of its number, as a scan does.
+/// Simulates a scan over keys that were each deleted at the version equal to their number.
 fn walk(known: &DeadRanges, keys: Range<u64>) {
     let record = |trail: Trail| {
         if trail.is_worth_recording() {

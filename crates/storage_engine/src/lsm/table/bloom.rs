@@ -13,7 +13,7 @@ pub(super) const BITS_PER_KEY: usize = 10;
 const PROBES: u64 = 6;
 const PROBES_MAX: u64 = 64;
 
-/// The filter of at least one hash.
+/// Builds a filter from at least one hash.
 pub(super) fn build(hashes: &[u64]) -> Vec<u8> {
     let bytes = (hashes.len() * BITS_PER_KEY).div_ceil(8);
     let bits = bytes as u64 * 8;
@@ -34,7 +34,7 @@ pub(super) fn is_valid(filter: &[u8]) -> bool {
     })
 }
 
-/// False only if the hash was not among those of the filter, which must be valid.
+/// False only if the hash was not added to the filter, which must be valid.
 #[inline]
 pub(super) fn may_contain(filter: &[u8], hash: u64) -> bool {
     let (bits, count) = parameters(filter).expect("the filter was validated");

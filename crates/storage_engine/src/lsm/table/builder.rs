@@ -16,15 +16,15 @@ use crate::engine::{TableFormat, Version};
 use crate::files::File;
 use crate::lsm::memtable;
 
-/// Bytes of keys and values that end a data block.
+/// A data block is finished once its keys and values reach this size.
 const BLOCK_BYTES: usize = 4 << 10;
 const PARTITION_BYTES: usize = 4 << 10;
 const KEYS_PER_FILTER_PARTITION: usize = PARTITION_BYTES * 8 / bloom::BITS_PER_KEY;
 const WRITE_BYTES: usize = 128 << 10;
 /// A format 4 block is stored uncompressed unless compression saves this fraction.
 const SAVING_DIVISOR: usize = 16;
-/// What a row of a column block adds to [`Summary::bytes`]. Its few bytes on disk would make a large
-/// tree look small, although merging it costs as much as any other entry.
+/// The weight of a column block's row in [`Summary::bytes`]. Its few bytes on disk would make a
+/// large tree look small, although merging it costs as much as any other entry.
 const COLUMN_ROW_BYTES: u64 = 24;
 
 /// How a table is written.
@@ -44,13 +44,13 @@ pub(crate) struct TableBuilder {
     compressor: Compressor,
     block: BlockBuilder,
     block_bytes: usize,
-    /// The last entry that `block` or a column block has taken.
+    /// The last entry added to `block` or to a column block.
     placed_key: Vec<u8>,
     placed_version: Version,
-    /// Measurements that follow it; `None` if the table is to have no column blocks.
+    /// Buffered measurements after that entry; `None` if the format has no column blocks.
     measurements: Option<columns::Builder>,
     column_rows: u64,
-    /// Data blocks that wait until the dictionary is trained on them; `None` afterwards.
+    /// Data blocks buffered for dictionary training; `None` afterwards.
     training: Option<Vec<Finished>>,
     dictionary: Option<Vec<u8>>,
     index: BlockBuilder,
@@ -72,7 +72,7 @@ struct Finished {
     kind: BlockKind,
 }
 
-/// The file, behind a buffer.
+/// The buffered output file.
 struct Output {
     format: TableFormat,
     file: File,
@@ -185,7 +185,7 @@ impl TableBuilder {
         Ok(())
     }
 
-    /// Hands what was written so far to the disk, so that the final sync is short.
+    /// Starts writeback of the data written so far, so that the final sync is short.
     pub fn write_back(&mut self) -> io::Result<()> {
         let out = &mut self.out;
         out.flush()?;
@@ -197,7 +197,8 @@ impl TableBuilder {
         Ok(())
     }
 
-    /// Syncs the table, which must have an entry. Its name is not synced, and it is not listed.
+    /// Completes and syncs the table, which must not be empty. It does not sync the directory entry
+    /// or add the table to the manifest.
     pub fn finish(mut self) -> io::Result<Table> {
         self.place_measurements()?;
         self.end_block()?;
@@ -279,7 +280,7 @@ impl TableBuilder {
         Ok(())
     }
 
-    /// Writes them as a column block, or else like other entries.
+    /// Writes the buffered measurements as a column block, or else as ordinary entries.
     fn place_measurements(&mut self) -> io::Result<()> {
         let Some(mut rows) = self.measurements.take() else {
             return Ok(());
@@ -304,7 +305,7 @@ impl TableBuilder {
         Ok(())
     }
 
-    /// For the entries after `placed_key`.
+    /// Adds a key or series whose entries follow `placed_key`.
     fn add_to_filter(&mut self, key: &[u8]) {
         if self.style.is_partitioned && self.hashes.len() >= KEYS_PER_FILTER_PARTITION {
             self.end_filter_block();

@@ -1,4 +1,4 @@
-//! The block cache, and the policy that keeps long scans from filling it.
+//! The block cache, and the admission policy that makes it scan-resistant.
 //!
 //! The cache evicts blocks that were used once before those that were used again. In addition, a
 //! scan adds only its first blocks unless there is free space, so that large scans do not displace
@@ -22,7 +22,8 @@ const HOT_SHARE: f64 = 0.8;
 const SCAN_DIVISOR: u64 = 8;
 /// This fraction of the capacity never counts as free, because the cache's shards fill unevenly.
 const RESERVE_DIVISOR: u64 = 4;
-/// Free space is claimed in parts of this fraction, because other scans may see it too.
+/// A scan claims at most this fraction of the capacity at a time, because concurrent scans see the
+/// same free space.
 const CLAIM_DIVISOR: u64 = 64;
 /// A scan that has used up its allowance looks for free space once in this many misses.
 const FREE_SPACE_INTERVAL: u32 = 64;
@@ -32,7 +33,7 @@ const PINNED_BYTES_MIN: u64 = 4 << 20;
 /// A shard rejects a block that is larger than itself, and a format 3 filter can have 2.4 MB.
 const SHARD_BYTES_MIN: u64 = 8 << 20;
 const SHARDS_PER_CPU: usize = 4;
-/// The cache's own memory for each block.
+/// The cache's bookkeeping overhead per block.
 const BLOCK_OVERHEAD_BYTES: usize = 96;
 const USUAL_BLOCK_BYTES: u64 = 4 << 10;
 
@@ -41,7 +42,7 @@ pub(crate) struct BlockCache {
     blocks: Cache<(TableId, u64), Cached, Weight, FxBuildHasher>,
     capacity: u64,
     pinned_bytes: AtomicU64,
-    /// Cache misses since the start, without those of compaction.
+    /// Cache misses since the start, excluding those of compaction.
     pub blocks_read: AtomicU64,
     /// The system calls that served them.
     pub file_reads: AtomicU64,
@@ -79,7 +80,7 @@ impl Allowance {
         Self::of(u64::MAX)
     }
 
-    /// For maintenance, which says nothing about the working set.
+    /// Bypasses the cache, for maintenance reads, which are not part of the working set.
     pub fn bypass() -> Self {
         Self {
             bypasses_cache: true,

@@ -21,7 +21,7 @@ const ZSTD_LEVEL: i32 = 3;
 const ZSTD_PLAIN_BYTES_MAX: usize = 64 << 20;
 const LZ4_RATIO_MAX: usize = 255;
 
-/// The numbers are those in the files.
+/// The discriminants are stored in the files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Codec {
     #[default]
@@ -98,7 +98,7 @@ pub(super) struct Compressor {
 }
 
 impl Compressor {
-    /// Trains the dictionary for all later blocks, and returns it; `None` if the samples give none.
+    /// Trains and returns the dictionary for all later blocks; `None` if training fails.
     pub fn train<'a>(&mut self, blocks: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
         let samples: Vec<&[u8]> = blocks
             .map(|it| &it[..it.len().min(SAMPLE_BYTES_MAX)])
@@ -110,7 +110,8 @@ impl Compressor {
         Some(bytes)
     }
 
-    /// The codec that was used, which is [`Codec::None`] if Zstandard cannot be, and the payload.
+    /// Returns the codec that was used and the payload. Falls back to [`Codec::None`] if Zstandard
+    /// fails or the block is too large for it.
     pub fn compress<'a>(&'a mut self, codec: Codec, plain: &'a [u8]) -> (Codec, &'a [u8]) {
         let bound = match codec {
             Codec::Lz4 => lz4_flex::block::get_maximum_output_size(plain.len()),

@@ -68,7 +68,7 @@ impl TableCursor {
         self.get(table, key, as_of, allowance)
     }
 
-    /// The same, by moving to that entry.
+    /// Like `look_up`, but leaves the cursor on that entry.
     pub fn get(
         &mut self,
         table: &Table,
@@ -81,8 +81,8 @@ impl TableCursor {
         Ok(is_found.then(|| self.entry.versioned()))
     }
 
-    /// Answers [`TableCursor::look_up`] from a column block, where expanding it would not pay: it cannot
-    /// have the key, or it would be neither cached nor used again.
+    /// Answers [`TableCursor::look_up`] directly from a column block when expanding it would be
+    /// wasted: the block cannot have the key, or the result would be neither cached nor reused.
     fn get_row(
         &mut self,
         table: &Table,
@@ -122,7 +122,7 @@ impl TableCursor {
         ))
     }
 
-    /// The number of the block with the target, whose partition it loads.
+    /// Loads the target's index partition, and returns the number of its block.
     fn locate(&mut self, table: &Table, target: Target<'_>) -> io::Result<Option<usize>> {
         if let Some(partitions) = &self.partitions {
             let Some(partition) = partitions.find(target) else {
@@ -159,8 +159,8 @@ impl TableCursor {
         Ok(self.entry.seek(target))
     }
 
-    /// The column block with the first key from `key` on, which the table must have. If that key is
-    /// in another block, or the table hides some of the rows, moves to it instead.
+    /// Returns the column block with the first key at or after `key`; the table must have such a
+    /// key. If that key is in a data block, or the block is partly truncated, seeks to it instead.
     pub fn seek_columns(
         &mut self,
         table: &Table,
@@ -187,8 +187,8 @@ impl TableCursor {
             .ok_or_else(missing)
     }
 
-    /// After [`TableCursor::seek_columns`]: the last key before the next column block or after
-    /// `further` blocks, or of a table without column blocks.
+    /// After [`TableCursor::seek_columns`]: the last key before the next column block, at most
+    /// `further` blocks ahead. Without column blocks, the last key of the table.
     pub fn end_of_blocks<'a>(&'a self, table: &'a Table, further: usize) -> &'a [u8] {
         if !table.layout().is_ok_and(|layout| layout.has_columns) {
             return table.last();
@@ -198,7 +198,7 @@ impl TableCursor {
         self.index.last_key(rows.last().unwrap_or(self.sought))
     }
 
-    /// Moves to the last entry of a key below `key`, or of the table.
+    /// Moves to the last entry before `key`, or to the table's last entry if `key` is `None`.
     pub fn seek_before(
         &mut self,
         table: &Table,

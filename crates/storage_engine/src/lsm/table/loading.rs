@@ -175,7 +175,7 @@ impl Table {
     ) -> io::Result<Slice> {
         let (cache, uses_cache) = (&self.file.store.cache, !allowance.bypasses_cache);
         if uses_cache && let Some(bytes) = self.in_cache(handle, kind) {
-            // Otherwise each repetition of a scan would add another part.
+            // Hits count too, or each repetition of a scan would cache another part.
             allowance.spend(bytes.len());
             return Ok(bytes);
         }
@@ -294,7 +294,7 @@ impl Table {
     }
 }
 
-/// Both forms of a column block are cached; no other block starts inside it.
+/// The cache key of a column block's expanded form. No other block starts at this offset.
 fn expanded(handle: Handle) -> Handle {
     Handle {
         offset: handle.offset.wrapping_add(1),

@@ -16,10 +16,10 @@ const UNBUFFERED_BYTES_MIN: usize = u16::MAX as usize;
 /// A write that runs out of space or is interrupted ends at a page boundary of the file.
 const PAGE_BYTES: usize = 4096;
 
-/// Whether `listed` is what the writer reported for exactly these bytes after one short write at
-/// a page boundary; also true if `go_on` ends the search.
+/// Whether `listed` is the checksum that the old writer would report for these bytes after one
+/// short write at a page boundary; also true if `go_on` cancels the search.
 ///
-/// Valid block checksums alone would not do: another member's table of the same number has them too.
+/// Valid block checksums are not enough: another member's table with the same id has them too.
 pub(crate) fn explains(bytes: &[u8], listed: u128, mut go_on: impl FnMut() -> bool) -> bool {
     for write in large_writes(bytes).unwrap_or_default() {
         let mut before = Xxh3Default::new();
@@ -81,7 +81,7 @@ mod tests {
         std::fs::read(dir.join("tables/0")).unwrap()
     }
 
-    /// Ends one write at this offset.
+    /// A writer that makes one short write, ending at this offset.
     struct Short(usize, Vec<u8>);
 
     impl Write for Short {

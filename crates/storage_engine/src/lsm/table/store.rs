@@ -15,13 +15,13 @@ use super::cache::BlockCache;
 use crate::files::{File, Files};
 use crate::lsm::deletion::Deletions;
 
-/// See the module.
+/// Creates, opens and deletes table files, and owns the block and descriptor caches.
 pub(crate) struct TableStore {
     pub files: Arc<dyn Files>,
     /// The engine's directory.
     pub dir: PathBuf,
     pub cache: BlockCache,
-    /// Without it, no file is ever deleted.
+    /// If `None`, no file is ever deleted.
     pub deletions: Option<Deletions>,
     descriptors: Cache<TableId, File, UnitWeighter, FxBuildHasher>,
     next_id: AtomicU64,
@@ -69,12 +69,12 @@ impl TableStore {
         self.next_id.fetch_max(id, Ordering::Relaxed);
     }
 
-    /// Makes the names of new tables durable.
+    /// Syncs the directory entries of new tables.
     pub fn sync_names(&self) -> io::Result<()> {
         self.files.sync_directory(&self.tables_dir())
     }
 
-    /// A descriptor for reading that is not shared.
+    /// Opens a table for reading, bypassing the descriptor cache.
     pub fn open(&self, id: TableId) -> io::Result<File> {
         self.files.open_file(&self.path(id), OpenOptions::default())
     }

@@ -1,4 +1,4 @@
-//! The cursor against the entries that were written, in both formats and by `lsm-tree` too.
+//! Checks the cursor against the written entries, for both formats and for `lsm-tree`'s tables.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ type Entry = (Vec<u8>, Versioned);
 
 #[derive(Clone, Debug)]
 struct Writing {
-    /// `None`: by `lsm-tree`, with the following options.
+    /// If `None`, `lsm-tree` writes the table, with the following options.
     own: Option<TableStyle>,
     block_bytes: u32,
     restart_interval: u8,

@@ -1,4 +1,4 @@
-//! Measurements in column blocks read as they do in memory, as rows and as pieces.
+//! Reads of column blocks, as rows and as pieces, must match the in-memory model.
 
 use bson::{DateTime, rawdoc};
 use platform::SimulatedDisk;

@@ -29,7 +29,7 @@ struct Run {
     log: Vec<Change>,
     since: Version,
     snapshots: Vec<Version>,
-    /// The kinds that are not deleted; the last is the newest.
+    /// The kinds whose prefixes are not deleted; the last is the newest.
     kinds: Vec<u8>,
     is_upgraded: bool,
 }
@@ -199,7 +199,7 @@ impl Run {
     }
 }
 
-/// `ENGINE_SEEDS` runs more.
+/// Set `ENGINE_SEEDS` to run more seeds.
 #[test]
 fn reads_equal_the_model_through_faults_and_partial_compactions() {
     let seeds = std::env::var("ENGINE_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());

@@ -1,4 +1,4 @@
-//! What operators do with the files: they hold them, and have them made smaller.
+//! Operations on the engine's files: holding them for a copy, and full compaction on request.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 
-/// Every file by its name, with its content.
+/// The contents of every file, by path.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -36,7 +36,7 @@ fn held_files_stay_as_they_are_and_a_copy_of_them_can_be_opened() {
     engine.flush_all().unwrap();
     engine.hold_files();
     let before = files(held.path());
-    // The other engine has the same to do, and does it.
+    // The other engine gets the same writes, and flushes them.
     write(&engine, 500..1_000);
     write(&other, 1..1_000);
     other.flush_all().unwrap();
@@ -72,7 +72,7 @@ fn a_compaction_that_is_asked_for_drops_what_nobody_sees() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     write(&engine, 1..2_000);
-    // Too little garbage for the engine to bother by itself.
+    // Too little garbage to trigger an automatic compaction.
     for version in 2_000..2_200_u64 {
         engine.write(version, &[((version - 1_500).to_be_bytes().to_vec(), None)]);
     }
@@ -84,7 +84,7 @@ fn a_compaction_that_is_asked_for_drops_what_nobody_sees() {
             std::thread::sleep(Duration::from_millis(1));
         }
     }
-    // One is the engine's own.
+    // The extra entry is the durable-version marker.
     assert_eq!(engine.stats().entries, 1_999 - 200 + 1);
     assert_eq!(all(&*engine, 2_199).len(), 1_999 - 200);
 }

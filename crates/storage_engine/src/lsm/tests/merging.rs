@@ -1,10 +1,10 @@
-//! What merging leaves, and what it was left.
+//! Compaction: the tables it produces, and its handling of existing ones.
 
 use lsm_tree::{AbstractTree, InternalValue, ValueType};
 
 use super::*;
 
-/// Waits until nothing is left to merge.
+/// Waits until no compaction is due.
 fn wait_merged(engine: &LsmEngine) {
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while engine
@@ -18,8 +18,8 @@ fn wait_merged(engine: &LsmEngine) {
     }
 }
 
-/// A table from the last of them to the next kind would have to be merged with everything that
-/// comes between.
+/// A table spanning from the last appended key to the next kind would have to be merged with all
+/// later appends.
 #[test]
 fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
     const DOCUMENTS: u64 = 40_000;
@@ -48,7 +48,7 @@ fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
         if engine.wants_rotation() {
             engine.rotate();
             engine.set_oldest_reader(version);
-            // As a throttle would.
+            // Simulates a write stall.
             while engine.runs_waiting() > 20 {
                 std::thread::yield_now();
             }
@@ -94,7 +94,7 @@ fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
     assert_eq!(count as u64, DOCUMENTS);
 }
 
-/// In a tree of several levels, large merges under way for long, and others that go between.
+/// Uses a tree of several levels, where long compactions interleave with short ones.
 #[test]
 fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_merged() {
     const KEYS: u64 = 12_000;
@@ -155,7 +155,7 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
     assert_eq!(all(&*engine, WRITES), expected);
 }
 
-/// Directories of before merging was ours, and those that a snapshot was loaded into.
+/// Covers directories written by releases that used `lsm-tree`, including snapshot loads.
 #[test]
 fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
     let directory = tempfile::tempdir().unwrap();
@@ -216,8 +216,7 @@ fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
     assert_eq!(all(&*engine, 3), expected(3));
 }
 
-/// Counters and sessions are written with nearly every command, and readers of long ago keep their
-/// versions.
+/// Counters and sessions are written by nearly every command, and old readers pin their versions.
 #[test]
 fn keys_with_hundreds_of_versions_are_read_from_either_end_as_of_any() {
     const VERSIONS: Version = 600;

@@ -1,4 +1,4 @@
-//! The space that readers keep, that deletions free and that compression saves.
+//! Disk space: retained for readers, freed by deletions and saved by compression.
 
 use platform::SimulatedDisk;
 

@@ -11,9 +11,9 @@ enum Action {
     Put(Range<u16>),
     Delete(Range<u16>),
     Maintain(Step),
-    /// Keys, how far behind the newest version, and the pattern of [`both_ends`].
+    /// The key range, the lag behind the newest version, and the pattern of [`both_ends`].
     Scan(Range<u16>, u8, u64),
-    /// Begins a scan and takes one row; whether it is reversed.
+    /// Begins a scan and takes one row; the flag reverses the scan.
     Begin(u8, bool),
     /// Finishes the scans that have begun.
     Finish,

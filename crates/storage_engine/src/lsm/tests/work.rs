@@ -122,7 +122,7 @@ fn old_and_new_versions_are_passed_by_seeking() {
                 assert_eq!(found, [1, 2, 3].map(|it| (numbered(it), value.clone())));
             };
             assert!(skipped(&engine, scan) <= 60);
-            // Of 240.
+            // Out of 240 blocks.
             assert!(blocks_read(&engine, scan) <= 16);
         }
     }
@@ -154,7 +154,7 @@ fn scans_larger_than_the_cache_do_not_evict_hot_blocks() {
     assert!(blocks_read(&engine, read_hot) > 300);
     assert_eq!(blocks_read(&engine, read_hot), 0);
     for _ in 0..3 {
-        // The second of two scans in step makes every block look used again.
+        // The second of two lockstep scans makes every block look reused.
         let scan = || engine.range(Bound::Unbounded, Bound::Unbounded, 1);
         assert_eq!(scan().zip(scan()).count() as u64, DOCUMENTS);
         for first in (0..DOCUMENTS).step_by(100) {

@@ -77,7 +77,7 @@ fn number(key: &[u8]) -> u64 {
     u64::from_be_bytes(key.try_into().unwrap())
 }
 
-/// No input passes, or joins the run of, a table that stays and overlaps it.
+/// Asserts that no input moves past, or into the run of, an overlapping table that stays.
 fn check(list: &TableList, compaction: &Compaction) {
     assert!(!compaction.inputs.is_empty() && compaction.inputs.is_subset(&ids(list.tables())));
     let is_input = |table: &Table| compaction.inputs.contains(&table.id());

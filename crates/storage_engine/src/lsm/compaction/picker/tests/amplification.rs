@@ -8,7 +8,7 @@ use super::*;
 const KEYS: u64 = 1 << 48;
 const MIB: u64 = 1 << 20;
 const FLUSH_BYTES: u64 = 8 * MIB;
-/// Writers wait while level 0 has so many runs.
+/// Writers stall while level 0 has this many runs.
 const STALL_RUNS: usize = 24;
 const PRODUCTION: CompactionOptions = CompactionOptions {
     level_0_trigger: 6,
@@ -21,7 +21,7 @@ const SWEEP_STEPS: u64 = 32;
 struct Model {
     maker: Maker,
     list: TableList,
-    /// With the bytes left until the next change of the list.
+    /// Each job with the bytes left until its next change of the table list.
     jobs: Vec<(Compaction, f64)>,
     written: u64,
 }
@@ -127,7 +127,7 @@ impl Model {
     }
 }
 
-/// Flushes as much as the tree holds, while compaction can write `speed` bytes for each.
+/// Flushes `tree_bytes` of overwrites, with a compaction budget of `speed` bytes per flushed byte.
 fn overwrite(tree_bytes: u64, speed: f64) -> Figures {
     let mut maker = Maker::new();
     let last = maker.tables(0, KEYS, tree_bytes, SWEEP_STEPS);
@@ -156,7 +156,7 @@ fn overwrite(tree_bytes: u64, speed: f64) -> Figures {
         upper_runs_max = upper_runs_max.max(model.list.tier(Tier::Upper).len());
         upper_bytes_max = upper_bytes_max.max(model.list.bytes(Tier::Upper));
     }
-    // What is still in the upper runs owes its share of a sweep.
+    // Data still in the upper runs is charged its share of a future sweep.
     let owed = model.list.bytes(Tier::Upper) * BUDGET_DIVISOR;
     Figures {
         amplification: 1.0 + (model.written + owed) as f64 / flushed as f64,

@@ -27,23 +27,22 @@ const PART_BYTES: usize = 10;
 pub struct Difference {
     /// Paths and their new values.
     pub updated: RawDocumentBuf,
-    /// Paths that are gone.
+    /// Paths of removed fields.
     pub removed: Vec<String>,
-    /// Arrays that have lost their last members: path and new length.
+    /// Truncated arrays: path and new length.
     pub truncated: Vec<(String, i32)>,
-    /// Paths that can be read in two ways, and their parts: names as strings, places in arrays as
-    /// numbers.
+    /// Ambiguous paths and their components: field names as strings, array indexes as numbers.
     pub ambiguous: RawDocumentBuf,
 }
 
 impl Difference {
-    /// From `before` to `after`; `None` where only the order of fields differs, so that nothing less
-    /// than the whole document tells it.
+    /// Compares `before` with `after`; `None` if only the field order differs, which only the whole
+    /// document can express.
     pub fn between(before: &RawDocument, after: &RawDocument) -> Option<Difference> {
         Difference::with_allowance(before, after, 0)
     }
 
-    /// The same with a budget for paths that is larger by `extra_bytes`.
+    /// Like `between`, with `extra_bytes` added to the path budget.
     pub fn with_allowance(
         before: &RawDocument,
         after: &RawDocument,
@@ -106,7 +105,7 @@ impl<'d> Walk<'d> {
         let mut by_name = None;
         let mut next = 0;
         for (name, value) in fields(after) {
-            // Updates keep fields in their places, so the next one is nearly always the same.
+            // Updates preserve field order, so the next old field nearly always matches.
             let found = match old.get(next) {
                 Some((expected, _)) if *expected == name => Some(next),
                 _ => by_name
@@ -168,7 +167,7 @@ impl<'d> Walk<'d> {
             if old == Some(new) {
                 continue;
             }
-            // A removal from the middle has moved all later members.
+            // A removal from the middle has shifted all later elements.
             if is_cut {
                 return Ok(false);
             }
@@ -192,7 +191,7 @@ impl<'d> Walk<'d> {
     }
 
     fn set(&mut self, value: RawBsonRef<'_>) -> Result<(), OverBudget> {
-        // Names came out of documents: they have no null characters.
+        // Field names from documents contain no NUL bytes.
         if let Ok(name) = CString::try_from(self.name()?) {
             self.found.updated.append(name, value);
         }
@@ -229,7 +228,7 @@ fn first_positions<'d>(fields: &[(Name<'d>, RawBsonRef<'d>)]) -> BTreeMap<Name<'
     positions
 }
 
-/// One step of a path.
+/// One component of a path.
 enum Part<'d> {
     Name(&'d str),
     Place(usize),
@@ -250,7 +249,7 @@ impl Part<'_> {
         }
     }
 
-    /// A name with a dot in it, or one that looks like a place in an array.
+    /// Whether this is a field name that contains a dot or looks like an array index.
     fn is_ambiguous(&self) -> bool {
         match self {
             Part::Name(name) => {

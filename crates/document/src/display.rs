@@ -1,4 +1,4 @@
-//! Values as MongoDB's error messages show them.
+//! Formats values as in MongoDB's error messages.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::spec::ElementType;
@@ -21,7 +21,7 @@ pub fn element(name: &str, shown: RawBsonRef<'_>) -> String {
     format!("{name}: {}", value(shown))
 }
 
-/// One value.
+/// Formats one value.
 pub fn value(value: RawBsonRef<'_>) -> String {
     match value {
         RawBsonRef::Double(double) => self::double(double),

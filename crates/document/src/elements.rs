@@ -1,6 +1,6 @@
 //! Finds where the elements of a document begin and end, and reads their values.
 //!
-//! A plain element has an ASCII name, a common type and a sound frame. Those are read here, inline.
+//! A plain element has an ASCII name, a common type and valid framing, and is read here, inline.
 //! Every other element is left to the `bson` library, so that [`elements`] and the `sound_`
 //! functions return exactly what the library does, on corrupt bytes too. Apply depends on that.
 
@@ -12,7 +12,7 @@ use serde::de::value::{BorrowedBytesDeserializer, Error};
 use crate::raw::array_as_document;
 use crate::steps;
 
-/// One element and the bytes it stands in.
+/// One element and its encoded bytes.
 pub struct Element<'a> {
     /// The field's name; an index in arrays.
     pub name: &'a str,
@@ -24,7 +24,7 @@ pub struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// The value; null when its bytes are damaged.
+    /// The value; null if its bytes are corrupt.
     #[inline]
     pub fn value(&self) -> RawBsonRef<'a> {
         let value = match &self.unusual {
@@ -34,20 +34,20 @@ impl<'a> Element<'a> {
         value.unwrap_or(RawBsonRef::Null)
     }
 
-    /// The type, without looking at the value.
+    /// The type, without decoding the value.
     #[inline]
     pub fn kind(&self) -> ElementType {
         self.kind
     }
 
-    /// The bytes behind type and name.
+    /// The bytes after the type and name.
     #[inline]
     pub fn value_bytes(&self) -> &'a [u8] {
         &self.bytes[self.name.len() + 2..]
     }
 }
 
-/// Iterates over a document; stops where it is damaged.
+/// Iterates over a document; stops at corruption.
 pub struct Elements<'a> {
     document: &'a [u8],
     offset: usize,
@@ -107,7 +107,7 @@ impl<'a> Elements<'a> {
         self.offset + 1 >= self.document.len()
     }
 
-    /// Takes the next element, with the bytes of its value, if it is plain.
+    /// Consumes the next element and returns it with the bytes of its value, if it is plain.
     #[inline(always)]
     fn next_plain(&mut self) -> Option<(Span<'a>, &'a [u8])> {
         let span = Span::at(self.document, self.offset)?;
@@ -155,13 +155,13 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// Where an element stands, by what it says itself.
+/// The position, type and name of an element, with its value not yet validated.
 pub(crate) struct Span<'d> {
     at: usize,
     pub kind: ElementType,
     pub name: &'d [u8],
     is_name_ascii: bool,
-    /// The value, and all behind it.
+    /// The bytes from the value to the end of the document.
     rest: &'d [u8],
 }
 
@@ -183,12 +183,12 @@ impl<'d> Span<'d> {
 
     #[inline(always)]
     pub fn is_named(&self, name: &str) -> bool {
-        // The first byte spares most calls of `memcmp`.
+        // Comparing the first byte avoids most calls of `memcmp`.
         let name = name.as_bytes();
         self.name.len() == name.len() && self.name.first() == name.first() && self.name == name
     }
 
-    /// Where the next one stands.
+    /// The offset of the next element.
     #[inline]
     pub fn end(&self) -> Option<usize> {
         Some(self.at + self.name.len() + 2 + value_size(self.kind, self.rest)?)
@@ -204,8 +204,8 @@ impl<'d> Span<'d> {
         self.end()
     }
 
-    /// The value; `None` if [`sound_field`] has to decide. Some types have always been read without
-    /// regard to the elements before them, the others only if those are sound.
+    /// The value; `None` if [`sound_field`] has to decide. For compatibility, some types are read
+    /// regardless of the preceding elements, the others only if those are well-formed.
     #[inline(always)]
     pub fn value(&self, follows_plain: bool) -> Option<RawBsonRef<'d>> {
         use ElementType as T;
@@ -255,7 +255,8 @@ fn measure_name(bytes: &[u8]) -> Option<(usize, bool)> {
     None
 }
 
-/// The value that `bytes` begin with, if its type is common and its length and terminator are sound.
+/// The value at the start of `bytes`, if its type is common and its length and terminator are
+/// valid.
 #[inline(always)]
 fn plain_frame(kind: ElementType, bytes: &[u8]) -> Option<&[u8]> {
     use ElementType as T;
@@ -316,7 +317,7 @@ fn array_from_bytes(bytes: &[u8]) -> Option<&RawArray> {
     <&RawArray>::deserialize(BorrowedBytesDeserializer::<Error>::new(bytes)).ok()
 }
 
-/// How many bytes the value takes that `bytes` begin with, by what it says itself.
+/// The declared size in bytes of the value at the start of `bytes`.
 fn value_size(kind: ElementType, bytes: &[u8]) -> Option<usize> {
     let length = || usize::try_from(i32::from_le_bytes(*bytes.first_chunk()?)).ok();
     Some(match kind {
@@ -332,7 +333,7 @@ fn value_size(kind: ElementType, bytes: &[u8]) -> Option<usize> {
         ElementType::String | ElementType::JavaScriptCode | ElementType::Symbol => 4 + length()?,
         ElementType::Binary => 5 + length()?,
         ElementType::DbPointer => 16 + length()?,
-        // An empty document has five bytes; a length of nothing would never end.
+        // An empty document has five bytes; a zero length could cause an endless loop.
         ElementType::EmbeddedDocument
         | ElementType::Array
         | ElementType::JavaScriptCodeWithScope => length().filter(|length| *length >= 5)?,

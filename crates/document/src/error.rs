@@ -1,27 +1,27 @@
-//! The one error of this crate: deterministic, named after MongoDB's error names, with the message
-//! a MongoDB client expects. The server maps names to numbers through [`ErrorKind::code`] and
+//! The error type of this crate: deterministic, with MongoDB's error names and the messages that
+//! MongoDB clients expect. The server builds replies from [`ErrorKind::code`] and
 //! [`ErrorKind::name`].
 
-/// Which of MongoDB's named errors this is.
+/// A MongoDB error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum ErrorKind {
-    /// 2: a value is not acceptable where it stands.
+    /// 2: a value is invalid in its context.
     BadValue,
-    /// 4: a field that has to be there is not.
+    /// 4: a required field is missing.
     NoSuchKey,
     /// 9: a specification cannot be parsed.
     FailedToParse,
     /// 14: a value has the wrong BSON type.
     TypeMismatch,
-    /// 15: an operation would leave the range of its type.
+    /// 15: a result is out of range for its type.
     Overflow,
     /// 16: a stored document would have an invalid length.
     InvalidLength,
-    /// 22: bytes that are not BSON.
+    /// 22: malformed BSON.
     InvalidBson,
-    /// 27: there is no index for what was asked.
+    /// 27: a required index does not exist.
     IndexNotFound,
-    /// 28: an update path goes through a value that has no fields.
+    /// 28: an update path traverses a value that has no fields.
     PathNotViable,
     /// 40: two update operators touch the same path.
     ConflictingUpdateOperators,
@@ -31,21 +31,21 @@ pub enum ErrorKind {
     InvalidIdField,
     /// 54: a projection or update names `_id`'s part wrongly.
     NotSingleValueField,
-    /// 55: the fields of a reference to another document do not go together.
+    /// 55: the fields of a DBRef are inconsistent.
     InvalidDBRef,
     /// 56: an empty field name in a path.
     EmptyFieldName,
-    /// 57: a field name with a dot where none may be.
+    /// 57: a field name contains a dot where that is not allowed.
     DottedFieldName,
     /// 66: an update would change `_id`.
     ImmutableField,
-    /// 72: an option is not acceptable.
+    /// 72: an option is invalid.
     InvalidOptions,
-    /// 73: a namespace is not acceptable.
+    /// 73: a namespace is invalid.
     InvalidNamespace,
-    /// 111: a field that has to be given whole is given in part.
+    /// 111: a field that must be specified whole is specified in part.
     NotExactValueField,
-    /// 115: known to MongoDB, not offered here.
+    /// 115: a MongoDB feature that is not supported here.
     CommandNotSupported,
     /// 146: a value that cannot spill to disk exceeds its memory limit.
     ExceededMemoryLimit,
@@ -53,22 +53,21 @@ pub enum ErrorKind {
     InvalidPipelineOperator,
     /// 171: two arrays in one compound key.
     CannotIndexParallelArrays,
-    /// 224: an operator may not stand here.
+    /// 224: an operator is not allowed in this context.
     QueryFeatureNotAllowed,
     /// 241: a value cannot be converted.
     ConversionFailure,
-    /// 11601: whoever asked for it does not wait any more. Never met by what is applied from the
-    /// log.
+    /// 11601: the operation was interrupted. Never occurs while applying the log.
     Interrupted,
     /// 10334: a document above 16 MiB.
     BsonObjectTooLarge,
-    /// 291: nothing can answer the query as it is asked.
+    /// 291: no plan can answer the query.
     NoQueryExecutionPlans,
     /// 292: a stage needs more memory than it may use.
     QueryExceededMemoryLimitNoDiskUseAllowed,
-    /// 14031: what does not fit in memory finds no room on disk.
+    /// 14031: there is no disk space for spilling.
     OutOfDiskSpace,
-    /// Any error MongoDB knows by number only.
+    /// An error that has a code but no name in MongoDB.
     Location(i32),
 }
 
@@ -160,14 +159,14 @@ impl ErrorKind {
     }
 }
 
-/// An operation on documents was refused. The same on every replica, save
-/// [`ErrorKind::OutOfDiskSpace`], which only reads meet.
+/// A failed operation on documents. It is the same on every replica, except for
+/// [`ErrorKind::OutOfDiskSpace`], which only occurs in reads.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct DocumentError {
-    /// Which of MongoDB's errors.
+    /// The MongoDB error code.
     pub kind: ErrorKind,
-    /// What happened, worded as MongoDB words it where its wording is known.
+    /// The message, in MongoDB's wording where that is known.
     pub message: String,
 }
 
@@ -202,7 +201,7 @@ impl DocumentError {
         Self::new(ErrorKind::TypeMismatch, message)
     }
 
-    /// The error with this number, which for most is all there is of a name.
+    /// An error with this code: the named kind if there is one, otherwise `Location`.
     pub fn location(code: i32, message: impl Into<String>) -> Self {
         Self::new(ErrorKind::of_code(code), message)
     }

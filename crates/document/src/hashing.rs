@@ -1,7 +1,7 @@
-//! The hash of a value in a hashed index, built as MongoDB builds it: the first 64 bits of an MD5
-//! over a seed, the value's class and its content. Numbers count as their whole part, so that equal
-//! ones of different types have one hash; fields and members count one by one, each with its name,
-//! and a zero ends them.
+//! The hash of a value in a hashed index, computed as in MongoDB: the first 64 bits of an MD5 over
+//! a seed, the value's type class and its content. Numbers are truncated to integers, so that equal
+//! numbers of different types have the same hash. Fields and array elements are hashed one by one,
+//! each with its name, and terminated by a zero.
 //!
 //! Not settled by MongoDB's documentation, and possibly different here: numbers of 2^63 and more.
 
@@ -13,7 +13,7 @@ use crate::number::decimal::{self, Rounding};
 use crate::order::{Decimal, Number, TypeClass, type_class};
 use crate::raw;
 
-/// What every hash begins with.
+/// The first input of every hash.
 const SEED: i32 = 0;
 
 /// The hash that indexes store.
@@ -70,7 +70,7 @@ fn add_fields(document: &RawDocument, decimals: Rounding, digest: &mut Md5) {
     digest.update(0i32.to_le_bytes());
 }
 
-/// The value as it stands in a document.
+/// Hashes the BSON encoding of the value.
 fn add_bytes(value: RawBsonRef<'_>, digest: &mut Md5) {
     let mut holder = RawDocumentBuf::new();
     holder.append(cstr!("v"), RawBson::from(value));
@@ -79,7 +79,7 @@ fn add_bytes(value: RawBsonRef<'_>, digest: &mut Md5) {
     }
 }
 
-/// Without the fraction; 0 for NaN, the nearest there is for what is out of range.
+/// Truncates to an integer; NaN becomes 0, and values out of range saturate.
 fn whole_part(number: &Number) -> i64 {
     if number.is_nan() {
         return 0;
@@ -91,7 +91,7 @@ fn whole_part(number: &Number) -> i64 {
     }
 }
 
-/// MongoDB's number of a class of types.
+/// MongoDB's canonical type number.
 fn class_number(value: RawBsonRef<'_>) -> i32 {
     match type_class(value) {
         TypeClass::MinKey => -1,
@@ -123,8 +123,8 @@ mod tests {
         super::hash(value.as_raw_bson_ref())
     }
 
-    /// The first from the manual of MongoDB, under `_hashBSONElement`; the others as its servers
-    /// answer.
+    /// The first value is from MongoDB's manual, under `_hashBSONElement`; the others were returned
+    /// by its servers.
     #[test]
     fn hashes_are_those_of_mongodb() {
         let date = bson::DateTime::from_millis(1_360_707_177_211);

@@ -1,13 +1,13 @@
-//! BSON values as pure functions: their total order, keys whose bytes compare as the values do,
-//! dotted paths, numbers, collations, texts, and what a stored document must look like.
+//! Pure functions on BSON values: total order, order-preserving key encoding, dotted paths,
+//! arithmetic, collations, text search, and validation of stored documents.
 //!
 //! Works on raw BSON slices; nothing on a hot path is parsed into a tree. Every function is
-//! deterministic: no clock, no randomness, no I/O. Documents handed in are expected to have passed
-//! [`validate::document`] or [`validate::well_formed`]; on malformed bytes the functions here treat
-//! the rest of the damaged document as absent, they never panic.
+//! deterministic: no clock, no randomness, no I/O. Input documents are expected to have passed
+//! [`validate::document`] or [`validate::well_formed`]. On malformed bytes, functions treat the
+//! rest of the document as absent and never panic.
 //!
-//! What is in here knows nothing of queries, collections, log positions or wire error numbers other
-//! than the names in [`error::ErrorKind`].
+//! This crate knows nothing of queries, collections, log positions or wire error codes other than
+//! those in [`error::ErrorKind`].
 #![forbid(unsafe_code)]
 
 pub use bson;

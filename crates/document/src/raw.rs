@@ -12,8 +12,8 @@ pub use crate::elements::{Element, Elements, elements, sound_field, sound_member
 use crate::work;
 pub use crate::writer::{ContainerStart, DocumentWriter};
 
-/// The first field of this name; `None` too where the bytes before it are damaged. Fields before it
-/// are stepped over by their lengths: this is what filters, expressions and indexes do most.
+/// The first field with this name; also `None` if the bytes before it are corrupt. Earlier fields
+/// are skipped by length, because this is the hot path of filters, expressions and indexes.
 #[inline]
 pub fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
     find_field(document, name, |_| {})
@@ -53,15 +53,15 @@ fn find_field<'d>(
     }
 }
 
-/// A document of the first field of each of these names, in the order they stand in. `None` where
-/// the document is damaged before they are all found.
+/// A document with the first field of each of these names, in document order. `None` if corruption
+/// is reached before all are found.
 pub fn first_fields(document: &RawDocument, names: &[String]) -> Option<RawDocumentBuf> {
     let mut out = DocumentWriter::with_capacity(64);
     append_first_fields(document, names, &mut out.bytes)?;
     Some(out.finish())
 }
 
-/// Appends the elements of [`first_fields`], without the frame of a document.
+/// Appends the elements of [`first_fields`], without a length prefix or terminator.
 pub fn append_first_fields(
     document: &RawDocument,
     names: &[String],
@@ -86,8 +86,7 @@ pub fn append_first_fields(
     Some(())
 }
 
-/// The first value of each of these names, in the order of the names, as [`field`] finds it: in one
-/// pass.
+/// The result of [`field`] for each of these names, in the order of the names, found in one pass.
 pub fn first_values<'d, const N: usize>(
     document: &'d RawDocument,
     names: &[String],
@@ -124,7 +123,7 @@ pub fn array_as_document(array: &RawArray) -> &RawDocument {
     RawDocument::from_bytes(array.as_bytes()).expect("an array has the frame of a document")
 }
 
-/// The members of an array; stops where it is damaged.
+/// The elements of an array; stops at corruption.
 #[inline]
 pub fn members(array: &RawArray) -> impl Iterator<Item = RawBsonRef<'_>> {
     elements(array_as_document(array)).map(|element| element.value())
@@ -162,7 +161,7 @@ pub fn depth(value: RawBsonRef<'_>) -> usize {
     })
 }
 
-/// Whether values of this type hold others.
+/// Whether this type is a document or an array.
 #[inline]
 pub fn is_container(kind: ElementType) -> bool {
     matches!(kind, ElementType::EmbeddedDocument | ElementType::Array)
@@ -206,7 +205,7 @@ fn append_cstring(text: &str, bytes: &mut Vec<u8>) {
     bytes.push(0);
 }
 
-/// Appends a value as it stands behind the name of an element.
+/// Appends the BSON encoding of a value, without type and name.
 pub(crate) fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
     match value {
         RawBsonRef::Double(double) => bytes.extend(double.to_le_bytes()),
@@ -239,7 +238,7 @@ pub(crate) fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
             bytes.push(binary.subtype.into());
             bytes.extend(binary.bytes);
         }
-        // Rare, and framed by lengths inside lengths: the library's writer knows them.
+        // Rare types with nested length prefixes: let the library encode them.
         RawBsonRef::Binary(_)
         | RawBsonRef::DbPointer(_)
         | RawBsonRef::JavaScriptCodeWithScope(_) => {
@@ -270,7 +269,7 @@ mod tests {
             prop_assert!(field(&document, "no such name").is_none());
         }
 
-        /// On damaged documents too.
+        /// Also holds for corrupt documents.
         #[test]
         fn several_values_are_those_that_are_found_one_by_one(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(), is_damaged in any::<bool>(),
@@ -291,7 +290,7 @@ mod tests {
             }
         }
 
-        /// Whatever the bytes say, nothing outside of them is looked at, and the search ends.
+        /// On arbitrary corruption, the search stays in bounds and terminates.
         #[test]
         fn damage_is_survived(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(), name in "[a-c]{0,2}",

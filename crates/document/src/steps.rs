@@ -1,6 +1,5 @@
-//! How much work on values was done, so that tests can compare it at different sizes: elements that
-//! were looked at, values compared, bytes written. Counted in builds with assertions only, for each
-//! thread.
+//! Counts work on values (elements visited, values compared, bytes written), so that tests can
+//! compare it across input sizes. The counter is per thread and exists only with debug assertions.
 
 #[cfg(debug_assertions)]
 use std::cell::Cell;
@@ -18,7 +17,7 @@ pub fn taken() -> Option<u64> {
     None
 }
 
-/// Adds to them.
+/// Adds to this thread's counter.
 #[inline]
 pub(crate) fn add(steps: usize) {
     #[cfg(debug_assertions)]

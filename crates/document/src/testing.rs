@@ -9,12 +9,12 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, DateTime, Decimal128, Regex, Timestamp};
 use proptest::prelude::*;
 
-/// Raw bytes of a tree.
+/// Encodes a document as raw BSON.
 pub(crate) fn raw(document: bson::Document) -> RawDocumentBuf {
     RawDocumentBuf::try_from(&document).expect("test documents have valid names")
 }
 
-/// Raw bytes of a tree's value.
+/// Encodes a value as raw BSON.
 pub(crate) fn raw_value(value: bson::Bson) -> RawBson {
     RawBson::try_from(value).expect("test values have valid names")
 }

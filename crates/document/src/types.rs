@@ -1,4 +1,4 @@
-//! BSON's types by the names and numbers that `$type`, `$convert` and schemas know them by.
+//! The names and numbers of BSON types, as used by `$type`, `$convert` and schemas.
 
 use bson::raw::RawBsonRef;
 use bson::spec::ElementType;
@@ -6,7 +6,7 @@ use bson::spec::ElementType;
 use crate::order::Number;
 use crate::{DocumentError, number};
 
-/// Name and number of each type; a number is what BSON puts before a value, save for MinKey.
+/// The name and number of each type. The number is the BSON type byte, except for MinKey.
 const TYPES: &[(&str, i64, ElementType)] = &[
     ("double", 1, ElementType::Double),
     ("string", 2, ElementType::String),
@@ -42,14 +42,14 @@ const NUMBERS: [ElementType; 4] = [
     ElementType::Decimal128,
 ];
 
-/// The types that a name stands for.
+/// The types that a name or number denotes.
 pub fn element_types(value: RawBsonRef<'_>) -> Result<Vec<ElementType>, DocumentError> {
     let mut types = Vec::new();
     add_element_types(value, &mut types)?;
     Ok(types)
 }
 
-/// The one type that a name or number stands for.
+/// The single type that a name or number denotes.
 pub fn element_type(value: RawBsonRef<'_>) -> Result<ElementType, DocumentError> {
     let mut types = Vec::new();
     add_element_types(value, &mut types)?;
@@ -59,7 +59,7 @@ pub fn element_type(value: RawBsonRef<'_>) -> Result<ElementType, DocumentError>
     }
 }
 
-/// Adds the types that a name or number stands for.
+/// Adds the types that a name or number denotes.
 pub fn add_element_types(
     value: RawBsonRef<'_>,
     types: &mut Vec<ElementType>,
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn what_names_no_type_is_refused() {
         for (value, code) in [
-            // Several types where one is asked for.
+            // An alias of several types where one is required.
             (RawBson::from("number"), 2),
             (RawBson::from("Int"), 2),
             (RawBson::from(""), 2),

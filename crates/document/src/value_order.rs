@@ -1,6 +1,6 @@
-//! How values are compared: the one place that decides with which collation. Expressions,
-//! accumulators and stages compare, sort, group and look up by a [`ValueOrder`] alone. Conditions
-//! of filters put their operands through [`collated`], which is the same thing done once.
+//! Compares values under an optional collation. Expressions, accumulators and stages compare, sort,
+//! group and look up only through a [`ValueOrder`]. Filter conditions get the same order by
+//! applying [`collated`] to their operands once.
 
 use std::cmp::Ordering;
 
@@ -24,7 +24,7 @@ impl ValueOrder {
         }
     }
 
-    /// Whether strings are compared as they are.
+    /// Whether strings are compared bytewise.
     #[inline]
     pub fn is_of_bytes(&self) -> bool {
         self.collation.is_none()
@@ -43,20 +43,20 @@ impl ValueOrder {
         }
     }
 
-    /// Appends a key whose bytes compare as the values do, and are the same for equal ones.
+    /// Appends an order-preserving key; equal values have equal keys.
     #[inline]
     pub fn encode(&self, value: RawBsonRef<'_>, key: &mut Vec<u8>) {
         key_encoding::encode(self.seen(value).as_ref(), Direction::Ascending, key);
     }
 
-    /// The key on its own.
+    /// Returns the key in a new buffer.
     pub fn key(&self, value: RawBsonRef<'_>) -> Vec<u8> {
         let mut key = Vec::new();
         self.encode(value, &mut key);
         key
     }
 
-    /// Where the first of `values` stands that equals `sought`.
+    /// The position of the first of `values` that equals `sought`.
     pub fn position<'v>(
         &self,
         mut values: impl Iterator<Item = RawBsonRef<'v>>,
@@ -66,7 +66,7 @@ impl ValueOrder {
         values.position(|value| order::compare(self.seen(value).as_ref(), sought.as_ref()).is_eq())
     }
 
-    /// Sorts values; equal ones keep their places.
+    /// Sorts values; the sort is stable.
     pub fn sort(&self, values: &mut [RawBsonRef<'_>], direction: Direction) {
         let key = |value: &RawBsonRef<'_>| {
             let mut key = Vec::new();
@@ -74,7 +74,7 @@ impl ValueOrder {
             key
         };
         match (&self.collation, direction) {
-            // A sort key of a string costs more than all comparisons of strings.
+            // Collation keys are expensive, so compute each only once.
             (Some(_), _) => values.sort_by_cached_key(key),
             (None, Direction::Ascending) => values.sort_by(|l, r| order::compare(*l, *r)),
             (None, Direction::Descending) => values.sort_by(|l, r| order::compare(*r, *l)),
@@ -87,10 +87,10 @@ impl ValueOrder {
     }
 }
 
-/// The distinct members of an array, to look values up in.
+/// A lookup set of the distinct elements of an array.
 #[derive(Debug, Clone)]
 pub struct ValueSet {
-    /// Ascending keys, and where the first member of each stands.
+    /// Ascending keys, each with the array index of its first occurrence.
     members: Vec<(Vec<u8>, usize)>,
 }
 
@@ -104,12 +104,12 @@ impl ValueSet {
         ValueSet { members }
     }
 
-    /// How many there are.
+    /// The number of distinct elements.
     pub fn len(&self) -> usize {
         self.members.len()
     }
 
-    /// Whether there are none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
@@ -119,7 +119,7 @@ impl ValueSet {
         self.members.iter().map(|(key, _)| key.as_slice())
     }
 
-    /// Where in the array the first member with this key stands.
+    /// The array index of the first element with this key.
     pub fn position(&self, key: &[u8]) -> Option<usize> {
         let found = self
             .members

@@ -1,7 +1,7 @@
-//! Writes one BSON document straight into bytes, without a tree in between.
+//! Writes one BSON document directly as bytes, without an intermediate tree.
 //!
-//! The writer trusts its caller: containers are ended in the reverse order of their beginning, and
-//! names given to `append`, `begin…` and `copy_as` come from BSON, hence hold no NUL.
+//! The caller must end containers in reverse order of their start. Names given to `append`,
+//! `begin…` and `copy_as` must not contain NUL, which holds for names read from BSON.
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBinaryRef, RawBsonRef, RawDocument};
@@ -19,7 +19,7 @@ pub struct DocumentWriter {
     open: Vec<(ContainerStart, usize)>,
 }
 
-/// Where an embedded document began.
+/// The start offsets of an embedded document or array.
 #[must_use]
 #[derive(Debug, Clone, Copy)]
 pub struct ContainerStart {
@@ -39,7 +39,7 @@ impl DocumentWriter {
         DocumentWriter::with_capacity(256)
     }
 
-    /// An empty document, with memory for so many bytes.
+    /// An empty document with `capacity` bytes preallocated.
     pub fn with_capacity(capacity: usize) -> DocumentWriter {
         let mut bytes = Vec::with_capacity(capacity.max(5));
         bytes.extend([0; 4]);
@@ -49,7 +49,7 @@ impl DocumentWriter {
         }
     }
 
-    /// Bytes so far.
+    /// The number of bytes written so far.
     #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len()
@@ -60,7 +60,7 @@ impl DocumentWriter {
         self.bytes.len() == 4
     }
 
-    /// Forgets all from `len` on.
+    /// Discards all bytes from offset `len` on.
     pub fn truncate(&mut self, len: usize) {
         self.bytes.truncate(len);
     }
@@ -109,19 +109,19 @@ impl DocumentWriter {
         self.bytes.len() == begun.length + 4
     }
 
-    /// Ends what was begun.
+    /// Ends the container that started at `begun`.
     #[inline]
     pub fn end(&mut self, begun: ContainerStart) {
         self.bytes.push(0);
         self.set_length(begun.length);
     }
 
-    /// Takes the begun element back.
+    /// Discards the container that started at `begun`, including its name.
     pub fn undo(&mut self, begun: ContainerStart) {
         self.bytes.truncate(begun.element);
     }
 
-    /// The document.
+    /// Terminates and returns the document.
     pub fn finish(mut self) -> RawDocumentBuf {
         assert!(self.open.is_empty(), "every opened container is closed");
         self.bytes.push(0);
@@ -144,8 +144,7 @@ impl DocumentWriter {
     }
 }
 
-/// Writing by type, with the writer keeping track of open containers. A name that holds a NUL ends
-/// there.
+/// Typed methods, for which the writer tracks open containers. Names are truncated at a NUL.
 impl DocumentWriter {
     /// Writes any value.
     #[inline]

@@ -1,9 +1,9 @@
-//! The names of everything that a filter, an update, an expression or a pipeline can say, for
-//! whoever lists them or tries them all. Among them are those that are known and refused.
+//! The names of all operators and stages of filters, updates, expressions and pipelines, for tools
+//! and tests that enumerate them. Includes names that are recognized but rejected.
 
 use crate::{accumulators, aggregation, expression, filter, update};
 
-/// A kind of names.
+/// A category of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Vocabulary {
     /// `{path: {$name: …}}` in a filter.

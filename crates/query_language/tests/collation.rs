@@ -1,5 +1,5 @@
-//! Which expressions, accumulators, stages and conditions compare by the collation of the command, and which by the bytes of
-//! strings whatever the collation says.
+//! Tests which expressions, accumulators, stages and conditions use the command's collation, and
+//! which always compare strings bytewise.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Collections for Words {
     }
 }
 
-/// Without regard to case, or by bytes.
+/// A context with a case-insensitive or the binary collation.
 fn context(ignores_case: bool) -> Context {
     let english = rawdoc! { "locale": "en", "strength": 2 };
     let english = Collation::parse(&english).expect("valid");
@@ -52,7 +52,7 @@ fn shown(value: RawBson) -> String {
     value.into_relaxed_extjson().to_string()
 }
 
-/// An expression, its value without regard to case, and its value by bytes.
+/// An expression, its case-insensitive result, and its bytewise result.
 const EXPRESSIONS: &[(&str, &str, &str)] = &[
     (r#"{"$cmp": ["a", "A"]}"#, "0", "1"),
     (r#"{"$eq": ["a", "A"]}"#, "true", "false"),
@@ -111,7 +111,7 @@ const EXPRESSIONS: &[(&str, &str, &str)] = &[
         r#"[{"s":"a"},{"s":"B"}]"#,
         r#"[{"s":"B"},{"s":"a"}]"#,
     ),
-    // By bytes in any case.
+    // Always bytewise.
     (r#"{"$strcasecmp": ["a", "B"]}"#, "-1", "-1"),
     (r#"{"$indexOfCP": ["aA", "A"]}"#, "1", "1"),
     (r#"{"$indexOfBytes": ["aA", "A"]}"#, "1", "1"),
@@ -133,7 +133,8 @@ const EXPRESSIONS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// A pipeline over `a B A b` (`_id` and `n` 1 to 4), its result without regard to case, and its result by bytes.
+/// A pipeline over `a B A b` (`_id` and `n` 1 to 4), its case-insensitive result, and its bytewise
+/// result.
 const PIPELINES: &[(&str, &str, &str)] = &[
     (
         r#"[{"$match": {"s": "A"}}, {"$project": {"_id": 1}}]"#,
@@ -230,7 +231,7 @@ const PIPELINES: &[(&str, &str, &str)] = &[
         r#"{"_id":0,"top":1,"two":[1,3],"last":[2,4]}"#,
         r#"{"_id":0,"top":3,"two":[3,2],"last":[1,4]}"#,
     ),
-    // By bytes in any case.
+    // Always bytewise.
     (
         r#"[{"$match": {"$jsonSchema": {"properties": {"s": {"enum": ["A"]}}}}}, {"$count": "n"}]"#,
         r#"{"n":1}"#,

@@ -1,8 +1,9 @@
 //! Golden scripts of filters: `tests/golden/filter/*.txt`.
 //!
-//! The first line is a comment that states the claim. `doc DOCUMENT` sets the document; `FILTER -> ANSWER` asks,
-//! where the answer is `true`, `false` or `error CODE MESSAGE`. Both are Extended JSON. With `CSTORE_ACCEPT=1`
-//! the answers in the files are replaced by those given now, to be reviewed as a diff.
+//! The first line is a comment that states the claim. `doc DOCUMENT` sets the document; `FILTER ->
+//! ANSWER` tests a filter, where the answer is `true`, `false` or `error CODE MESSAGE`. Both are
+//! Extended JSON. `CSTORE_ACCEPT=1` replaces the answers with the actual results, to be reviewed as
+//! a diff.
 
 use bson::raw::RawDocumentBuf;
 use query_language::filter::Filter;
@@ -24,7 +25,7 @@ fn answer(filter: &str, document: &RawDocumentBuf) -> String {
     }
 }
 
-/// The script with the answers that are given now.
+/// The script with the actual results as its answers.
 fn replay(script: &str) -> String {
     let mut document = RawDocumentBuf::new();
     let mut replayed = String::new();

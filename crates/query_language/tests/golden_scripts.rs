@@ -1,11 +1,13 @@
 //! Golden scripts of updates, projections, sorts, expressions and pipelines: `tests/golden/<subject>/*.txt`.
 //!
-//! The first line is a comment that states the claim. `doc DOCUMENT` sets the documents to this one, `and DOCUMENT`
-//! adds one; `filter DOCUMENT` is the query of upserts and of `$`. `edition First` and `collation DOCUMENT` hold for the
-//! updates that follow; `edition Current` and `collation {}` take them back. `syntax strict` parses expressions as a client's
-//! query does, and `syntax stored` as a view does. The other lines are `COMMAND ARGUMENT -> ANSWER`,
-//! where the answer of a refused command is `error CODE MESSAGE`. All is Extended JSON; int64 is always written
-//! out. With `CSTORE_ACCEPT=1` the answers are replaced by those given now, to be reviewed as a diff.
+//! The first line is a comment that states the claim. `doc DOCUMENT` sets the documents to this
+//! one, `and DOCUMENT` adds one; `filter DOCUMENT` is the query of upserts and of `$`. `edition
+//! First` and `collation DOCUMENT` apply to the updates that follow; `edition Current` and
+//! `collation {}` reset them. `syntax strict` parses expressions as a client's query does, and
+//! `syntax stored` as a view does. The other lines are `COMMAND ARGUMENT -> ANSWER`, where the
+//! answer of a failed command is `error CODE MESSAGE`. Values are Extended JSON; int64 is always
+//! explicit. `CSTORE_ACCEPT=1` replaces the answers with the actual results, to be reviewed as a
+//! diff.
 
 use bson::raw::{RawArrayBuf, RawBson, RawDocumentBuf};
 use bson::{Bson, Document};
@@ -205,7 +207,7 @@ fn split(argument: &str) -> Result<String, DocumentError> {
     ))
 }
 
-/// The script with the answers that are given now.
+/// The script with the actual results as its answers.
 fn replay(text: &str) -> String {
     let mut script = Script {
         documents: vec![RawDocumentBuf::new()],

@@ -1,5 +1,5 @@
-//! Wrong uses of filter operators, expressions, accumulators, stages and projections, and the codes that MongoDB 8.0 refuses them
-//! with.
+//! Invalid uses of filter operators, expressions, accumulators, stages and projections, with the
+//! error codes of MongoDB 8.0.
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ const FILTERS: &[(&str, i32)] = &[
     ),
 ];
 
-/// Refused when parsed or when evaluated.
+/// Rejected during parsing or evaluation.
 const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$nope": 1}"#, 168),
     (r#"{"$abs": 1, "$add": []}"#, 15983),
@@ -1060,7 +1060,7 @@ fn document(json: &str) -> RawDocumentBuf {
     }
 }
 
-/// No other collection has documents.
+/// All other collections are empty.
 #[derive(Debug)]
 struct Empty;
 
@@ -1088,7 +1088,7 @@ fn run(stage: &RawDocumentBuf) -> Result<(), DocumentError> {
     rows.try_for_each(|row| row.map(drop))
 }
 
-/// Every case, so that one run shows all that differ.
+/// Runs all cases before failing, so that one run reports every mismatch.
 fn check(cases: &[(&str, i32)], refuse: impl Fn(&str) -> Result<(), DocumentError>) {
     let mut wrong = Vec::new();
     for (written, expected) in cases {

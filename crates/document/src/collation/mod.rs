@@ -1,10 +1,10 @@
 //! Collations: language-dependent orders of strings, with MongoDB's options.
 //!
-//! A collation turns a string into its sort key: keys compare as bytes in the collation's order,
-//! and are equal where the collation sees no difference. Everything else works on such keys:
-//! [`Collation::of`] gives a value with all strings in it, nested ones too, replaced by their keys,
-//! and whatever compares, bounds, encodes or hashes values stays as it is. Each byte of a key
-//! becomes the character of that number, so that keys are strings again and keep their order.
+//! A collation maps a string to its sort key. Keys compare bytewise in the collation's order, and
+//! are equal for strings that the collation considers equal. [`Collation::of`] replaces all strings
+//! in a value, including nested ones, with their keys, so comparison, bounds, encoding and hashing
+//! need not know about collations. Each byte of a key becomes the character with that code point,
+//! so keys are valid strings and keep their order.
 //!
 //! The rules (CLDR, through ICU4X) are built into the program, so all members of one version agree.
 //! Sort keys of another version of the rules may differ, and indexes keep them: the version is
@@ -67,8 +67,8 @@ impl PartialEq for Collation {
 }
 
 impl Collation {
-    /// Reads a `collation` document; `None` for the simple collation, which compares bytes, and for
-    /// an empty document.
+    /// Parses a `collation` document; `None` for the simple collation, which compares bytes, and
+    /// for an empty document.
     pub fn parse(specification: &RawDocument) -> Result<Option<Collation>, DocumentError> {
         if specification.is_empty() {
             return Ok(None);
@@ -85,12 +85,12 @@ impl Collation {
         }))
     }
 
-    /// All options, those not given with their defaults: what `listIndexes` shows.
+    /// All options with defaults filled in, as `listIndexes` reports them.
     pub fn document(&self) -> &RawDocument {
         &self.inner.document
     }
 
-    /// `value` as this collation sees it.
+    /// `value` with its strings replaced by their sort keys.
     pub fn of<'v>(&self, value: RawBsonRef<'v>) -> CollatedValue<'v> {
         match value {
             RawBsonRef::String(text) | RawBsonRef::Symbol(text) => {
@@ -112,7 +112,7 @@ impl Collation {
     fn of_document(&self, document: &RawDocument) -> RawDocumentBuf {
         let mut collated = RawDocumentBuf::new();
         for element in raw::elements(document) {
-            // A name that came out of a document has no zero byte.
+            // A field name from a document contains no NUL byte.
             if let Ok(name) = CString::try_from(element.name) {
                 collated.append(name, self.of(element.value()).into_owned());
             }
@@ -176,7 +176,7 @@ pub fn make_portable(listed: &mut bson::Document) {
     }
 }
 
-/// Whether a collation matters to `value`.
+/// Whether `value` contains a string at any depth, so that a collation affects it.
 pub fn holds_strings(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::String(_) | RawBsonRef::Symbol(_) => true,
@@ -188,7 +188,7 @@ pub fn holds_strings(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// `value` as `collation` sees it, or as it is.
+/// Applies `collation` to `value`, if there is one.
 #[inline]
 pub fn collated<'v>(collation: Option<&Collation>, value: RawBsonRef<'v>) -> CollatedValue<'v> {
     match collation {
@@ -197,17 +197,17 @@ pub fn collated<'v>(collation: Option<&Collation>, value: RawBsonRef<'v>) -> Col
     }
 }
 
-/// A value as a collation sees it.
+/// A value after a collation has been applied.
 #[derive(Debug)]
 pub enum CollatedValue<'v> {
-    /// It has no strings.
+    /// The original value.
     Same(RawBsonRef<'v>),
     /// With sort keys in place of strings.
     Key(RawBson),
 }
 
 impl CollatedValue<'_> {
-    /// The value.
+    /// Borrows the value.
     pub fn as_ref(&self) -> RawBsonRef<'_> {
         match self {
             CollatedValue::Same(value) => *value,
@@ -215,7 +215,7 @@ impl CollatedValue<'_> {
         }
     }
 
-    /// The value on its own.
+    /// Converts to an owned value.
     pub fn into_owned(self) -> RawBson {
         match self {
             CollatedValue::Same(value) => value.into(),
@@ -310,7 +310,7 @@ impl<'d> Options<'d> {
         Ok(())
     }
 
-    /// Whether the language compares accents from the end.
+    /// Whether the locale compares accents backwards by default.
     fn is_backwards_by_nature(&self) -> bool {
         self.locale.starts_with("fr_CA")
     }

@@ -1,4 +1,4 @@
-//! What collations see as equal, and in which order.
+//! Tests of equality and order under collations.
 
 use bson::{Document, bson, doc};
 

@@ -1,9 +1,9 @@
-//! From an encoded value back to the value, where the encoding tells exactly what it was.
+//! Decodes a key back to its value, where the encoding is lossless.
 //!
-//! It does not for what compares as equal and yet is not the same: numbers (`1`, `1.0` and decimal
-//! `1.00` share a key), and null, which an index also holds for a field that is missing. Nor for
-//! strings that went through a collation: whoever asks must know that. A symbol, a type out of use,
-//! is taken for the string that it equals.
+//! It is lossy for distinct values that compare as equal: numbers (`1`, `1.0` and decimal `1.00`
+//! share a key), and null, which an index also stores for a missing field. It is also lossy for
+//! collated strings, which the caller must exclude. A symbol, a deprecated type, is decoded as the
+//! equal string.
 
 use bson::oid::ObjectId;
 use bson::raw::RawBson;
@@ -12,8 +12,7 @@ use bson::{Binary, DateTime, Timestamp};
 
 use super::{Direction, END, ESCAPE, tag};
 
-/// The value that `key` is the whole encoding of; `None` where it may have been one of several, or
-/// is no encoding.
+/// Decodes `key`, which must be exactly one value; `None` if it is ambiguous or invalid.
 pub fn exact(key: &[u8], direction: Direction) -> Option<RawBson> {
     match direction {
         Direction::Ascending => exact_ascending(key),
@@ -68,7 +67,7 @@ fn text(encoded: &[u8]) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// The key of the old subtype leaves out the length that its bytes begin with.
+/// Rejects the old binary subtype, whose key omits the inner length prefix.
 fn binary(encoded: &[u8]) -> Option<RawBson> {
     let (length, rest) = encoded.split_first_chunk::<4>()?;
     let (&subtype, bytes) = rest.split_first()?;

@@ -39,7 +39,7 @@ pub use skip::skip;
 use crate::order;
 use bson::raw::{RawBsonRef, RawDocument};
 
-/// Which way a component of a key sorts.
+/// The sort direction of a key component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Direction {
     /// Low values first.
@@ -48,7 +48,7 @@ pub enum Direction {
     Descending,
 }
 
-/// The first byte of an encoded value. Gaps leave room for types to come.
+/// The first byte of an encoded value. Gaps leave room for future types.
 mod tag {
     pub const MIN_KEY: u8 = 0x01;
     pub const UNDEFINED: u8 = 0x08;
@@ -77,7 +77,7 @@ mod tag {
 
 /// Ends a string, an object and an array: below every tag and every escaped byte.
 const END: u8 = 0x00;
-/// Introduces the two bytes that may not stand in an encoded string.
+/// Escapes the bytes 0x00 and 0x01 in an encoded string.
 const ESCAPE: u8 = 0x01;
 
 /// Appends the encoding of `value`.
@@ -92,7 +92,7 @@ pub fn encode(value: RawBsonRef<'_>, direction: Direction, key: &mut Vec<u8>) {
     }
 }
 
-/// The encodings of several values one after the other.
+/// Concatenates the encodings of several values.
 pub fn encode_compound<'a>(
     values: impl IntoIterator<Item = (RawBsonRef<'a>, Direction)>,
 ) -> Vec<u8> {
@@ -103,7 +103,7 @@ pub fn encode_compound<'a>(
     key
 }
 
-/// The key of an `_id` value: ascending, on its own.
+/// The key of an `_id` value: a single ascending component.
 pub fn id_key(id: RawBsonRef<'_>) -> Vec<u8> {
     let mut key = Vec::with_capacity(16);
     encode_ascending(id, &mut key);

@@ -1,19 +1,20 @@
-//! Numbers in keys: see the table in the module above.
+//! The key encoding of numbers; see the table in the parent module.
 //!
-//! The magnitude is cut down, never rounded, to a double: values that share the cut double lie at
-//! or above it, so "exact" sorts first among them and the others follow by their own digits.
+//! The magnitude is truncated, never rounded, to a double. Values that share the truncated double
+//! lie at or above it, so the exact one sorts first and the others follow in the order of their
+//! digits.
 
 use super::tag;
 use crate::order::{CanonicalMagnitude, Decimal, Signum};
 use bson::Decimal128;
 
-/// Integers up to here, of either sign, are doubles.
+/// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
-/// Lifts every decimal exponent above zero: the least is -6176.
+/// Makes every decimal exponent positive; the minimum is -6176.
 const EXPONENT_OFFSET: i32 = 1 << 14;
 /// 10^34 needs 113 bits.
 pub(super) const DIGIT_BYTES: usize = 15;
-/// What follows the cut double if it is not the whole truth.
+/// The exponent and digits that follow the truncated double if it is inexact.
 pub(super) const TAIL_BYTES: usize = 2 + DIGIT_BYTES;
 
 pub(super) fn encode_integer(integer: i64, key: &mut Vec<u8>) {
@@ -23,8 +24,7 @@ pub(super) fn encode_integer(integer: i64, key: &mut Vec<u8>) {
     } else if magnitude <= EXACT_INTEGER_MAX {
         encode_magnitude(integer < 0, magnitude as f64, None, key);
     } else {
-        // Keep the 53 leading bits; generated 64-bit ids are common enough to spare them the
-        // general way.
+        // Keep the 53 leading bits. Generated 64-bit ids are common enough for this fast path.
         let dropped = 64 - magnitude.leading_zeros() - f64::MANTISSA_DIGITS;
         let cut = magnitude >> dropped << dropped;
         let tail = if cut == magnitude {

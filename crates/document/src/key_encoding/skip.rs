@@ -2,7 +2,7 @@
 
 use super::{Direction, END, ESCAPE, number, tag};
 
-/// The length of the first encoded value in `key`; None if it does not start with a whole one.
+/// The length of the first encoded value in `key`; `None` if that value is incomplete or invalid.
 pub fn skip(key: &[u8], direction: Direction) -> Option<usize> {
     let mut cursor = Cursor {
         key,
@@ -66,7 +66,7 @@ impl Cursor<'_> {
         Some(())
     }
 
-    /// Everything after the tag.
+    /// Skips the bytes after the tag.
     fn value(&mut self, tag: u8) -> Option<()> {
         match tag {
             tag::MIN_KEY | tag::UNDEFINED | tag::NULL | tag::NAN | tag::NEGATIVE_INFINITY => {
@@ -87,7 +87,7 @@ impl Cursor<'_> {
                 }
             },
             tag::BINARY => {
-                // The length counts what subtype 2 repeats inside, which the key does not hold.
+                // The length includes the inner length prefix of subtype 2, which the key omits.
                 let length = self.length()?;
                 let repeated = match self.byte()? {
                     2 => 4,

@@ -202,7 +202,7 @@ proptest! {
 
     #[test]
     fn a_value_comes_back_as_it_was_or_not_at_all(value in any_value(), direction in any_direction()) {
-        // A symbol, out of use, is the string that it equals.
+        // A symbol (deprecated) decodes as the equal string.
         let expected = match &value {
             RawBson::Symbol(text) => RawBson::String(text.clone()),
             other => other.clone(),

@@ -1,6 +1,6 @@
-//! decimal128 arithmetic (IEEE 754-2008, round half to even, 34 digits): what `$inc`, `$mul`, sums,
-//! averages and arithmetic expressions need. Exact intermediate results as decimal digits, rounded
-//! once at the end. The first operand that is a NaN is the result.
+//! decimal128 arithmetic (IEEE 754-2008, round half to even, 34 digits) for `$inc`, `$mul`, sums,
+//! averages and arithmetic expressions. Intermediate results are exact decimal digits, rounded once
+//! at the end. The first operand that is a NaN is the result.
 
 use bson::Decimal128;
 
@@ -14,7 +14,7 @@ const DIGITS_MAX: usize = 34;
 const COEFFICIENT_END: u128 = 10u128.pow(DIGITS_MAX as u32);
 const EXPONENT_MIN: i32 = -6176;
 const EXPONENT_MAX: i32 = 6111;
-/// Operands further apart than this cannot change each other's rounded digits except by direction.
+/// If exponents differ by more than this, the smaller operand only affects the rounding direction.
 const ALIGNMENT_MAX: i32 = 2 * DIGITS_MAX as i32 + 4;
 
 /// The bits of `decimal`. A NaN is positive, as the frozen editions require.
@@ -100,7 +100,7 @@ pub fn add(left: Decimal, right: Decimal) -> Decimal {
     }
     let mut high = digits_of(left_coefficient);
     let (mut low, exponent) = if apart > ALIGNMENT_MAX {
-        // Only the side of the exact result the rest lies on matters.
+        // The smaller operand only decides the rounding direction: use a sticky digit.
         shift_up(&mut high, ALIGNMENT_MAX as usize);
         (vec![1], left_exponent - ALIGNMENT_MAX)
     } else {
@@ -213,7 +213,7 @@ pub fn divide_in(edition: Edition, left: Decimal, right: Decimal) -> Decimal {
     }
 }
 
-/// The remainder of left ÷ right with the sign of left; NaN where there is none.
+/// The remainder of left ÷ right with the sign of left; NaN if it is undefined.
 pub fn remainder(left: Decimal, right: Decimal) -> Decimal {
     let (
         Decimal::Finite {
@@ -275,20 +275,20 @@ fn multiply_modulo(mut left: u128, mut right: u128, modulus: u128) -> u128 {
     product
 }
 
-/// What to do with the digits that rounding drops.
+/// A rounding mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rounding {
-    /// To the nearest, from halfway to the even one.
+    /// To nearest, ties to even.
     HalfEven,
-    /// Without the digits that are too many.
+    /// Truncation.
     TowardsZero,
-    /// To the one below.
+    /// Towards negative infinity.
     Down,
-    /// To the one above.
+    /// Towards positive infinity.
     Up,
 }
 
-/// The decimal with at most `places` digits behind the point (before it when negative).
+/// Rounds to at most `places` digits after the decimal point (before it if negative).
 pub fn round_to(decimal: Decimal, places: i32, rounding: Rounding) -> Decimal {
     let Decimal::Finite {
         negative,
@@ -316,7 +316,7 @@ pub fn round_to(decimal: Decimal, places: i32, rounding: Rounding) -> Decimal {
     round(negative, digits_of(kept), -places, -places)
 }
 
-/// The square root of a decimal that is not negative, correct to the last digit but one.
+/// The square root of a non-negative decimal; the last digit may be inexact.
 pub fn square_root(decimal: Decimal) -> Decimal {
     let Decimal::Finite {
         coefficient,
@@ -329,7 +329,7 @@ pub fn square_root(decimal: Decimal) -> Decimal {
     if coefficient == 0 {
         return zero(false, exponent / 2);
     }
-    // An even exponent halves; the significand is within the range of doubles.
+    // Factor out an even exponent, which is halved; the significand is within the range of doubles.
     let odd = exponent.rem_euclid(2);
     let significand = Decimal::Finite {
         negative: false,
@@ -364,7 +364,7 @@ pub fn square_root(decimal: Decimal) -> Decimal {
     }
 }
 
-/// Without trailing zeros behind the point.
+/// Strips trailing zeros after the decimal point.
 pub fn normalized(decimal: Decimal) -> Decimal {
     let Decimal::Finite {
         negative,
@@ -396,7 +396,7 @@ fn divide_finite(
     quotient.reverse();
     let mut remainder = dividend % divisor;
     let mut exponent = preferred;
-    // Two digits more than are kept, so that the last one can stand for all that follow.
+    // Compute two guard digits; a sticky digit then represents any remainder.
     while remainder != 0 && quotient.len() < DIGITS_MAX + 2 {
         remainder *= 10;
         let digit = (remainder / divisor) as u8;
@@ -429,7 +429,7 @@ fn add_special(left: Decimal, right: Decimal) -> Decimal {
     }
 }
 
-/// One operand is zero: the other one, written with the lower exponent where its digits have room.
+/// Adds when one operand is zero: returns the other, with the lower exponent if its digits fit.
 fn add_to_zero(left: Decimal, right: Decimal, preferred: i32) -> Decimal {
     let (nonzero, other) = if is_zero(left) {
         (right, left)
@@ -478,7 +478,7 @@ fn round(negative: bool, mut digits: Vec<u8>, mut exponent: i32, preferred: i32)
         drop_low_digits(&mut digits, surplus as usize);
         exponent += surplus;
         if digits.len() > DIGITS_MAX {
-            // All nines went up to a power of ten.
+            // Rounding carried into a new leading digit.
             digits.remove(0);
             exponent += 1;
         }
@@ -524,7 +524,7 @@ fn drop_low_digits(digits: &mut Vec<u8>, count: usize) {
     }
 }
 
-// Numbers as decimal digits, the lowest first, without leading zeros at the high end.
+// Digit vectors are decimal, least significant digit first, without leading zeros.
 
 fn digits_of(mut number: u128) -> Vec<u8> {
     let mut digits = Vec::with_capacity(DIGITS_MAX + 1);

@@ -10,7 +10,7 @@ use bson::raw::{RawBson, RawBsonRef};
 use crate::Edition;
 use crate::order::{Decimal, Number};
 
-/// Significant digits a double keeps when it meets a decimal.
+/// Significant digits that a double keeps when it is converted to a decimal.
 const DOUBLE_DIGITS: usize = 15;
 
 /// A number together with its BSON type.
@@ -26,7 +26,7 @@ pub enum Numeric {
     Decimal(Decimal),
 }
 
-/// An operation of the integers left int64.
+/// Integer arithmetic overflowed int64.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IntegerOverflow;
 
@@ -67,7 +67,7 @@ impl Numeric {
         self.combine(other, i64::checked_mul, |l, r| l * r, decimal::multiply)
     }
 
-    /// A quotient is a double unless a decimal takes part; the caller has refused zero divisors.
+    /// The quotient: a double unless an operand is a decimal. The caller must reject zero divisors.
     pub fn divide(self, other: Numeric) -> Numeric {
         self.divide_in(Edition::CURRENT, other)
     }
@@ -205,7 +205,7 @@ impl From<Numeric> for RawBson {
     }
 }
 
-/// The integer in `value`, or why it is none, for operators that take one.
+/// Parses an operator's integer argument, or returns the error message.
 pub fn integer(value: RawBsonRef<'_>) -> Result<i64, &'static str> {
     let Some(number) = Number::of(value) else {
         return Err("Expected a number");

@@ -3,8 +3,8 @@
 //! MinKey < undefined < null < numbers < strings and symbols < objects < arrays < binary < ObjectId
 //! < booleans < dates < timestamps < regular expressions < DBPointers < code < code with scope <
 //! MaxKey. Numbers compare by exact value across the four numeric types. Values are expected to be
-//! well-formed BSON of bounded nesting (`validate`); what follows damaged bytes inside a document
-//! counts as absent.
+//! well-formed BSON of bounded nesting (`validate`); elements after corrupt bytes in a document are
+//! treated as absent.
 
 mod number;
 #[cfg(test)]
@@ -87,7 +87,7 @@ pub fn type_class(value: RawBsonRef<'_>) -> TypeClass {
 #[inline]
 pub fn compare(left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
     use RawBsonRef as V;
-    // The usual pairs are compared in the caller.
+    // Fast path for common type pairs, inlined into the caller.
     let ordering = match (left, right) {
         (V::Int32(l), V::Int32(r)) => Some(l.cmp(&r)),
         (V::Int64(l), V::Int64(r)) => Some(l.cmp(&r)),
@@ -113,7 +113,7 @@ fn compare_any(left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
         .then_with(|| compare_within(class, left, right))
 }
 
-/// Compares with a missing value standing for null, as sorting does.
+/// Compares with a missing value treated as null, as sorting does.
 pub fn compare_missing_as_null(
     left: Option<RawBsonRef<'_>>,
     right: Option<RawBsonRef<'_>>,
@@ -207,8 +207,8 @@ fn compare_within(class: TypeClass, left: RawBsonRef<'_>, right: RawBsonRef<'_>)
     }
 }
 
-/// The length MongoDB orders binary data by: that on the wire, where subtype 2 repeats its length
-/// inside.
+/// The length by which MongoDB orders binary data: the wire length, which for subtype 2 includes an
+/// inner length prefix.
 pub(crate) fn binary_length(binary: &bson::raw::RawBinaryRef<'_>) -> usize {
     let inner_length = match binary.subtype {
         bson::spec::BinarySubtype::BinaryOld => 4,
@@ -217,8 +217,8 @@ pub(crate) fn binary_length(binary: &bson::raw::RawBinaryRef<'_>) -> usize {
     binary.bytes.len() + inner_length
 }
 
-/// Namespace and ObjectId of a DBPointer. The library keeps its fields to itself, so this goes by
-/// way of its encoding; the type has been out of use since 2010, speed does not matter.
+/// The namespace and ObjectId of a DBPointer. The library's fields are private, so this extracts
+/// them from the encoding. The type has been deprecated since 2010, so speed does not matter.
 pub(crate) fn db_pointer_bytes(value: RawBsonRef<'_>) -> Vec<u8> {
     const DOCUMENT_LENGTH: usize = 4;
     const TYPE_AND_EMPTY_NAME: usize = 2;

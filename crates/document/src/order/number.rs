@@ -1,8 +1,8 @@
 //! Exact comparison of BSON's four numeric types.
 //!
 //! A decimal128 is read from its bits (IEEE 754-2008, binary integer significand); non-canonical
-//! significands count as zero. Doubles and decimals compare by exact value with a small integer of
-//! arbitrary length, never through rounding.
+//! significands count as zero. Doubles and decimals compare by exact value, using a minimal big
+//! integer type, never through rounding.
 
 use bson::Decimal128;
 use bson::raw::RawBsonRef;
@@ -28,7 +28,7 @@ pub enum Number {
     Decimal(Decimal),
 }
 
-/// A decimal128 taken apart.
+/// A decoded decimal128.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decimal {
     /// Any NaN; the payload does not matter.
@@ -38,12 +38,12 @@ pub enum Decimal {
     },
     /// Either infinity.
     Infinity {
-        /// Whether it is the lower one.
+        /// Whether it is negative infinity.
         negative: bool,
     },
     /// ±coefficient × 10^exponent; coefficient < 10^34.
     Finite {
-        /// The sign; may stand before zero.
+        /// The sign; zero may be negative.
         negative: bool,
         /// The digits.
         coefficient: u128,
@@ -52,8 +52,8 @@ pub enum Decimal {
     },
 }
 
-/// A finite magnitude above zero in the one form that equal values share: the power of ten of the
-/// leading digit, and the digits padded to 34. Orders as its fields do.
+/// A finite positive magnitude in canonical form, which equal values share: the power of ten of the
+/// leading digit, and the digits padded to 34. The derived order is the numeric order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CanonicalMagnitude {
     /// The power of ten of the first digit.
@@ -142,7 +142,7 @@ impl Decimal {
         matches!(self, Decimal::NaN { .. })
     }
 
-    /// Reads the bits.
+    /// Decodes a decimal128.
     pub fn from_bits(decimal: Decimal128) -> Decimal {
         let bits = u128::from_le_bytes(decimal.bytes());
         let negative = bits >> 127 == 1;
@@ -181,12 +181,12 @@ impl Decimal {
         }
     }
 
-    /// By value.
+    /// Compares by numeric value.
     pub fn compare(&self, other: &Decimal) -> Ordering {
         self.signum().cmp(&other.signum()).then_with(|| {
             let magnitudes = match (self.magnitude(), other.magnitude()) {
                 (Some(l), Some(r)) => l.cmp(&r),
-                // Infinities, or the one value there is: zero, NaN.
+                // At least one infinity, or two zeros, or two NaNs.
                 _ => self.is_infinite().cmp(&other.is_infinite()),
             };
             self.signum().apply(magnitudes)
@@ -210,7 +210,7 @@ impl Decimal {
         let magnitude = if exponent >= 0 {
             coefficient.checked_mul(power?)?
         } else {
-            // A power too large to hold is above every coefficient.
+            // A power that overflows exceeds every coefficient.
             power.map_or(0, |power| coefficient / power)
         };
         let magnitude = i128::try_from(magnitude).ok()?;
@@ -268,9 +268,8 @@ impl Decimal {
         }
     }
 
-    /// The greatest double not above the magnitude, and whether it is the magnitude itself.
-    /// Magnitudes above every finite double give the greatest of them. None for zero, infinities
-    /// and NaN.
+    /// The greatest double not above the magnitude, and whether it is exact. Magnitudes above every
+    /// finite double give `f64::MAX`. None for zero, infinities and NaN.
     pub(crate) fn truncate_to_double(&self) -> Option<(f64, bool)> {
         let Decimal::Finite {
             coefficient,
@@ -337,7 +336,7 @@ fn compare_magnitude_to_double(coefficient: u128, exponent: i32, double: f64) ->
     if double == 0.0 {
         return Ordering::Greater;
     }
-    // Far apart: the double lies within [10^-324, 10^309), and the integers below stay short.
+    // Shortcut: the double lies within [10^-324, 10^309). This also keeps the integers below short.
     let leading_exponent = exponent + coefficient.ilog10() as i32;
     if leading_exponent > 309 {
         return Ordering::Greater;
@@ -346,8 +345,8 @@ fn compare_magnitude_to_double(coefficient: u128, exponent: i32, double: f64) ->
         return Ordering::Less;
     }
     let (mantissa, binary_exponent) = decompose(double);
-    // Both sides times a power of two and of five that leaves integers:
-    // coefficient·5^e·2^e against mantissa·2^b.
+    // Scale both sides to integers by powers of two and five: coefficient·5^e·2^e against
+    // mantissa·2^b.
     let mut left = Integer::new(coefficient);
     let mut right = Integer::new(u128::from(mantissa));
     if exponent >= 0 {

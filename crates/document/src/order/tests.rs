@@ -261,7 +261,7 @@ impl Written {
         }
     }
 
-    /// From the library's own reading of the bits: `-1.5E+3`.
+    /// Parses the library's formatting of a decimal: `-1.5E+3`.
     fn of_decimal(text: &str) -> Written {
         match text {
             "NaN" | "-NaN" => return Written::NaN,
@@ -334,7 +334,7 @@ impl Written {
 
 fn is_canonical(value: &RawBson) -> bool {
     match value {
-        // The library shows the digits of non-canonical significands as they stand.
+        // The library prints non-canonical significands unchanged, not as zero.
         RawBson::Decimal128(decimal) => {
             let bits = u128::from_le_bytes(decimal.bytes());
             bits & ((1 << 113) - 1) < 10u128.pow(34) && (bits >> 125) & 3 != 3

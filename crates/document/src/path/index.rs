@@ -1,8 +1,8 @@
-//! The keys a document has in an index.
+//! Generates the index keys of a document.
 //!
-//! Each path is followed to a value or to the first array. All paths of a compound index that meet
-//! an array must meet the same one; its members are then taken one by one, with every path going on
-//! inside the member. Two different arrays would need their cross product and are refused.
+//! Each path is followed to a value or to the first array. All paths of a compound index that reach
+//! an array must reach the same one; it is then expanded, and every path continues inside each
+//! element. Parallel arrays would need their cross product and are rejected.
 
 use super::{KeySet, LongKeyBudget, Path, array_position, field, member, split_first};
 use crate::collation::{Collation, collated};
@@ -16,9 +16,8 @@ const STACK_SLOTS_MAX: usize = 4;
 /// Most keys are encoded without growing a buffer of this size.
 const KEY_BYTES_TYPICAL: usize = 32;
 
-/// The values an index or a sort sees at one path, in document order, and whether an array was
-/// expanded: members of an array one by one, undefined for an empty array, null for a missing
-/// field. Never empty.
+/// The index or sort values at one path, in document order, and whether an array was expanded: each
+/// element of an array, undefined for an empty array, null for a missing field. Never empty.
 pub fn index_values<'d>(
     document: &'d RawDocument,
     path: &Path,
@@ -65,7 +64,7 @@ pub fn index_keys(
     index_keys_in(document, fields, sparse, None)
 }
 
-/// The same with strings in the order of a collation.
+/// Like `index_keys`, with strings ordered by a collation.
 pub fn index_keys_in(
     document: &RawDocument,
     fields: &[(Path, Direction)],
@@ -80,23 +79,23 @@ pub fn index_keys_in(
     index_keys_by(document, fields, &rules)
 }
 
-/// What else decides on the keys of a document.
+/// Options and limits of key generation.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyRules<'c> {
     /// No key for a document that lacks all fields.
     pub sparse: bool,
     /// The order of strings.
     pub collation: Option<&'c Collation>,
-    /// The first refuses more documents.
+    /// The first edition rejects more documents.
     pub edition: Edition,
-    /// Longer keys are charged to `long_keys`. The first that does not fit ends the work, and is the
-    /// only one in the result.
+    /// Longer keys are charged to `long_keys`. The first that does not fit stops key generation,
+    /// and is the only key in the result.
     pub key_bytes_max: usize,
     /// `None` admits no long key.
     pub long_keys: Option<&'c LongKeyBudget>,
-    /// Soon after there are more keys, the work ends.
+    /// Key generation stops soon after the number of keys exceeds this.
     pub keys_max: usize,
-    /// The same for the bytes of all distinct keys.
+    /// The corresponding limit on the total bytes of distinct keys.
     pub total_bytes_max: usize,
 }
 
@@ -114,7 +113,7 @@ impl Default for KeyRules<'_> {
     }
 }
 
-/// The same by `rules`.
+/// Like `index_keys`, under `rules`.
 pub fn index_keys_by(
     document: &RawDocument,
     fields: &[(Path, Direction)],
@@ -157,13 +156,12 @@ pub fn index_keys_by(
     ))
 }
 
-/// What is known of one field of a tuple.
+/// The traversal state of one field of a tuple.
 #[derive(Clone, Copy)]
 enum Slot<'d, 'p> {
-    /// The rest of the path goes on in a document.
+    /// The rest of the path continues in a document.
     Open(&'d RawDocument, &'p str),
-    /// An array stands in the way. Its place in the path, for the error, and the rest of the path
-    /// after it.
+    /// An array to expand, its path component (for the error message), and the rest of the path.
     Array(&'d RawArray, &'p str, Option<&'p str>),
     Value(RawBsonRef<'d>),
     Missing,
@@ -237,7 +235,7 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
         Ok(())
     }
 
-    /// Follows `path` from `document` to a value, to nothing, or to an array it has to enter.
+    /// Follows `path` from `document` to a value, a missing field, or an array to expand.
     fn follow(
         &mut self,
         document: &'d RawDocument,
@@ -273,8 +271,8 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
         }
     }
 
-    /// A number in a path means a member of the array, or a field of the members' documents, not
-    /// both at once. The first edition refuses the field even where the array has no such position.
+    /// A numeric component means an array index or a field of the array's documents; if both exist,
+    /// it is an error. The first edition rejects the field even if the array has no such index.
     fn is_position(
         &self,
         array: &RawArray,
@@ -314,7 +312,7 @@ fn enter<'d, 'p>(
     })
 }
 
-/// The one array that slots wait for, if any does.
+/// The array that the slots must expand next, if any. Fails on parallel arrays.
 fn shared_array<'d, 'p>(slots: &[Slot<'d, 'p>]) -> Result<Option<&'d RawArray>, DocumentError> {
     let mut shared: Option<(&'d RawArray, &'p str)> = None;
     for slot in slots {

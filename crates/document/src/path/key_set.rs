@@ -58,8 +58,8 @@ impl KeySet {
     }
 }
 
-/// Bounds the bytes of long keys that are generated for one document in one index. Duplicates
-/// count too: every key of a large array may repeat a long value that stands beside the array.
+/// Bounds the bytes of long keys that are generated for one document in one index. Duplicates count
+/// too: every key of a large array may repeat a long value from another field.
 #[derive(Debug)]
 pub struct LongKeyBudget {
     bytes_max: usize,

@@ -1,9 +1,9 @@
-//! Dotted paths: which values of a document a filter looks at, and which an index holds.
+//! Dotted paths: the values of a document that a filter matches against, and that an index stores.
 //!
-//! Matching enters arrays by itself: each member that is a document is searched for the rest of the
-//! path, and a component of digits also names a member by position. Two arrays directly inside one
-//! another are entered only by position. [`index_keys`] and its kin describe the same traversal as
-//! an index sees it.
+//! Matching traverses arrays implicitly: each element that is a document is searched for the rest
+//! of the path, and a numeric component also selects an element by position. Directly nested arrays
+//! are entered only by position. [`index_keys`] and related functions implement the corresponding
+//! traversal for indexes.
 
 mod index;
 mod key_set;
@@ -26,7 +26,7 @@ pub struct Path {
     text: String,
 }
 
-/// What matching does with an array at the end of a path.
+/// How matching treats an array at the end of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeafArrays {
     /// Visit each member, then the array itself.
@@ -41,7 +41,7 @@ impl Path {
         Path { text: text.into() }
     }
 
-    /// As written.
+    /// The dotted path as text.
     pub fn as_str(&self) -> &str {
         &self.text
     }
@@ -58,9 +58,9 @@ impl Path {
             .any(|component| array_position(component).is_some())
     }
 
-    /// Visits every value that matching considers at this path (None = missing) until `visit`
-    /// returns true; whether it did. Nothing is visited where the path enters an array that holds
-    /// no document to go on with.
+    /// Visits every value that matching considers at this path (`None` = missing) until `visit`
+    /// returns true, and returns whether it did. Visits nothing in an array that has no document in
+    /// which the path could continue.
     pub fn any<'d>(
         &self,
         document: &'d RawDocument,
@@ -70,7 +70,7 @@ impl Path {
         Traversal { leaf_arrays, visit }.document(document, &self.text)
     }
 
-    /// All that [`Path::any`] visits with leaf arrays traversed.
+    /// All values that [`Path::any`] visits with leaf arrays traversed.
     pub fn values<'d>(&self, document: &'d RawDocument) -> Vec<Option<RawBsonRef<'d>>> {
         let mut values = Vec::new();
         self.any(document, LeafArrays::Traverse, &mut |value| {
@@ -80,7 +80,7 @@ impl Path {
         values
     }
 
-    /// The value reached through embedded documents alone, no array is entered.
+    /// The value reached through embedded documents only, without entering arrays.
     pub fn get<'d>(&self, document: &'d RawDocument) -> Option<RawBsonRef<'d>> {
         let (mut document, mut path) = (document, self.as_str());
         loop {
@@ -92,7 +92,7 @@ impl Path {
     }
 }
 
-/// The first field of `document` with this name; None too where the bytes before it are damaged.
+/// The first field of `document` with this name; also `None` if the bytes before it are corrupt.
 #[inline]
 pub fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
     raw::field(document, name)
@@ -133,10 +133,10 @@ pub fn array_position(component: &str) -> Option<usize> {
     }
 }
 
-/// The first component and what follows its dot.
+/// Splits a path into its first component and the rest.
 #[inline]
 pub fn split_first(path: &str) -> (&str, Option<&str>) {
-    // Components are too short for the setup of `split_once` to pay.
+    // Components are too short to amortize the setup cost of `split_once`.
     match path.bytes().position(|byte| byte == b'.') {
         Some(dot) => (&path[..dot], Some(&path[dot + 1..])),
         None => (path, None),
@@ -170,7 +170,7 @@ impl<'d> Traversal<'_, 'd> {
         in_members || (self.visit)(Some(RawBsonRef::Array(array)))
     }
 
-    /// `path` goes on below the members of `array`.
+    /// Continues `path` in the elements of `array`.
     fn members(&mut self, array: &'d RawArray, path: &str) -> bool {
         let (name, rest) = split_first(path);
         let position = array_position(name);

@@ -5,7 +5,7 @@ use crate::testing::{any_document, raw};
 use bson::{Bson, bson, doc};
 use proptest::prelude::*;
 
-/// What matching visits; None is a missing value.
+/// The values that matching visits; `None` is a missing value.
 fn visited(path: &str, document: bson::Document, leaf_arrays: LeafArrays) -> Vec<Option<Bson>> {
     let document = raw(document);
     let mut values = Vec::new();
@@ -260,7 +260,7 @@ proptest! {
                 .collect();
             parts.sort();
             parts.dedup();
-            // A field takes part whole where another field enters the array it shares.
+            // A field is indexed whole if another field traverses the array that they share.
             for part in &parts {
                 prop_assert!(single.contains(part));
             }

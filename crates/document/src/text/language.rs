@@ -8,7 +8,7 @@ use rust_stemmers::{Algorithm, Stemmer};
 
 use super::stop_words::{StopWords, WordSet};
 
-/// A language that texts are written in, with the stop words of one text index.
+/// A text search language, with the stop words of one text index.
 #[derive(Clone, Copy)]
 pub struct Language(&'static KnownLanguage, StopWords);
 
@@ -60,7 +60,7 @@ static LANGUAGES: [KnownLanguage; 15] = [
 ];
 
 impl Language {
-    /// By name or two-letter code, whatever its case; `None` for one that is not known.
+    /// Looks up a language by name or two-letter code, ignoring case; `None` if it is unknown.
     pub fn named(name: &str) -> Option<Language> {
         let is_named = |known: &&KnownLanguage| {
             known.name.eq_ignore_ascii_case(name) || known.code.eq_ignore_ascii_case(name)
@@ -70,7 +70,7 @@ impl Language {
             .map(|known| Language(known, StopWords::Nltk))
     }
 
-    /// What holds where nothing is said.
+    /// The default language.
     pub fn english() -> Language {
         Language::named("english").expect("it is in the table")
     }
@@ -90,7 +90,7 @@ impl Language {
         self.1
     }
 
-    /// Whether a word, in lower case, says nothing by itself.
+    /// Whether a lowercase word is a stop word.
     pub(super) fn is_stop_word(self, word: &str) -> bool {
         let Language(known, lists) = self;
         let code = known.code;
@@ -102,7 +102,7 @@ impl Language {
         words.contains(word)
     }
 
-    /// Whether the word goes through a stemmer.
+    /// Whether the word is stemmed.
     pub(super) fn stems(self, word: &str) -> bool {
         self.0.stemmer.is_some() && word.chars().all(|c| c.is_alphabetic() || c == '\'')
     }
@@ -124,7 +124,7 @@ impl Language {
         matches!(self.0.stemmer, None | Some(Algorithm::English))
     }
 
-    /// In lower case. Turkish tells two letters apart that are one elsewhere.
+    /// Converts to lowercase. Turkish distinguishes dotted and dotless I.
     pub(super) fn lower(self, text: &str) -> Cow<'_, str> {
         let is_kept = |byte: u8| byte.is_ascii() & !byte.is_ascii_uppercase();
         if text.bytes().fold(true, |all, byte| all & is_kept(byte)) {
@@ -139,7 +139,7 @@ impl Language {
             match character {
                 'I' if turkish => lower.push('ı'),
                 'İ' if turkish => lower.push('i'),
-                // Letter by letter, so that a word is the same wherever it stands.
+                // Per character, so that the result does not depend on context.
                 other => lower.extend(other.to_lowercase()),
             }
         }

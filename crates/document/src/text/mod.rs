@@ -1,15 +1,14 @@
-//! Full-text search: which terms a document has, what `$text` looks for, whether and how well the
-//! two fit.
+//! Full-text search: term extraction, `$text` parsing, matching and scoring.
 //!
-//! Works as MongoDB's text index of version 3 does. A text is cut at delimiters into words; stop
-//! words are left out, the others are reduced to their stems; case and diacritics count only where
-//! the search asks for it. A search finds documents with any of its terms, all of its phrases, and
-//! nothing that it negates. Scores follow MongoDB's formula.
+//! Follows MongoDB's text index version 3. Text is split into words at delimiters; stop words are
+//! dropped and the others are stemmed; case and diacritics are ignored unless the search is
+//! sensitive to them. A search matches documents with any of its terms, all of its phrases, and
+//! none of its negations. Scores follow MongoDB's formula.
 //!
-//! All of it is deterministic, and part of what a text index stores: stemmers, stop words and
-//! Unicode's tables come from crates whose versions are pinned in the workspace's `Cargo.toml`, and
-//! the delimiters and MongoDB's stop words stand here. Other rules need a feature level, and must
-//! leave existing indexes their own (see [`StopWords`]).
+//! All of this is deterministic and part of the text index format: stemmers, stop words and Unicode
+//! tables come from crates whose versions are pinned in the workspace's `Cargo.toml`, and the
+//! delimiters and MongoDB's stop words are defined here. New rules need a feature level, and
+//! existing indexes must keep their own (see [`StopWords`]).
 
 mod language;
 mod query;
@@ -42,7 +41,7 @@ pub struct TextSearch {
 }
 
 impl TextSearch {
-    /// The search that `expression` asks for, in the language of the index unless it names one.
+    /// Builds the search for `expression`, in the index's default language unless it specifies one.
     pub fn new(expression: &TextExpression, rules: &Arc<TextRules>) -> TextSearch {
         TextSearch {
             query: TextQuery::new(expression, rules.default_language()),
@@ -50,27 +49,28 @@ impl TextSearch {
         }
     }
 
-    /// What is looked for.
+    /// The parsed query.
     pub fn query(&self) -> &TextQuery {
         &self.query
     }
 
-    /// Whether `document` is found. One that the index refuses is not.
+    /// Whether `document` matches. A document that cannot be indexed does not.
     pub fn matches(&self, document: &RawDocument) -> bool {
         self.query
             .matches(document, &self.rules, false)
             .unwrap_or(false)
     }
 
-    /// The same for a document that the index has under one of [`TextQuery::terms`]. Reads it only
-    /// for phrases, negations, case and diacritics.
+    /// Like `matches`, for a document that is indexed under one of [`TextQuery::terms`]. Reads it
+    /// only for phrases, negations, case and diacritics.
     pub fn matches_indexed(&self, document: &RawDocument) -> bool {
         self.query
             .matches(document, &self.rules, true)
             .unwrap_or(false)
     }
 
-    /// How well `document` fits: the sum of the scores of the terms that it shares with the search.
+    /// The relevance of `document`: the sum of the scores of the terms that it shares with the
+    /// search.
     pub fn score(&self, document: &RawDocument) -> Result<f64, DocumentError> {
         self.rules.score_of(document, &self.query.scored)
     }

@@ -1,4 +1,4 @@
-//! `$text`: `{$search, $language, $caseSensitive, $diacriticSensitive}`, and what it looks for.
+//! Parses and matches `$text`: `{$search, $language, $caseSensitive, $diacriticSensitive}`.
 
 use std::collections::BTreeSet;
 
@@ -13,19 +13,19 @@ use crate::{DocumentError, ErrorKind, display, raw};
 #[derive(Debug, Clone, PartialEq)]
 pub struct TextExpression {
     search: String,
-    /// `None`: that of the index.
+    /// `None` for the index's default language.
     language: Option<Language>,
     sensitivity: Sensitivity,
 }
 
-/// What a search looks for.
+/// The terms, phrases and negations of a search.
 #[derive(Debug)]
 pub struct TextQuery {
     /// Terms without regard to case and diacritics: every match has one of them in the index.
     terms: BTreeSet<String>,
     /// The same, for scoring.
     pub(super) scored: TermSet,
-    /// The same, told apart as the search asks.
+    /// The same, with the search's case and diacritic sensitivity.
     wanted: TermSet,
     negated: BTreeSet<String>,
     negated_set: TermSet,
@@ -36,7 +36,7 @@ pub struct TextQuery {
 }
 
 impl TextExpression {
-    /// Reads the operand.
+    /// Parses the operand.
     pub fn parse(operand: RawBsonRef<'_>) -> Result<TextExpression, DocumentError> {
         let RawBsonRef::Document(operand) = operand else {
             return Err(DocumentError::bad_value("$text expects an object"));
@@ -94,7 +94,7 @@ fn wrong_type(name: &str, expected: &str, found: RawBsonRef<'_>) -> DocumentErro
     ))
 }
 
-/// A search string taken apart.
+/// A parsed search string.
 #[derive(Default)]
 struct Parts {
     /// Words, with spaces between them.
@@ -189,8 +189,8 @@ impl TextQuery {
 }
 
 impl Parts {
-    /// `"a phrase"`, `-negated`, `-"a negated phrase"`, and single words, which phrases are made
-    /// of, too. A hyphen within a word only separates.
+    /// Parses `"a phrase"`, `-negated`, `-"a negated phrase"` and single words, which include the
+    /// words of phrases. A hyphen within a word is only a delimiter.
     fn of(search: &str) -> Parts {
         let mut parts = Parts::default();
         let mut phrase: Option<String> = None;
@@ -238,7 +238,7 @@ impl Parts {
         parts
     }
 
-    /// Ends the last word of one kind; whether there was one.
+    /// Terminates the last wanted or negated word, and returns whether one was open.
     fn end_word(&mut self, negated: bool) -> bool {
         let words = match negated {
             true => &mut self.negated,

@@ -1,5 +1,4 @@
-//! What of a document is text: the fields of a text index, their weights, and the languages they
-//! are in.
+//! The fields of a text index with their weights and languages, and the scoring of their terms.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +13,17 @@ use crate::{DocumentError, raw};
 /// The fields of a text index.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TextRules {
-    /// Fields that are named, with their weights.
+    /// The explicitly listed fields, with their weights.
     weights: BTreeMap<String, f64>,
     longest_path_bytes: usize,
-    /// The weight of every other field; `None` when those named are all.
+    /// The weight of all other fields; `None` if only the listed fields are indexed.
     others: Option<f64>,
     default_language: Language,
-    /// The field, of a document or of one within it, that names its language.
+    /// The field that overrides the language of a document or embedded document.
     language_field: String,
 }
 
-/// What one string of a document counts.
+/// One indexed string, with its language and weight.
 pub(super) struct Text<'d> {
     pub text: &'d str,
     pub language: Language,
@@ -32,7 +31,7 @@ pub(super) struct Text<'d> {
     pub stemming: Stemming,
 }
 
-/// The boost of a term that is all of its field.
+/// The boost of a term that equals its whole field.
 const WHOLE_FIELD: f64 = 1.1;
 
 impl TextRules {
@@ -52,7 +51,7 @@ impl TextRules {
         }
     }
 
-    /// The language of documents that name none, and of searches that name none.
+    /// The language of documents and searches that do not specify one.
     pub fn default_language(&self) -> Language {
         self.default_language
     }
@@ -95,7 +94,7 @@ impl TextRules {
         Ok(scores)
     }
 
-    /// The sum of the scores that [`TextRules::terms`] gives to the `wanted` terms, to the last bit.
+    /// The sum of the scores that [`TextRules::terms`] gives to the `wanted` terms, bit for bit.
     pub(super) fn score_of(
         &self,
         document: &RawDocument,
@@ -131,7 +130,7 @@ impl TextRules {
             .sum())
     }
 
-    /// The words of `document` that are stemmed.
+    /// The stemming rule for `document`.
     pub fn stemming(&self, document: &RawDocument) -> Stemming {
         if squared(document.as_bytes().len()) > STEMMING_COST_MAX
             && self
@@ -250,7 +249,7 @@ impl TextRules {
         goes_below
     }
 
-    /// The language that a document names for itself.
+    /// The language override of a document, if any.
     fn language_of(&self, document: &RawDocument) -> Result<Option<Language>, DocumentError> {
         match raw::sound_field(document, &self.language_field) {
             None => Ok(None),
@@ -273,13 +272,13 @@ fn squared(bytes: usize) -> u64 {
     (bytes as u64).pow(2)
 }
 
-/// How often a term comes up in one text.
+/// The occurrences of a term in one text.
 #[derive(Default)]
 struct Occurrences {
     count: f64,
     /// One for the first, half for the second, a quarter for the third.
     frequency: f64,
-    /// What the last one added.
+    /// The contribution of the latest occurrence.
     last: f64,
 }
 

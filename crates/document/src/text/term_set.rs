@@ -1,4 +1,4 @@
-//! The terms of a search, and which of them a word of a document stands for.
+//! The terms of a search, and the lookup of a document's words among them.
 //!
 //! Stemming is most of the cost of matching and scoring, so a word is stemmed only if it begins
 //! like one of the terms.
@@ -22,7 +22,7 @@ pub(super) struct TermSet {
 }
 
 impl TermSet {
-    /// The set of `terms`, which were made with `sensitivity`.
+    /// The set of `terms`, which were generated with `sensitivity`.
     pub fn new(terms: &BTreeSet<String>, sensitivity: Sensitivity) -> TermSet {
         let ascii = terms.iter().filter(|term| term.is_ascii());
         let initials = ascii.filter_map(|term| term.bytes().next());
@@ -54,7 +54,7 @@ impl TermSet {
             .ok()
     }
 
-    /// Whether the beginning of `word` shows that its term is none of these.
+    /// Whether the prefix of `word` rules out all terms, without stemming.
     fn excludes(&self, word: &str, language: Language) -> bool {
         let word = word.as_bytes();
         let Some(initial) = word.first().filter(|it| it.is_ascii_alphanumeric()) else {

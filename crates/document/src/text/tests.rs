@@ -1,4 +1,4 @@
-//! Terms, searches and scores. The articles and what is found among them are those of MongoDB's
+//! Tests of terms, searches and scores. The articles and expected matches are from MongoDB's
 //! manual, under `$text`.
 
 use std::collections::BTreeMap;
@@ -237,7 +237,7 @@ fn long_terms_have_short_keys_of_their_own() {
 }
 
 proptest! {
-    /// Stemmers work on bytes: no text may end the program, and a text finds itself.
+    /// Stemmers work on bytes: no input may panic, and a text must match its own words.
     #[test]
     fn any_text_is_found_by_its_own_words(
         text in "[a-zA-Zà-öÀ-ÖßıİğŞа-яА-Яё'’ _-]{0,40}|\\PC{0,40}",

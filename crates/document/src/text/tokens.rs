@@ -1,4 +1,4 @@
-//! From a text to its terms.
+//! Tokenizes text into terms.
 
 use std::borrow::Cow;
 
@@ -8,22 +8,22 @@ use md5::{Digest, Md5};
 use super::stemming::{SHORT_WORD_BYTES_MAX, UNSTEMMED_SUFFIX};
 use super::{Language, Stemming};
 
-/// What is told apart.
+/// The distinctions that a search is sensitive to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Sensitivity {
     /// Upper and lower case.
     pub case: bool,
-    /// Letters with and without their marks.
+    /// Diacritical marks.
     pub diacritics: bool,
 }
 
-/// Terms longer than this have another key.
+/// Terms longer than this have a hashed key.
 const TERM_CHARACTERS_MAX: usize = 64;
-/// How many characters of such a term its key begins with.
+/// The length of the term's prefix that a hashed key keeps, in characters.
 const KEPT_CHARACTERS: usize = 32;
 
-/// Where words end, besides apostrophes: white space, punctuation and dashes of all scripts. Part
-/// of what indexes store. First and last code point of each range, ascending.
+/// Word delimiters other than the apostrophe: white space, punctuation and dashes of all scripts.
+/// Part of the index format. Inclusive code point ranges, ascending.
 const DELIMITERS: &[(u32, u32)] = &[
     (0x0000, 0x0026),
     (0x0028, 0x002f),
@@ -105,7 +105,7 @@ const DELIMITERS: &[(u32, u32)] = &[
     (0xff5b, 0xff65),
 ];
 
-/// Marks that stand on other letters.
+/// Combining marks.
 const DIACRITICS: &[(u32, u32)] = &[
     (0x0300, 0x036f),
     (0x0483, 0x0487),
@@ -144,7 +144,7 @@ pub(super) fn words(text: &str, language: Language) -> impl Iterator<Item = &str
     words.filter(|word| !word.is_empty())
 }
 
-/// The terms of `text` in their order, stop words left out.
+/// The terms of `text` in order, without stop words.
 pub(super) fn terms(
     text: &str,
     language: Language,
@@ -171,7 +171,7 @@ pub(super) fn term(
     if language.is_stop_word(&lower) {
         return None;
     }
-    // Stemmers look at marks, so these go after the stem was found.
+    // Stemmers depend on diacritics, so those are removed after stemming.
     let stem = language.stem(if sensitivity.case { word.into() } else { lower });
     Some(if sensitivity.diacritics {
         stem
@@ -185,7 +185,7 @@ pub(super) fn is_long(word: &str, language: Language) -> bool {
     word.len() > SHORT_WORD_BYTES_MAX && language.stems(word)
 }
 
-/// The text with all that is not told apart made the same.
+/// Folds case and diacritics, unless the search is sensitive to them.
 pub(super) fn folded(text: &str, language: Language, sensitivity: Sensitivity) -> Cow<'_, str> {
     let text = match sensitivity.case {
         true => text.into(),
@@ -212,8 +212,7 @@ fn without_diacritics(text: Cow<'_, str>) -> Cow<'_, str> {
         .into()
 }
 
-/// What stands for a term in the keys of an index: the term, or its beginning and its MD5 where it
-/// is long.
+/// The index key of a term: the term itself or, if it is long, its prefix and its MD5.
 pub fn key_of(term: &str) -> String {
     let Some((end, _)) = term.char_indices().nth(TERM_CHARACTERS_MAX) else {
         return term.to_owned();

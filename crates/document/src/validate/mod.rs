@@ -1,6 +1,6 @@
-//! What untrusted bytes must satisfy before anything else in this crate sees them.
+//! Validates untrusted bytes before the rest of this crate reads them.
 //!
-//! One pass over the bytes with an explicit stack: neither a lying length nor deep nesting can make
+//! One pass over the bytes with an explicit stack: neither a wrong length nor deep nesting can make
 //! it read outside the document, recurse or allocate more than the stack's fixed bound.
 
 #[cfg(test)]
@@ -13,13 +13,12 @@ use crate::{Edition, raw};
 use bson::raw::RawDocument;
 use bson::spec::ElementType;
 
-/// The greatest stored document.
+/// The maximum size of a stored document.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The greatest number of documents and arrays inside one another, below the document itself, in a
-/// stored document.
+/// The maximum nesting depth of a stored document, not counting the top level.
 pub const NESTING_MAX: usize = 100;
-/// The same for documents that are not stored: commands, filters, updates, which wrap stored values
-/// in their own.
+/// The maximum nesting depth of commands, filters and updates, which wrap stored values in
+/// additional levels.
 pub const REQUEST_NESTING_MAX: usize = 200;
 
 /// Bounds the recursion of [`is_plain_and_sound`].
@@ -27,8 +26,7 @@ const PLAIN_NESTING_MAX: usize = 16;
 
 const _: () = assert!(REQUEST_NESTING_MAX > NESTING_MAX);
 
-/// A document about to be stored: well-formed, not too large, not too deep, and with acceptable
-/// field names and `_id`.
+/// Validates a document for storage: well-formedness, size, nesting depth, field names and `_id`.
 pub fn document(document: &RawDocument) -> Result<(), DocumentError> {
     document_in(document, Edition::CURRENT)
 }
@@ -45,8 +43,8 @@ pub fn document_in(document: &RawDocument, edition: Edition) -> Result<(), Docum
     })
 }
 
-/// [`document_in`] for a time series. A measurement's `_id` is no key, so it can be any value, except
-/// in the frozen editions.
+/// [`document_in`] for a time series. A measurement's `_id` is not a key, so it can be any value,
+/// except in the frozen editions.
 pub fn measurement_in(measurement: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
     if edition < Edition::Fourth {
         return document_in(measurement, edition);
@@ -68,7 +66,8 @@ fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// Well-formed BSON all the way down, with at most `nesting_max` levels below the document itself.
+/// Checks recursively that the BSON is well-formed, with at most `nesting_max` levels below the
+/// top.
 pub fn well_formed(document: &RawDocument, nesting_max: usize) -> Result<(), DocumentError> {
     if is_plain_and_sound(document.as_bytes(), nesting_max.min(PLAIN_NESTING_MAX)) {
         return Ok(());
@@ -76,7 +75,7 @@ pub fn well_formed(document: &RawDocument, nesting_max: usize) -> Result<(), Doc
     well_formed_by_walk(document, nesting_max)
 }
 
-/// Decides for any document, and says what is wrong with it.
+/// The slow path, which handles any document and reports the error.
 pub(crate) fn well_formed_by_walk(
     document: &RawDocument,
     nesting_max: usize,
@@ -84,8 +83,8 @@ pub(crate) fn well_formed_by_walk(
     walk::walk(document.as_bytes(), nesting_max, &mut |_| Ok(()))
 }
 
-/// Accepts the usual document, which has only plain elements, without allocating. Every row of a
-/// reply is checked. `bytes` has the frame of a document.
+/// The allocation-free fast path for documents with only plain elements; every row of a reply is
+/// checked. `bytes` must have a valid length prefix and terminator.
 fn is_plain_and_sound(bytes: &[u8], nesting_max: usize) -> bool {
     let mut at = 4;
     while at + 1 < bytes.len() {
@@ -111,9 +110,8 @@ fn is_plain_and_sound(bytes: &[u8], nesting_max: usize) -> bool {
     at + 1 == bytes.len()
 }
 
-/// A field name that did not come from BSON but from a string, or was put together: it must not
-/// hold a zero byte, for that would end it early in the stored document, and no reader could tell
-/// where its value begins.
+/// Checks a field name that was built from a string rather than read from BSON. A NUL byte would
+/// terminate the name early and corrupt the stored document.
 pub fn check_field_name(name: &str) -> Result<(), DocumentError> {
     if name.contains('\0') {
         return Err(DocumentError::location(

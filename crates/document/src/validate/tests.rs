@@ -154,7 +154,7 @@ fn nesting_is_bounded_without_recursion() {
 #[test]
 fn size_is_bounded() {
     let mut large = RawDocumentBuf::new();
-    // Type, name "a" and its end, string length, string end; and the frame's five.
+    // Type byte, name "a" with NUL, string length, string NUL, and five bytes of framing.
     const AROUND: usize = 1 + 2 + 4 + 1 + 5;
     large.append(
         bson::raw::cstr!("a"),
@@ -234,7 +234,7 @@ proptest! {
         prop_assert_eq!(well_formed(&document, NESTING_MAX), Ok(()));
     }
 
-    /// What passes can be read to the end by the library; what does not pass never panics.
+    /// The library can read everything that validates; invalid bytes never cause a panic.
     #[test]
     fn damaged_bytes_are_refused_or_harmless(
         document in any_document(),

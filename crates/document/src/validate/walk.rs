@@ -1,15 +1,15 @@
-//! The pass over the bytes: <https://bsonspec.org/spec.html>.
+//! The validating traversal of BSON bytes: <https://bsonspec.org/spec.html>.
 
 use crate::error::{DocumentError, ErrorKind};
 use bson::spec::{BinarySubtype, ElementType};
 
-/// A field as the walk comes by.
+/// A field as it is passed to the visitor.
 pub(super) struct Field<'a> {
     pub name: &'a [u8],
     pub element_type: ElementType,
-    /// 0 for the fields of the document itself.
+    /// 0 for top-level fields.
     pub level: usize,
-    /// Whether the field stands inside the `_id` of the document itself.
+    /// Whether the field is inside the top-level `_id`.
     pub in_id: bool,
 }
 
@@ -18,14 +18,14 @@ type Visit<'v> = &'v mut dyn FnMut(Field<'_>) -> Result<(), DocumentError>;
 const LENGTH_BYTES: usize = 4;
 const DOCUMENT_BYTES_MIN: usize = LENGTH_BYTES + 1;
 
-/// Checks every byte of `bytes`, a document, and shows `visit` its fields in order.
+/// Validates the document in `bytes`, and calls `visit` for each field in order.
 pub(super) fn walk(
     bytes: &[u8],
     nesting_max: usize,
     visit: Visit<'_>,
 ) -> Result<(), DocumentError> {
     let mut cursor = Cursor { bytes, position: 0 };
-    // Where the terminators of the open documents stand, outermost first.
+    // The offsets of the open documents' terminators, outermost first.
     let mut ends = vec![cursor.enter(bytes.len())?];
     if ends[0] + 1 != bytes.len() {
         return Err(malformed("document length incorrect"));
@@ -72,7 +72,7 @@ pub(super) fn walk(
     Ok(())
 }
 
-/// A position that never passes the `end` it is given, which never passes the bytes.
+/// A read position. It never passes the `end` argument, which must lie within `bytes`.
 struct Cursor<'a> {
     bytes: &'a [u8],
     position: usize,
@@ -100,7 +100,7 @@ impl<'a> Cursor<'a> {
 
     fn c_string(&mut self, end: usize) -> Result<&'a [u8], DocumentError> {
         let rest = &self.bytes[self.position..end];
-        // Names are short and mostly ASCII: one pass finds their end and whether to look closer.
+        // Names are short and mostly ASCII: one pass finds the end and whether to validate UTF-8.
         let mut all_bits = 0u8;
         for (length, &byte) in rest.iter().enumerate() {
             if byte == 0 {
@@ -123,7 +123,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Steps over the length of an embedded document; where its terminator must stand.
+    /// Consumes the length of an embedded document, and returns the offset of its terminator.
     fn enter(&mut self, end: usize) -> Result<usize, DocumentError> {
         let start = self.position;
         let length = self.length(end)?;
@@ -133,7 +133,7 @@ impl<'a> Cursor<'a> {
         Ok(start + length - 1)
     }
 
-    /// Steps over a value, but only into a document: then where the document ends.
+    /// Skips a value. A nested document is entered instead, and its terminator's offset returned.
     fn value(
         &mut self,
         element_type: ElementType,

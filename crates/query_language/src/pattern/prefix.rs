@@ -1,15 +1,15 @@
-//! The literal texts with one of which every match of an anchored pattern starts.
+//! Extracts the literal prefixes of an anchored pattern; every match starts with one of them.
 //!
-//! Conservative: at syntax that it does not know, it gives shorter texts or none.
+//! The analysis is conservative: unknown syntax yields shorter prefixes or none.
 
-/// Alternatives are expanded into at most this many texts.
+/// Alternatives are expanded into at most this many prefixes.
 const PREFIXES_MAX: usize = 16;
 
 /// `^text…`
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Prefix {
     pub text: String,
-    /// Whether the pattern matches more than the text, so that not every string with it does.
+    /// Whether the pattern continues after the prefix, so that the prefix does not imply a match.
     pub is_partial: bool,
     is_anchored: bool,
 }
@@ -25,7 +25,7 @@ enum Token {
     Open(bool),
     Close,
     Bar,
-    /// A quantifier that may allow no repetition.
+    /// A quantifier that may allow zero repetitions.
     Optional,
     Plus,
 }
@@ -33,13 +33,13 @@ enum Token {
 /// A group whose end has not been reached.
 struct Group {
     is_plain: bool,
-    /// Of its earlier alternatives.
+    /// The prefixes of the completed alternatives.
     finished: Vec<Prefix>,
     current: Vec<Prefix>,
 }
 
 impl Prefix {
-    /// Of a valid pattern with MongoDB's `options`; `None` if a match can start with anything.
+    /// The prefixes of a valid pattern under `options`; `None` if a match can start with anything.
     pub fn all_of(pattern: &str, options: &str) -> Option<Vec<Prefix>> {
         if !pattern.contains('^') && !pattern.contains("\\A") {
             return None;
@@ -75,7 +75,7 @@ impl Prefix {
             }
             groups.last_mut()?.append(&item);
         }
-        // A group is still open where the tokens ended early, and may turn out to be optional.
+        // If tokenizing stopped early, a group may still be open and could be optional.
         let is_cut = groups.len() > 1;
         let mut whole = groups.swap_remove(0);
         if is_cut {

@@ -17,16 +17,16 @@ use super::alphabet::Alphabet;
 use super::cache::Cache;
 use super::{PROGRAM_BYTES_MAX, invalid};
 
-/// Groups that capture without a further limit.
+/// Patterns with up to this many capture groups are exempt from the group limit.
 const GROUPS_FREE: usize = 64;
-/// [`PROGRAM_BYTES_MAX`] times the groups that capture: a search may keep the place of every group
-/// for every state, 32 bytes each, and a state takes some 28 bytes of the program. This comes to 64
-/// MiB, or some 700 plain groups. Updates that are applied are not held to it, only those that are
-/// planned.
+/// Limits [`PROGRAM_BYTES_MAX`] times the number of capture groups. A search may store the position
+/// of every group for every state, 32 bytes each, and a state takes about 28 bytes of the program.
+/// This allows 64 MiB, or about 700 plain groups. It is enforced when an update is planned, not
+/// when it is applied.
 const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
 /// The lazy DFA of one search.
 const DFA_BYTES_MAX: usize = 2 << 20;
-/// A smaller program compiles in about a millisecond, which does not pay for encoding every text.
+/// A smaller program compiles in about a millisecond, too little to justify encoding every subject.
 const REDUCED_BYTES_MIN: usize = 128 << 10;
 /// The memory of a program, or of a cache entry, that the library does not report.
 const OVERHEAD_BYTES: usize = 2 << 10;
@@ -34,11 +34,11 @@ const OVERHEAD_BYTES: usize = 2 << 10;
 const PARSED_BYTES_PER_BYTE: usize = 100;
 const PARSED_BYTES_PER_PROPERTY: usize = 8 << 10;
 
-/// Why a program is too large.
+/// The error message for a program that exceeds a size limit.
 pub(super) const TOO_LARGE: &str =
     "regular expression is too large; use fewer or smaller repetitions and groups";
 
-/// Programs, and the reasons why patterns are invalid.
+/// Compiled programs, and the error messages of invalid patterns.
 static CACHE: Cache<Source, Result<Arc<Program>, String>> = Cache::new(16 << 20);
 
 /// Everything that a program depends on.
@@ -91,13 +91,13 @@ impl Program {
         compiled.map_err(invalid)
     }
 
-    /// How many groups capture, the whole match included. Unlike `captures_len`, this counts a
-    /// group that is repeated zero times if another follows it.
+    /// The number of capture groups, including the whole match. Unlike `captures_len`, this counts
+    /// a group that is repeated zero times if another follows it.
     pub fn groups(&self) -> usize {
         self.regex.group_info().group_len(PatternID::ZERO)
     }
 
-    /// The memory that it holds.
+    /// The program's memory usage.
     pub fn bytes(&self) -> usize {
         let alphabet = self.alphabet.as_ref().map_or(0, Alphabet::bytes);
         self.regex.memory_usage() + alphabet + OVERHEAD_BYTES
@@ -151,10 +151,10 @@ impl Program {
     }
 }
 
-/// Why there is no program.
+/// A compilation failure.
 #[derive(Debug)]
 pub(super) enum Failure {
-    /// The pattern is at fault, so this is cached.
+    /// The pattern is invalid; this result is cached.
     Invalid(String),
     /// The operation lacks memory or time.
     NotAdmitted(DocumentError),

@@ -1,8 +1,8 @@
-//! PCRE's syntax in that of the `regex` and `fancy-regex` crates:
+//! Translates PCRE syntax to that of the `regex` and `fancy-regex` crates:
 //! <https://www.pcre.org/current/doc/html/pcre2syntax.html>.
 //!
-//! A single pass over the characters. Groups stop capturing where only "found or not" is asked.
-//! Characters whose meaning differs between the two are written by number.
+//! A single pass over the characters. Groups become non-capturing if the caller only tests for a
+//! match. Characters whose meaning differs between the syntaxes are written as numeric escapes.
 
 mod class;
 
@@ -11,12 +11,12 @@ use std::fmt::Write;
 
 use document::Edition;
 
-/// The options that change what a character means; groups may set them for what follows inside.
+/// The options that affect parsing; a group may change them for the rest of its contents.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Modes {
     /// `^` and `$` match at line breaks.
     pub multi_line: bool,
-    /// White space and comments do not count.
+    /// White space and comments are ignored.
     pub extended: bool,
     /// Digits, letters and spaces are those of all scripts: `(*UCP)`.
     pub unicode: bool,
@@ -34,7 +34,7 @@ const UNICODE_SPACE: &str = r"\p{Z}\t\n\x0B\x0C\r\x{85}\x{180E}";
 const HORIZONTAL: &str = r"\t\x20\xA0\x{1680}\x{180E}\x{2000}-\x{200A}\x{202F}\x{205F}\x{3000}";
 const VERTICAL: &str = r"\n\x0B\x0C\r\x{85}\x{2028}\x{2029}";
 
-/// Holds always, and makes the backtracking engine count one backtrack.
+/// An assertion that always succeeds and makes the backtracking engine count one backtrack.
 pub(super) const COUNTED_STEP: &str = "(?!(*FAIL))";
 
 /// A pattern for the backtracking engine.
@@ -56,7 +56,7 @@ pub(super) fn linear(
 
 /// The pattern for the backtracking engine, or why it is invalid.
 pub(super) fn backtracking(pattern: &str, modes: Modes) -> Result<Rewritten, String> {
-    // A back-reference may stand before its group, so a first pass collects the names.
+    // A back-reference may precede its group, so a first pass collects the names.
     let names = Rewriter::run(pattern, modes, Edition::Third, "(", Some(&Names::new()))?.names;
     let done = Rewriter::run(pattern, modes, Edition::Third, "(", Some(&names))?;
     let exists = |group: &usize| (1..=done.group_count).contains(group);
@@ -72,7 +72,7 @@ pub(super) fn backtracking(pattern: &str, modes: Modes) -> Result<Rewritten, Str
 /// The numbers of named groups.
 type Names = BTreeMap<String, usize>;
 
-/// What stands before the next character: decides what a quantifier there means.
+/// The kind of the previous token, which decides whether a quantifier is valid.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Preceding {
     Nothing,
@@ -88,7 +88,7 @@ struct Rewriter<'p> {
     enclosing: Vec<(Modes, usize)>,
     /// Where the last item starts in `out`.
     item_start: usize,
-    /// What opens a group that PCRE captures.
+    /// The opening syntax emitted for a PCRE capture group.
     group: &'static str,
     /// Groups so far that a back-reference could name.
     group_count: usize,
@@ -97,7 +97,7 @@ struct Rewriter<'p> {
     names: Names,
     /// The names of all groups, if this is for the backtracking engine.
     backtracking: Option<&'p Names>,
-    /// The group of each back-reference; 0 for one that names none.
+    /// The group of each back-reference; 0 if it is unresolved.
     references: Vec<usize>,
 }
 
@@ -157,7 +157,7 @@ impl<'p> Rewriter<'p> {
         }
     }
 
-    /// Everything up to `end`, which is skipped too.
+    /// Consumes the input through `end`, and returns the text before it.
     fn take_until(&mut self, end: &str) -> Option<String> {
         let length = self.rest.find(end)?;
         let taken = self.rest[..length].to_owned();
@@ -165,7 +165,7 @@ impl<'p> Rewriter<'p> {
         Some(taken)
     }
 
-    /// Texts are UTF-8 here anyway.
+    /// Consumes leading verbs. `(*UTF)` and `(*UTF8)` are no-ops: subjects are always UTF-8.
     fn leading_verbs(&mut self) {
         loop {
             if self.edition >= Edition::Third && self.skip("(*UCP)") {
@@ -204,7 +204,7 @@ impl<'p> Rewriter<'p> {
 
     fn set(&mut self, negated: bool, members: &str) {
         let caret = if negated { "^" } else { "" };
-        // Folding case must not add to a set that is defined by its members.
+        // Case folding must not extend a predefined set.
         let text = format!("(?-i:[{caret}{members}])");
         self.item(&text);
     }
@@ -242,7 +242,7 @@ impl<'p> Rewriter<'p> {
                 self.out.push('|');
                 self.after = Preceding::Nothing;
             }
-            // Not behind a last line break.
+            // Does not match after a trailing newline.
             '^' if self.modes.multi_line && self.backtracks() => self.assertion(r"(?:^(?!\z)|\A)"),
             '^' => {
                 self.out.push('^');
@@ -390,7 +390,7 @@ impl<'p> Rewriter<'p> {
                     return Ok(());
                 }
                 '-' if !negated => negated = true,
-                // White space and comments are left out here: the engine need not know.
+                // The rewriter strips white space and comments, so the flag is not passed on.
                 'x' => self.modes.extended = !negated,
                 'i' | 's' | 'm' | 'U' => {
                     if flag == 'm' {
@@ -427,7 +427,7 @@ impl<'p> Rewriter<'p> {
                 return Err(r"\K is not allowed in lookarounds".to_owned());
             }
             'K' if self.backtracks() => self.assertion(r"\K"),
-            // What it would leave out of the match is not asked for.
+            // `\K` only moves the start of the match, which is not needed here.
             'K' | 'E' => {}
             'Q' => {
                 let quoted = match self.take_until("\\E") {
@@ -452,7 +452,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// Two digits or more that name no group before them are a character code.
+    /// Two or more digits are an octal character code unless they refer to an earlier group.
     fn octal_or_back_reference(&mut self, first: char) -> Result<(), String> {
         let more = self.digits(10, 2);
         let is_group = format!("{first}{more}")
@@ -465,7 +465,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// What follows `\g` or `\k`.
+    /// Parses the reference after `\g` or `\k`.
     fn long_back_reference(&mut self, kind: char) -> Result<(), String> {
         if !self.backtracks() {
             return Err(BACK_REFERENCE.to_owned());
@@ -498,7 +498,7 @@ impl<'p> Rewriter<'p> {
         self.back_reference(&target)
     }
 
-    /// `target` is a name, a number, or a signed number that counts groups from here.
+    /// `target` is a name, a number, or a signed number relative to the current group.
     fn referenced_group(&mut self, target: &str) -> Result<usize, String> {
         let names = self.backtracking.ok_or(BACK_REFERENCE)?;
         let group = match target.parse::<isize>() {
@@ -535,8 +535,9 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// The end of the text, or a last line break. The linear engine cannot look ahead and consumes
-    /// the line break; a named group marks it, so that it can be left out of the reported match.
+    /// Matches at the end of the text or before a trailing newline. The linear engine has no
+    /// lookahead and consumes the newline; a named group marks it, so that it can be excluded from
+    /// the match.
     fn end_of_text(&mut self) {
         if self.backtracks() {
             self.assertion(r"(?=\n?\z)");
@@ -547,7 +548,7 @@ impl<'p> Rewriter<'p> {
         }
     }
 
-    /// The backtracking engine's own `\b` takes letters of all scripts for word characters.
+    /// Emulates an ASCII `\b`, because the backtracking engine's own is Unicode-aware.
     fn word_boundary(&mut self, is_wanted: bool) {
         let (after_word, after_other) = if is_wanted { ('!', '=') } else { ('=', '!') };
         let word = format!("(?-i:[{WORD}])");
@@ -576,7 +577,7 @@ impl<'p> Rewriter<'p> {
         })
     }
 
-    /// Escapes that stand for one character, inside classes and out.
+    /// Decodes a single-character escape, inside or outside a class.
     fn escaped_character(&mut self, character: char) -> Result<char, String> {
         Ok(match character {
             'a' => '\x07',
@@ -644,7 +645,7 @@ fn from_code(digits: &str, radix: u32) -> Result<char, String> {
 
 /// The length of `n}`, `n,}` or `n,m}` that `rest` starts with.
 fn repetition(rest: &str) -> Option<usize> {
-    // Looking for the brace itself would take quadratic time on many opening ones.
+    // Searching for the closing brace would take quadratic time on many opening braces.
     let end = rest.find(|it: char| !it.is_ascii_digit() && it != ',');
     let end = end.filter(|end| rest[*end..].starts_with('}'))?;
     let (least, most) = match rest[..end].split_once(',') {

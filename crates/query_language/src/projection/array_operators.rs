@@ -1,4 +1,4 @@
-//! `$slice` and `$elemMatch` in projections of `find`: a part of an array.
+//! The array operators `$slice` and `$elemMatch` in `find` projections.
 
 use bson::RawDocumentBuf;
 use bson::raw::RawBsonRef;
@@ -10,16 +10,16 @@ use crate::coercion;
 use crate::context::Context;
 use crate::filter::Filter;
 
-/// Field that carries a member while `$elemMatch` looks at it.
+/// The field that wraps an array element while `$elemMatch` tests it.
 const MEMBER: &str = "member";
 
 #[derive(Debug, Clone)]
 pub(super) enum ArrayOperator {
-    /// Members from `skip` (from the end when negative) on, `limit` of them.
+    /// Up to `limit` elements starting at `skip`, which counts from the end if negative.
     Slice { skip: i64, limit: usize },
     /// Includes the field; the element is selected from the projected document.
     Positional,
-    /// The first member that matches; the field goes away when there is none.
+    /// The first matching element; the field is omitted if there is none.
     ElementMatch(Filter),
 }
 
@@ -46,7 +46,7 @@ pub(super) fn parse_element_match(
     let begun = writer.begin_document(MEMBER);
     writer.append("$elemMatch", argument);
     writer.end(begun);
-    // It compares as the query does, and knows nothing else.
+    // The filter inherits only the query's collation.
     let context = Context::none().with_collation(context.collation().cloned());
     let filter = Filter::parse_in(&writer.finish(), &context)?;
     filter.check_no_text()?;
@@ -106,7 +106,7 @@ impl ArrayOperator {
     }
 }
 
-/// A document whose array has just this member.
+/// Wraps `member` in a document with a single-element array.
 fn alone(member: RawBsonRef<'_>) -> RawDocumentBuf {
     let mut writer = DocumentWriter::with_capacity(64);
     let begun = writer.begin_array(MEMBER);

@@ -1,9 +1,9 @@
-//! Projections of `find` and `findAndModify` and of the plain `$project`: inclusion and exclusion,
-//! raw in, raw out.
+//! Inclusion and exclusion projections on raw BSON, for `find`, `findAndModify` and plain
+//! `$project`.
 //!
-//! Fields keep the order they have in the document. A path goes into embedded documents and into
-//! every document among the members of arrays. `$slice`, `$elemMatch` and the positional `a.$` are
-//! operators of `find` only. Computed fields follow the others.
+//! Fields keep their document order. A path descends into embedded documents and into every
+//! document in an array. `$slice`, `$elemMatch` and the positional `a.$` are operators of `find`
+//! only. Computed fields follow the others.
 
 mod array_operators;
 mod parse;
@@ -43,10 +43,10 @@ pub struct Projection {
     appends_element_matches: bool,
 }
 
-/// Which fields pass when the projection does not name them.
+/// Decides which unlisted fields are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// None but `_id`.
+    /// Only `_id`.
     Inclusion,
     /// All.
     Exclusion,
@@ -72,11 +72,12 @@ impl Node {
     }
 }
 
-/// What applies to the fields of one embedded document.
+/// The part of the projection that applies to one embedded document.
 #[derive(Clone, Copy)]
 struct Level<'p> {
     fields: &'p Fields,
-    /// What will be computed here. A scalar in its way stays, to be replaced by a document.
+    /// The computed fields at this level. A scalar on their path is kept, to be replaced by a
+    /// document.
     computed: Option<&'p Assignments<Expression>>,
     /// `$slice` does not reach into an array that is directly inside another.
     is_in_nested_array: bool,
@@ -92,7 +93,7 @@ fn positional_path(fields: &Fields) -> Option<String> {
 }
 
 impl Projection {
-    /// As [`Projection::parse_in`], where expressions know nothing besides the document.
+    /// Like [`Projection::parse_in`], with an empty context.
     pub fn parse(specification: &RawDocument) -> Result<Projection, DocumentError> {
         Projection::parse_in(specification, &Context::none())
     }
@@ -120,15 +121,14 @@ impl Projection {
         self.mode == Mode::Exclusion && self.root.is_empty() && self.computed.is_empty()
     }
 
-    /// Whether it does nothing but let top-level fields pass or not.
+    /// Whether it only includes or excludes top-level fields.
     pub fn is_plain(&self) -> bool {
         let mut nodes = self.root.iter().map(|(_, node)| node);
         let is_plain = nodes.all(|node| matches!(node, Node::Include | Node::Exclude));
         is_plain && self.computed.is_empty()
     }
 
-    /// Whether the result holds nothing but the given top-level fields: an index over them can
-    /// answer.
+    /// The included top-level fields, if the result has no others, so that an index can cover it.
     pub fn included_fields(&self) -> Option<Vec<&str>> {
         let plain = self
             .root
@@ -156,7 +156,7 @@ impl Projection {
                 Some(Node::Exclude | Node::Operator(_)) => return false,
                 Some(Node::Below(below)) => fields = below,
             }
-            // Members of an array may have another position than before.
+            // The projection may have shifted array elements.
             if names
                 .peek()
                 .is_some_and(|next| array_position(next).is_some())
@@ -167,12 +167,12 @@ impl Projection {
         false
     }
 
-    /// The projected document, without what is computed.
+    /// The projected document, without computed fields.
     pub(crate) fn apply(&self, document: &RawDocument) -> RawDocumentBuf {
         self.plain(document, None)
     }
 
-    /// The same, with the scalars that `computed` will replace by documents.
+    /// Like `apply`, but keeps the scalars that `computed` will replace with documents.
     pub(crate) fn apply_before(
         &self,
         document: &RawDocument,
@@ -181,7 +181,7 @@ impl Projection {
         self.plain(document, Some(computed))
     }
 
-    /// The projected document; `query` is what it matched, for the positional operator alone.
+    /// Projects a document that matched `query`, which only the positional operator needs.
     pub fn apply_to_match(
         &self,
         document: &RawDocument,

@@ -1,5 +1,5 @@
-//! From a specification to a projection: flattens nested objects into paths, settles the mode,
-//! refuses mixtures.
+//! Parses a projection: flattens nested objects into paths, determines the mode, and rejects mixed
+//! inclusion and exclusion.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::expression::{Expression, operator_names};
 use crate::field_path::check_path;
 use crate::resources;
 
-/// What a specification says of one path.
+/// The specification of one path.
 #[derive(Debug, Clone)]
 pub(crate) enum PathSpecification {
     Include,
@@ -32,14 +32,14 @@ pub(crate) enum PathSpecification {
 #[derive(Debug, Clone)]
 pub(crate) struct ArrayOperatorSpecification(ArrayOperator);
 
-/// Whose projection it is: `$slice` and `$elemMatch` mean something else in a pipeline, or nothing.
+/// The projection's origin: in a pipeline, `$slice` is an expression and `$elemMatch` is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Find,
     Pipeline,
 }
 
-/// `{a: {b: 1}}` and `{"a.b": 1}` are the same: paths and what is said of them, in order.
+/// Flattens a specification into paths, in order; `{a: {b: 1}}` equals `{"a.b": 1}`.
 pub(crate) fn specified(
     specification: &RawDocument,
     dialect: Dialect,
@@ -235,8 +235,8 @@ pub(super) fn projection(
 }
 
 impl Projection {
-    /// Builds a projection of what is not computed; computed paths are left out, so that they can
-    /// be added.
+    /// Builds the non-computed part of a projection. Computed paths are excluded, to be added
+    /// later.
     pub(crate) fn from_specified(
         paths: &[(String, PathSpecification)],
     ) -> Result<Projection, DocumentError> {
@@ -256,7 +256,7 @@ impl Projection {
             root.push("_id", Node::Include);
         }
         if mode == Mode::Exclusion {
-            // `{a: 0, _id: 1}` only says what is the case anyway.
+            // In `{a: 0, _id: 1}`, `_id: 1` is redundant.
             let said = root.into_iter();
             root = said
                 .filter(|(_, node)| !matches!(node, Node::Include))

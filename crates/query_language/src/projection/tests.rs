@@ -1,4 +1,4 @@
-//! Projections against a model that walks trees.
+//! Tests projections against a reference model on document trees.
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ fn project(specification: &Document, document: &Document) -> Document {
     Document::try_from(projection.apply(&raw(document))).expect("well-formed")
 }
 
-/// Keeps or drops each field by looking at its whole path; array members add nothing to a path.
+/// Keeps or drops each field by its full path; array elements add no path component.
 fn model(document: &Document, prefix: &str, paths: &[String], include: bool) -> Document {
     let mut kept = Document::new();
     for (name, value) in document {
@@ -107,7 +107,7 @@ proptest! {
         if without_id {
             specification.insert("_id", 0);
         }
-        // An inclusion keeps `_id` unless told otherwise; an exclusion drops it only when told to.
+        // An inclusion keeps `_id` by default; an exclusion drops it only explicitly.
         if include != without_id {
             modelled.push("_id".to_owned());
         }

@@ -1,4 +1,4 @@
-//! A document cut down to some of its top-level fields, for those who look at nothing else.
+//! Narrows a document to the top-level fields that its consumer reads.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +8,9 @@ use document::raw;
 
 use super::{Mode, Node, Projection};
 
-/// Names beyond this cost more to look for than the copy of the whole document.
+/// With more names than this, searching costs more than copying the whole document.
 const NAMES_MAX: usize = 16;
-/// Those found are marked in one word.
+/// The names that were found are tracked in a 64-bit mask.
 const _: () = assert!(NAMES_MAX <= u64::BITS as usize);
 
 /// The names of some top-level fields.
@@ -20,16 +20,16 @@ pub struct TopLevelFields {
 }
 
 impl TopLevelFields {
-    /// These names; `None` where they are so many that nothing is gained.
+    /// `None` if there are too many names for narrowing to be worthwhile.
     pub fn new(names: &BTreeSet<String>) -> Option<TopLevelFields> {
         (names.len() <= NAMES_MAX).then(|| TopLevelFields {
             names: names.iter().cloned().collect(),
         })
     }
 
-    /// A document with the fields of these names only, in their order; what is behind the last of
-    /// them is not looked at. Of several fields of one name it has the first: no other is ever
-    /// read. A damaged document is copied as it is.
+    /// A document with only these fields, in document order. The scan stops after the last of them.
+    /// Of duplicate fields it keeps the first, the only one that is ever read. A corrupt document
+    /// is copied unchanged.
     pub fn of(&self, document: &RawDocument) -> RawDocumentBuf {
         raw::first_fields(document, &self.names).unwrap_or_else(|| document.to_owned())
     }

@@ -1,9 +1,9 @@
-//! What sorts and groups hold in memory, counted together.
+//! Shared memory accounting for sorts and groups.
 //!
-//! Promises: all of them hold no more than the pool has, save for [`SHARE_BYTES_FREE`] that each
-//! may have in any case, so that it gets on. Who is refused puts away on disk what it holds, or
-//! ends with an error: nobody waits, for those who hold memory may themselves wait for a client. So
-//! those who can go to disk leave a quarter of the pool to those who cannot.
+//! Together they hold no more than the pool's size, except that each is guaranteed
+//! [`SHARE_BYTES_FREE`] so that it can make progress. A stage that is denied memory spills to disk
+//! or fails. It never waits, because the holders of the memory may themselves be waiting for a
+//! client. Stages that can spill therefore leave a quarter of the pool to those that cannot.
 //!
 //! The exception is [`MemoryShare::require`], for single values that may exceed the whole pool.
 
@@ -15,7 +15,7 @@ use document::{DocumentError, ErrorKind};
 
 use super::operation;
 
-/// What a stage may hold though the pool is used up.
+/// The bytes that a stage may hold even if the pool is exhausted.
 pub const SHARE_BYTES_FREE: usize = 1 << 20;
 /// Shares are counted in steps of this size; smaller ones in powers of two.
 const STEP_BYTES: usize = 256 << 10;
@@ -30,26 +30,26 @@ pub(super) fn charged_on_thread() -> usize {
     CHARGED.get()
 }
 
-/// The memory of all stages of a node.
+/// The memory pool shared by all stages on a node.
 #[derive(Debug)]
 pub struct MemoryPool {
     bytes_max: usize,
     held: AtomicUsize,
 }
 
-/// Whether who is refused memory has another way.
+/// How a consumer reacts when it is denied memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It goes on on disk.
+    /// It spills to disk.
     MaySpill,
     /// It continues without, only more slowly.
     Optional,
-    /// It ends with an error.
+    /// It fails.
     Memory,
 }
 
 impl MemoryPool {
-    /// A pool of so many bytes.
+    /// A pool of `bytes_max` bytes.
     pub fn new(bytes_max: usize) -> Arc<MemoryPool> {
         Arc::new(MemoryPool {
             bytes_max,
@@ -57,7 +57,7 @@ impl MemoryPool {
         })
     }
 
-    /// Up to where somebody with this need may fill the pool.
+    /// The level up to which a consumer with this need may fill the pool.
     fn limit(&self, need: Need) -> usize {
         match need {
             Need::MaySpill | Need::Optional => self.bytes_max - self.bytes_max / 4,
@@ -73,12 +73,12 @@ impl MemoryPool {
         (result, CHARGED.get().wrapping_sub(before).cast_signed())
     }
 
-    /// What stages hold now, in bytes.
+    /// The bytes currently reserved.
     pub fn held_bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Whether more is held than the pool has.
+    /// Whether reservations exceed the pool's size.
     pub fn is_overdrawn(&self) -> bool {
         self.held_bytes() > self.bytes_max
     }
@@ -88,7 +88,7 @@ impl MemoryPool {
     }
 }
 
-/// What one stage, or whoever else counts with them, holds; given back when dropped.
+/// The memory reservation of one stage or other consumer; released when dropped.
 #[derive(Debug)]
 pub struct MemoryShare {
     pool: Option<Arc<MemoryPool>>,
@@ -100,7 +100,7 @@ pub struct MemoryShare {
 }
 
 impl MemoryShare {
-    /// A share of at most `bytes_max`, of a pool or of memory that nobody counts.
+    /// A share of at most `bytes_max`, charged to `pool` if there is one.
     pub fn new(pool: Option<Arc<MemoryPool>>, bytes_max: usize) -> MemoryShare {
         MemoryShare {
             pool,
@@ -111,18 +111,18 @@ impl MemoryShare {
         }
     }
 
-    /// The same for somebody with another need.
+    /// Sets how the share's consumer reacts to a denial.
     pub(crate) fn with_need(mut self, need: Need) -> MemoryShare {
         self.need = need;
         self
     }
 
-    /// Memory that nobody counts and nothing limits.
+    /// A share without a pool or a limit.
     pub(crate) fn unlimited() -> MemoryShare {
         MemoryShare::new(None, usize::MAX)
     }
 
-    /// Why `bytes` were refused to a stage of this name, which cannot go on on disk.
+    /// The error for a `stage` that was denied `bytes` and cannot spill.
     pub(crate) fn refusal(&self, stage: &str, bytes: usize) -> DocumentError {
         let why = if bytes > self.bytes_max {
             format!(
@@ -148,8 +148,7 @@ impl MemoryShare {
         DocumentError::new(ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed, why)
     }
 
-    /// Whether the stage may hold `bytes` altogether. If so, that is what it is counted for from
-    /// now on.
+    /// Tries to resize the reservation to `bytes` in total, and returns whether that is allowed.
     pub fn hold(&mut self, bytes: usize) -> bool {
         let Some(pool) = &self.pool else {
             return bytes <= self.bytes_max;
@@ -181,7 +180,7 @@ impl MemoryShare {
 }
 
 impl MemoryShare {
-    /// Counts `bytes` that cannot be done without, whatever the limits.
+    /// Sets the reservation to `bytes`, ignoring all limits.
     pub fn count(&mut self, bytes: usize) {
         if let Some(pool) = self.pool.as_ref().filter(|_| bytes != self.counted) {
             pool.held.fetch_sub(self.counted, Ordering::Relaxed);
@@ -251,7 +250,7 @@ fn round_up(bytes: usize) -> usize {
     }
 }
 
-/// The same items; what is `held` is given back with the iterator.
+/// Keeps `held` alive until the iterator is dropped.
 pub(crate) fn holding<H, I: Iterator>(held: H, items: I) -> impl Iterator<Item = I::Item> {
     items.inspect(move |_| {
         let _held = &held;

@@ -1,6 +1,6 @@
-//! What sorts, groups and other stages that hold much may use: memory, counted for all of them
-//! together, and disk for what does not fit. This crate touches no files: the caller lends the
-//! space on disk, or none, and then such a stage ends with an error.
+//! Resources for memory-intensive stages such as sorts and groups: a shared memory pool, and disk
+//! space for spilling. This crate opens no files. The caller provides the spill space; without it,
+//! a stage that exceeds its memory fails.
 
 mod memory;
 mod operation;
@@ -19,13 +19,13 @@ pub use operation::{OperationMemory, Overdraft, Permit, outside_operation};
 pub(crate) use operation::{current_pool, take_free_pattern};
 pub(crate) use transient::{TransientMemory, hold_copy, parsing};
 
-/// What a stage may hold at once.
+/// The memory limit of one stage.
 pub const MEMORY_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// Records read back in the order in which they were written.
 pub type Records = Box<dyn Iterator<Item = Result<Vec<u8>, DocumentError>> + Send>;
 
-/// What a query may use. Cheap to clone.
+/// The memory pool and spill space of a query. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub struct QueryResources {
     memory: Option<Arc<MemoryPool>>,
@@ -33,24 +33,24 @@ pub struct QueryResources {
 }
 
 impl QueryResources {
-    /// With memory that is counted.
+    /// Charges memory to `pool`.
     pub fn with_memory(mut self, pool: Arc<MemoryPool>) -> QueryResources {
         self.memory = Some(pool);
         self
     }
 
-    /// With space on disk.
+    /// Allows spilling to `space`.
     pub fn with_disk(mut self, space: Arc<dyn SpillSpace>) -> QueryResources {
         self.disk = Some(space);
         self
     }
 
-    /// The space on disk, where there is any.
+    /// The spill space, if any.
     pub(crate) fn disk(&self) -> Option<&dyn SpillSpace> {
         self.disk.as_deref()
     }
 
-    /// What one stage may hold in memory.
+    /// The memory limit of one stage.
     pub(crate) fn bytes_max(&self) -> usize {
         self.disk()
             .map_or(MEMORY_BYTES_MAX, SpillSpace::memory_bytes_max)
@@ -61,8 +61,8 @@ impl QueryResources {
         self.share_of(self.bytes_max())
     }
 
-    /// A share for memory that only saves time, such as a cache. It leaves room in the pool for
-    /// the stages that cannot do without.
+    /// A share for memory that only saves time, such as a cache. It leaves room in the pool for the
+    /// stages that require memory.
     pub fn optional_share(&self, bytes_max: usize) -> MemoryShare {
         let share = self.share_of(bytes_max.min(self.bytes_max()));
         share.with_need(Need::Optional)
@@ -74,12 +74,12 @@ impl QueryResources {
     }
 }
 
-/// Lends runs of records.
+/// Provides temporary storage for runs of records.
 pub trait SpillSpace: Debug + Send + Sync {
     /// A new, empty run.
     fn begin(&self) -> Result<Box<dyn SpillRun>, DocumentError>;
 
-    /// What a stage holds in memory before it uses this space.
+    /// The bytes that a stage may hold in memory before it spills.
     fn memory_bytes_max(&self) -> usize {
         MEMORY_BYTES_MAX
     }
@@ -93,6 +93,6 @@ pub trait SpillRun: Send {
     fn position(&self) -> u64;
     /// Reads the record at `position`; more records can be appended afterwards.
     fn read_at(&mut self, position: u64) -> Result<Vec<u8>, DocumentError>;
-    /// Reads them from the start.
+    /// Reads all records from the start.
     fn read(self: Box<Self>) -> Result<Records, DocumentError>;
 }

@@ -56,7 +56,8 @@ impl Drop for Release {
     }
 }
 
-/// Runs `parse`, and holds what it reports to [`hold_copy`] until the outermost call returns.
+/// Runs `parse`. Bytes that it reports to [`hold_copy`] stay charged until the outermost call
+/// returns.
 pub(crate) fn parsing<T>(parse: impl FnOnce() -> T) -> T {
     let _release = COPIES.with_borrow(Option::is_none).then(|| {
         COPIES.set(Some(TransientMemory::default()));

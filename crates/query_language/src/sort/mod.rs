@@ -1,4 +1,4 @@
-//! Sort specifications, sort keys that compare as bytes, and a sorter of bounded memory.
+//! Sort specifications, bytewise comparable sort keys, and a sorter with bounded memory.
 //!
 //! A document sorts by the lowest (ascending) or highest (descending) member of an array, a missing
 //! field as null, an empty array below null: the first key the document would have in an index over
@@ -26,7 +26,7 @@ use crate::field_path::check_path;
 use crate::near::Near;
 pub use sorter::Sorter;
 
-/// Fields of a sort at most, as of a compound index.
+/// The maximum number of sort fields, the same as for a compound index.
 const SORT_FIELDS_MAX: usize = 32;
 
 /// One field of a sort.
@@ -64,7 +64,7 @@ impl SortSpec {
         SortSpec::parse_in(specification, &Context::none())
     }
 
-    /// The same where documents may have scores: `{field: {$meta: "textScore"}}`. Fractional
+    /// Like `parse`, but also accepts scores, as in `{field: {$meta: "textScore"}}`. Fractional
     /// directions are converted to integers.
     pub fn parse_in(
         specification: &RawDocument,
@@ -150,7 +150,7 @@ impl SortSpec {
         }
     }
 
-    /// What `$meta` names in the fields that are [`SortField::by_score`].
+    /// The `$meta` keyword of the fields that are [`SortField::by_score`].
     pub fn score_name(&self) -> &'static str {
         match self.near {
             Some(_) => "geoNearDistance",
@@ -158,24 +158,24 @@ impl SortSpec {
         }
     }
 
-    /// The same with strings in the order of a collation.
+    /// Orders strings by a collation.
     pub fn with_collation(mut self, collation: Option<&Collation>) -> SortSpec {
         self.collation = collation.cloned();
         self
     }
 
-    /// The same under the rules of `edition`, for a sort in apply.
+    /// Uses the rules of `edition`, for a sort in apply.
     pub fn in_edition(mut self, edition: Edition) -> SortSpec {
         self.edition = edition;
         self
     }
 
-    /// The fields in order of weight.
+    /// The fields, most significant first.
     pub fn fields(&self) -> &[SortField] {
         &self.fields
     }
 
-    /// Whether a score is part of it: no index has that.
+    /// Whether any field sorts by score, an order that no index provides.
     pub fn is_by_score(&self) -> bool {
         self.fields.iter().any(|field| field.by_score)
     }
@@ -190,8 +190,7 @@ impl SortSpec {
         self.natural
     }
 
-    /// Appends the key whose byte order is this sort's order. Fails when two fields lead through
-    /// different arrays.
+    /// Appends the sort key, which compares bytewise. Fails if two fields traverse parallel arrays.
     pub fn encode_key(
         &self,
         document: &RawDocument,
@@ -216,15 +215,14 @@ impl SortSpec {
         Ok(())
     }
 
-    /// The key on its own.
+    /// Returns the sort key in a new buffer.
     pub fn key(&self, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
         let mut key = Vec::with_capacity(16 * self.fields.len());
         self.encode_key(document, &mut key)?;
         Ok(key)
     }
 
-    /// Compares two documents by this sort. Documents that [`SortSpec::encode_key`] refuses compare
-    /// field by field.
+    /// Compares two documents. If [`SortSpec::encode_key`] rejects either, compares field by field.
     pub fn compare(&self, left: &RawDocument, right: &RawDocument) -> Ordering {
         match (self.key(left), self.key(right)) {
             (Ok(left), Ok(right)) => left.cmp(&right),
@@ -254,7 +252,7 @@ impl SortSpec {
         let collation = self.collation.as_ref();
         let paths: Vec<_> = self.paths.iter().map(|(path, _)| path).collect();
         let mut least: Option<Vec<u8>> = None;
-        // Each tuple repeats the values beside the array, so only the least key is kept.
+        // Each tuple repeats the values outside the array, so only the smallest key is kept.
         let mut visit = |tuple: Vec<RawBsonRef<'_>>| {
             let mut candidate = Vec::new();
             for (value, (_, direction)) in tuple.into_iter().zip(&self.paths) {
@@ -318,7 +316,7 @@ impl SortSpec {
     }
 }
 
-/// What `{$meta: what}` names.
+/// The argument of `$meta`, if `value` is such an expression.
 fn meta_of<'a>(
     value: RawBsonRef<'a>,
     context: &Context,

@@ -1,5 +1,4 @@
-//! Sorting in memory, within a share of it; with a count limit only what can still be in the result
-//! is held.
+//! An in-memory sorter with a memory limit. With a count limit, it keeps only the top k items.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -8,8 +7,8 @@ use document::DocumentError;
 
 use crate::resources::{MEMORY_BYTES_MAX, MemoryShare};
 
-/// Sorts items by an encoded key within a memory limit; keeps only the first `limit` when given.
-/// Items with equal keys keep the order of arrival.
+/// Stably sorts items by an encoded key within a memory limit; keeps only the first `limit` if one
+/// is given.
 #[derive(Debug)]
 pub struct Sorter<T> {
     kept: ItemStore<T>,
@@ -65,7 +64,7 @@ impl<T> Sorter<T> {
         Sorter::within(limit, MemoryShare::new(None, MEMORY_BYTES_MAX))
     }
 
-    /// A sorter that holds a share of the memory.
+    /// A sorter that charges its memory to `share`.
     pub(crate) fn within(limit: Option<usize>, share: MemoryShare) -> Sorter<T> {
         let kept = match limit {
             None => ItemStore::All(Vec::new()),
@@ -89,7 +88,7 @@ impl<T> Sorter<T> {
         }
     }
 
-    /// Adds an item that takes `item_bytes`; refuses to go over the memory limit.
+    /// Adds an item of `item_bytes`; fails if that exceeds the memory limit.
     pub fn push(&mut self, key: Vec<u8>, item: T, item_bytes: usize) -> Result<(), DocumentError> {
         let keyed = SortItem {
             bytes: item_bytes + key.len() + size_of::<SortItem<T>>(),
@@ -105,7 +104,7 @@ impl<T> Sorter<T> {
             }
             ItemStore::First(items, count) => {
                 if items.len() == *count {
-                    // Arrived later, hence not before an equal one.
+                    // The new item arrived later, so it loses a tie.
                     match items.peek() {
                         Some(last) if keyed.key < last.key => {
                             self.bytes -= last.bytes;
@@ -124,7 +123,7 @@ impl<T> Sorter<T> {
         }
     }
 
-    /// What the items and their keys take.
+    /// The memory used by the items and their keys.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -135,8 +134,8 @@ impl<T> Sorter<T> {
         sorted.into_iter().map(|keyed| keyed.item).collect()
     }
 
-    /// The items in order, each with its key. What they take is given back as they are taken: to
-    /// the share in which the sorter counted them, or to the one in which its owner did.
+    /// The items in order, with their keys. Memory is released as they are consumed: from the
+    /// owner's share `counted` if given, otherwise from the sorter's own.
     pub(crate) fn finish_releasing(
         self,
         counted: Option<MemoryShare>,

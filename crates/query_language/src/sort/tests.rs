@@ -1,4 +1,4 @@
-//! Sort keys against comparing values; the bounded sorter against sorting all.
+//! Tests sort keys against value comparison, and the bounded sorter against a full sort.
 
 use std::cmp::Ordering;
 
@@ -19,7 +19,7 @@ fn compare(left: &Bson, right: &Bson) -> Ordering {
     order::compare(raw(left).as_raw_bson_ref(), raw(right).as_raw_bson_ref())
 }
 
-/// What a value sorts as: the lowest or highest member of an array.
+/// The value to sort by: for an array, its lowest or highest element.
 fn representative(value: Option<&Bson>, descending: bool) -> Bson {
     let pick = |left: Bson, right: &Bson| match (compare(right, &left), descending) {
         (Ordering::Less, false) | (Ordering::Greater, true) => right.clone(),

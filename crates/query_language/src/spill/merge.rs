@@ -1,4 +1,4 @@
-//! Merges sorted sources into one; of equal keys, those of an earlier source come first.
+//! A stable k-way merge: for equal keys, the earlier source comes first.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,7 +8,7 @@ use document::DocumentError;
 
 use crate::resources::Records;
 
-/// A document under its sort key.
+/// A document and its sort key.
 #[derive(Debug, PartialEq)]
 pub(crate) struct KeyedDocument {
     pub key: Vec<u8>,
@@ -48,7 +48,7 @@ pub(super) fn stored(records: Records) -> KeyedStream {
     Box::new(records.map(|record| KeyedDocument::read(&record?)))
 }
 
-/// All documents of `sources` in order. Holds one of each.
+/// Merges `sources`, buffering one document from each.
 pub(super) fn merged(sources: Vec<KeyedStream>) -> Result<KeyedStream, DocumentError> {
     let mut merge = Merge {
         heads: BinaryHeap::with_capacity(sources.len()),

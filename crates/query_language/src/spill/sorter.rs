@@ -1,10 +1,10 @@
-//! Sorts documents by encoded keys: in memory while they fit, then in runs that are merged. Equal
-//! keys keep the order of arrival.
+//! A stable external merge sort of documents by encoded keys. It sorts in memory while they fit,
+//! and otherwise spills sorted runs.
 //!
-//! Memory: documents up to the share that is granted while runs are written, and up to the limit
-//! while they are merged: one document and one buffer of each run, for which runs are merged
-//! beforehand when this would be more. If the pool is short when the input ends, the result is
-//! merged into a single run, because a cursor may hold it for a long time.
+//! While runs are written, memory is bounded by the granted share. While they are merged, it is
+//! bounded by the limit: each run needs one document and one buffer, and runs are merged early if
+//! that would exceed it. If the pool is short when the input ends, the result is merged into a
+//! single run, because a cursor may hold it for a long time.
 
 use bson::RawDocumentBuf;
 use document::DocumentError;
@@ -14,11 +14,11 @@ use crate::interruption;
 use crate::resources::{MemoryShare, Need, QueryResources, SpillRun, holding};
 use crate::sort::Sorter;
 
-/// Runs that are read at once: each has a file and a buffer.
+/// The maximum merge fan-in; each run has a file and a buffer.
 const RUNS_MAX: usize = 64;
 /// Bytes written in one step, in [`interruption`]'s sense.
 const BYTES_PER_STEP: usize = 64;
-/// What a run that is read takes besides its next document.
+/// The memory needed to read a run, excluding its next document.
 const RUN_BUFFER_BYTES: usize = 16 << 10;
 /// A result that takes less memory than this is not worth a file.
 const CONSOLIDATED_BYTES_MIN: usize = 64 << 10;
@@ -26,30 +26,30 @@ const CONSOLIDATED_BYTES_MIN: usize = 64 << 10;
 /// Documents in the order of their keys.
 pub type SortedDocuments = Box<dyn Iterator<Item = Result<RawDocumentBuf, DocumentError>> + Send>;
 
-/// The sorter.
+/// Sorts documents, spilling to disk if spill space is available.
 pub struct DocumentSorter {
     resources: QueryResources,
     keep: Option<usize>,
     bytes_max: usize,
-    /// What `memory` is counted in where there is space on disk, else it counts itself.
+    /// Accounts for `memory` if there is spill space; otherwise `memory` uses its own share.
     share: MemoryShare,
     memory: Sorter<RawDocumentBuf>,
-    /// In the order of arrival.
+    /// The spilled runs, oldest first.
     runs: Vec<KeyedStream>,
-    /// Of the largest document in a run.
+    /// The size of the largest spilled document.
     record_bytes_max: usize,
-    /// `keep` documents in a run come before all from this key on.
+    /// The cutoff key: a spilled run already has `keep` documents that precede any from this key
+    /// on.
     end: Option<Vec<u8>>,
 }
 
 impl DocumentSorter {
-    /// Keeps the first `keep` documents, or all; without space on disk, no more of them than fit in
-    /// memory.
+    /// Keeps the first `keep` documents, or all. Without spill space, they must fit in memory.
     pub fn new(keep: Option<usize>, resources: &QueryResources) -> Self {
         DocumentSorter::with_memory(keep, resources, resources.bytes_max())
     }
 
-    /// The same with a memory limit of its own.
+    /// Like `new`, with an explicit memory limit.
     pub(crate) fn with_memory(
         keep: Option<usize>,
         resources: &QueryResources,
@@ -57,7 +57,7 @@ impl DocumentSorter {
     ) -> Self {
         let share = resources.share_of(bytes_max);
         let (share, counted) = match resources.disk() {
-            // What is over the limit is put away instead of refused.
+            // Exceeding the limit causes a spill instead of an error.
             Some(_) => (share.with_need(Need::MaySpill), MemoryShare::unlimited()),
             None => (MemoryShare::unlimited(), share),
         };
@@ -98,7 +98,7 @@ impl DocumentSorter {
         }
     }
 
-    /// Whether anything was put away.
+    /// Whether the sorter has spilled.
     pub fn has_used_disk(&self) -> bool {
         !self.runs.is_empty()
     }
@@ -148,7 +148,7 @@ impl DocumentSorter {
         let should_consolidate = self.memory.bytes() + heads_bytes > CONSOLIDATED_BYTES_MIN
             && self.share.is_pool_short_of(heads_bytes);
         let space = self.resources.disk().filter(|_| should_consolidate);
-        // On a full disk the result stays where it is.
+        // If the disk is full, skip consolidation.
         let Some(run) = space.and_then(|space| space.begin().ok()) else {
             return self.merge(heads_bytes);
         };
@@ -174,7 +174,7 @@ impl DocumentSorter {
     }
 }
 
-/// A run of documents that come in order.
+/// Writes sorted documents as a run, and returns its reader.
 fn write(
     mut run: Box<dyn SpillRun>,
     documents: impl Iterator<Item = Result<KeyedDocument, DocumentError>>,

@@ -1,4 +1,4 @@
-//! What is put away gives what memory gives, and all space comes back.
+//! Spilling gives the same results as in-memory execution, and releases all its space.
 
 mod large_inputs;
 mod overdrafts;
@@ -18,11 +18,11 @@ use crate::resources::{
     MemoryPool, QueryResources, Records, SHARE_BYTES_FREE, SpillRun, SpillSpace,
 };
 
-/// Space in memory, counted, for stages that hold little themselves.
+/// An in-memory spill space with counters and a configurable stage memory limit.
 #[derive(Debug)]
 struct SpaceInMemory {
     memory_bytes: usize,
-    /// Records there may be at once.
+    /// The maximum number of live records.
     records_max: usize,
     runs: AtomicUsize,
     records: Arc<AtomicUsize>,
@@ -107,7 +107,7 @@ impl Drop for Run {
     }
 }
 
-/// Given back when dropped.
+/// Decrements the record count when dropped.
 struct RecordCount(usize, Arc<AtomicUsize>);
 
 impl Drop for RecordCount {
@@ -144,7 +144,7 @@ fn run(
     pipeline(stages, context).run(input(documents)).collect()
 }
 
-/// The same over documents that are lent.
+/// Runs the pipeline over borrowed documents.
 fn run_on_loan(
     stages: &[Document],
     context: &Context,
@@ -154,7 +154,7 @@ fn run_on_loan(
     pipeline(stages, context).run_borrowed(on_loan).collect()
 }
 
-/// Both ways, the limit in bytes being `memory`; gives how many runs there were.
+/// Compares results with and without a limit of `memory` bytes; returns the number of runs.
 fn same_answers(
     stages: &[Document],
     collated: bool,
@@ -427,7 +427,7 @@ fn large_documents_are_merged_beforehand() {
         .map(|document| document.expect("readable").get_i32("n").expect("there"))
         .collect();
     assert_eq!(numbers, (0..60).collect::<Vec<_>>());
-    // 15 runs of four documents, and more that several of them were merged into.
+    // 15 runs of four documents, plus the runs from intermediate merges.
     assert!(lent.runs() > 17, "{}", lent.runs());
 }
 
@@ -435,7 +435,7 @@ fn large_documents_are_merged_beforehand() {
 fn sorts_and_groups_share_memory_and_go_to_disk_earlier_when_it_is_short() {
     const DOCUMENTS: i32 = 3_000;
     const POOL_BYTES: usize = 5 << 20;
-    // Three quarters of it are for those who can go to disk.
+    // Stages that can spill may use three quarters of the pool.
     let pool = MemoryPool::new(POOL_BYTES);
     let lent = SpaceInMemory::new(100 << 20);
     let resources = QueryResources::default()
@@ -474,7 +474,7 @@ fn sorts_and_groups_share_memory_and_go_to_disk_earlier_when_it_is_short() {
     let short = context(false).with_memory(Arc::clone(&pool));
     let spilling = short.clone().with_spill(lent.clone());
     assert_eq!(run(&group, &spilling, &documents), expected);
-    // Without space on disk there is nothing to do but to refuse.
+    // Without spill space, the stage must fail.
     for stage in [
         doc! { "$sort": { "n": 1 } },
         doc! { "$bucketAuto": { "groupBy": "$n", "buckets": 2 } },

@@ -1,4 +1,4 @@
-//! `arrayFilters`: predicates on array members, named by the identifier their paths begin with.
+//! `arrayFilters`: predicates on array elements, named by the identifier that starts their paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use super::tree::{Component, parse_path};
 use crate::context::Comparison;
 use crate::filter::Filter;
 
-/// Filters by identifier. A filter runs on a document with the member in the field of that name,
-/// which is just what its paths say.
+/// Filters by identifier. A filter runs on a document that wraps the element in a field named after
+/// the identifier, so its paths apply unchanged.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ArrayFilters(BTreeMap<String, Filter>);
 
@@ -45,7 +45,7 @@ impl ArrayFilters {
         self.0.is_empty()
     }
 
-    /// Every filter is used, and every identifier has its filter.
+    /// Checks that every filter is used and every identifier has a filter.
     pub fn check_against(
         &self,
         changes: &[PathChange],

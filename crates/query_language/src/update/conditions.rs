@@ -1,4 +1,4 @@
-//! Filters within updates, and what they may say there.
+//! Filters inside updates, and their restrictions.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, elements};
@@ -7,8 +7,8 @@ use document::{DocumentError, Edition, ErrorKind};
 use crate::context::{Comparison, Context};
 use crate::filter::Filter;
 
-/// What conditions on members of arrays, and whatever else compares values, know: no time and no
-/// variables. Under the first edition, no collation either.
+/// The context of array element conditions and other comparisons. It has no time and no variables,
+/// and under the first edition no collation.
 pub(super) fn comparing(context: &Context) -> Comparison {
     let edition = context.edition();
     let collation = context.collation().cloned();
@@ -17,7 +17,7 @@ pub(super) fn comparing(context: &Context) -> Comparison {
         .with_collation(collation.filter(|_| edition > Edition::First))
 }
 
-/// A condition on members of an array: it cannot look at the document around them.
+/// Parses a condition on array elements, which cannot refer to the enclosing document.
 pub(super) fn condition_on_members(
     condition: &RawDocument,
     comparison: &Comparison,
@@ -41,8 +41,8 @@ pub(super) fn refuse_expression(
     }
 }
 
-/// Refuses a filter that an upsert cannot have: what `$expr` says does not tell the fields of the
-/// new document.
+/// Rejects `$expr` in the filter of an upsert, because the new document's fields cannot be derived
+/// from it.
 pub fn check_upsert_filter(filter: &RawDocument) -> Result<(), DocumentError> {
     match holds_expression(filter) {
         true => Err(DocumentError::new(

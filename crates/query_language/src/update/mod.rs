@@ -1,10 +1,10 @@
-//! Updates of one document: replacement documents and update modifiers, after MongoDB's semantics
-//! and wording.
+//! Single-document updates: replacements and update modifiers, with MongoDB's semantics and
+//! messages.
 //!
-//! An update is parsed once and applied to raw documents in one pass; fields it does not name are
-//! copied as bytes. Existing fields keep their place, new ones follow in the order of their names,
-//! `_id` never changes and stays first. Application is deterministic: time and generated ids come
-//! in through [`UpdateContext`] and arguments.
+//! An update is parsed once and applied to raw documents in one pass; untouched fields are copied
+//! as bytes. Existing fields keep their position, new ones are appended in name order, and `_id`
+//! never changes and stays first. Application is deterministic: time and generated ids come in
+//! through [`UpdateContext`] and arguments.
 //!
 //! Modifiers are entries of the registry in `operators`. Pipelines as updates run on the stages of
 //! `aggregation`.
@@ -51,7 +51,7 @@ pub use tree::compare_field_names;
 #[derive(Debug, Clone)]
 pub struct Update {
     body: Body,
-    /// The rules that hold.
+    /// The edition whose semantics apply.
     edition: Edition,
 }
 
@@ -64,18 +64,17 @@ enum Body {
 
 #[derive(Debug, Clone)]
 struct Modifiers {
-    /// Kept to build the tree anew for each matched member; empty unless `positional`.
+    /// Kept to rebuild the tree for each matched element; empty unless `positional`.
     changes: Vec<PathChange>,
     positional: bool,
     fields: Vec<(String, Node)>,
     filters: ArrayFilters,
-    /// Where modifiers look besides their own paths.
+    /// The paths that modifiers read in addition to their own.
     requested: RequestedPaths,
 }
 
 impl Update {
-    /// As [`Update::parse_in`], where the expressions of a pipeline know nothing besides the
-    /// document.
+    /// Like [`Update::parse_in`], with an empty context.
     pub fn parse<'a>(
         update: impl Into<RawBsonRef<'a>>,
         array_filters: &[RawDocumentBuf],
@@ -133,7 +132,7 @@ impl Update {
         Ok(Update { body, edition })
     }
 
-    /// Whether this replaces whole documents (`multi` is refused with it).
+    /// Whether this replaces whole documents, which cannot be combined with `multi`.
     pub fn is_replacement(&self) -> bool {
         matches!(self.body, Body::Replacement(_))
     }
@@ -143,8 +142,8 @@ impl Update {
         matches!(&self.body, Body::Modifiers(modifiers) if modifiers.positional)
     }
 
-    /// The updated document; `None` when the update changes nothing. A replacement changes nothing
-    /// when it is the document itself, `_id` included.
+    /// The updated document; `None` for a no-op. A replacement is a no-op if it is identical to the
+    /// document, including `_id`.
     pub fn apply(
         &self,
         document: &RawDocument,
@@ -164,7 +163,8 @@ impl Update {
                 check_top_level(replacement)?;
                 return replace(document, replacement, self.edition).map(Some);
             }
-            // In the frozen editions only the work meter fails an update whose condition gave up.
+            // In the frozen editions, only the work meter fails an update with an aborted
+            // condition.
             Body::Modifiers(modifiers) if self.edition < Edition::Fourth => {
                 modifiers.apply(document, context, self.edition)?
             }
@@ -283,7 +283,7 @@ fn path_of_id(node: &Node) -> String {
     path
 }
 
-/// An `_id` that was there has not changed.
+/// Checks that an existing `_id` has not changed.
 fn check_id(before: &RawDocument, after: &RawDocument, path: &str) -> Result<(), DocumentError> {
     let Ok(Some(id)) = before.get("_id") else {
         return Ok(());
@@ -299,8 +299,7 @@ fn check_id(before: &RawDocument, after: &RawDocument, path: &str) -> Result<(),
     }
 }
 
-/// Refuses names that begin with a dollar sign: a document may have them, but gets them by an
-/// insert or a pipeline only.
+/// Rejects `$`-prefixed top-level names, which only an insert or a pipeline may create.
 fn check_top_level(replacement: &RawDocument) -> Result<(), DocumentError> {
     match elements(replacement).find(|field| field.name.starts_with('$')) {
         Some(field) => Err(dollar_at_top(field.name)),
@@ -308,7 +307,7 @@ fn check_top_level(replacement: &RawDocument) -> Result<(), DocumentError> {
     }
 }
 
-/// The replacement under the `_id` of the document it replaces.
+/// Builds the replacement, keeping the `_id` of the original document.
 fn replace(
     document: &RawDocument,
     replacement: &RawDocument,

@@ -1,4 +1,4 @@
-//! What an update modifier is: it says what becomes of the field at its path.
+//! The interface of an update modifier, which computes the change to the field at its path.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use document::{DocumentError, Edition, display};
 
 use super::places::{Places, RequestedPaths};
 
-/// What an update may know besides the document: all of it comes with the replicated command.
+/// The inputs of an update other than the document. All of them come from the command.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct UpdateContext {
     /// Milliseconds since the epoch, for `$currentDate`.
@@ -21,7 +21,7 @@ pub struct UpdateContext {
 
 pub(super) type ParseResult = Result<(), DocumentError>;
 
-/// One path and what is done there.
+/// A path and the operator to apply at it.
 #[derive(Debug, Clone)]
 pub(super) struct PathChange {
     pub path: String,
@@ -47,39 +47,39 @@ pub(super) struct Target<'a> {
     pub path: &'a [String],
     pub context: &'a UpdateContext,
     pub edition: Edition,
-    /// What stands at the paths of [`Operator::requests`].
+    /// The values at the paths from [`Operator::requests`].
     pub places: &'a Places<'a>,
 }
 
 impl Target<'_> {
-    /// The path as messages show it.
+    /// The dotted path, for error messages.
     pub fn dotted_path(&self) -> String {
         self.path.join(".")
     }
 }
 
-/// What becomes of a field.
+/// The effect of an operator on a field.
 #[derive(Debug)]
 pub(super) enum Change<'a> {
-    /// Stays as it is; a missing field stays missing.
+    /// Leaves the field unchanged; a missing field stays missing.
     Keep,
-    /// Goes away; in an array it becomes null.
+    /// Removes the field; an array element becomes null.
     Remove,
-    /// Gets a value that exists already.
+    /// Sets a borrowed value.
     Borrowed(RawBsonRef<'a>),
-    /// Gets a computed value.
+    /// Sets a computed value.
     Owned(RawBson),
 }
 
-/// What happens when the path leads through a value that cannot have the field.
+/// The outcome when a path traverses a value that cannot contain the next field.
 pub(super) enum NonViable {
-    /// Nothing.
+    /// A no-op.
     Ignore,
-    /// An error of the operator's own.
+    /// An operator-specific error.
     Fail(DocumentError),
     /// An error about the field that cannot be created.
     RefuseCreation,
-    /// An error about the value that cannot be entered.
+    /// An error about the value that cannot be traversed.
     RefuseTraversal,
 }
 
@@ -111,21 +111,21 @@ pub(super) trait Operator: Debug + Send + Sync {
         Report::IfChanged
     }
 
-    /// The path that it moves its value from.
+    /// The source path, for `$rename`.
     fn source(&self) -> Option<&str> {
         None
     }
 
-    /// Adds the paths where it looks besides its own.
+    /// Adds the paths that it reads in addition to its own.
     fn requests(&self, _paths: &mut RequestedPaths) {}
 
-    /// The case of a path that cannot exist.
+    /// How to handle a path that cannot be created.
     fn non_viable(&self, _target: &Target<'_>) -> NonViable {
         NonViable::RefuseCreation
     }
 }
 
-/// The array in `existing` or the error that `message` words.
+/// `existing` as an array, or the result of `error`.
 pub(super) fn require_array<'a>(
     existing: RawBsonRef<'a>,
     error: impl FnOnce() -> DocumentError,
@@ -133,7 +133,7 @@ pub(super) fn require_array<'a>(
     existing.as_array().ok_or_else(error)
 }
 
-/// `{_id: 1}`, as messages name a document.
+/// Identifies a document in error messages: `{_id: 1}`.
 pub(super) fn shown_id(document: &RawDocument) -> String {
     match document.get("_id") {
         Ok(Some(id)) => format!("{{{}}}", display::element("_id", id)),
@@ -141,7 +141,7 @@ pub(super) fn shown_id(document: &RawDocument) -> String {
     }
 }
 
-/// The type name of a value, as messages give it.
+/// The type name of a value, for error messages.
 pub(super) fn type_of(value: RawBsonRef<'_>) -> &'static str {
     display::type_name(value.element_type())
 }

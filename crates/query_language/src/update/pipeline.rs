@@ -1,4 +1,4 @@
-//! Pipelines as updates: the stages that make one document of one, `_id` kept.
+//! Pipeline updates: only stages that map one document to one document, with `_id` preserved.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
@@ -8,7 +8,7 @@ use document::{DocumentError, Edition, ErrorKind, display, order, validate};
 use crate::aggregation::Pipeline;
 use crate::context::Context;
 
-/// Stages an update may have.
+/// The stages allowed in an update.
 const STAGES: &[&str] = &[
     "$addFields",
     "$project",
@@ -18,7 +18,7 @@ const STAGES: &[&str] = &[
     "$unset",
 ];
 
-/// Stages that only requests have: nothing here can parse them.
+/// Request-level stages, which are rejected before parsing because the parser does not handle them.
 const STAGES_OF_REQUESTS: &[&str] = &[
     "$changeStream",
     "$collStats",
@@ -72,7 +72,7 @@ pub(super) fn apply(
     Ok((is_rewritten || differs(&updated)).then_some(updated))
 }
 
-/// `_id` comes back when a stage took it away; it must not change.
+/// Restores `_id` if a stage removed it, and fails if it changed.
 fn keep_id(before: &RawDocument, after: RawDocumentBuf) -> Result<RawDocumentBuf, DocumentError> {
     let Some(old) = elements(before).find(|element| element.name == "_id") else {
         return Ok(after);

@@ -1,5 +1,4 @@
-//! What a document has at many paths of field names, found in one pass: `$rename` asks for each of
-//! its paths.
+//! Looks up many paths of a document in one pass, for the sources and destinations of `$rename`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +6,7 @@ use bson::raw::{RawBsonRef, RawDocument};
 use document::path::array_position;
 use document::raw;
 
-/// Paths that an update asks for, as a tree of their names.
+/// The paths that an update needs to look up, as a trie of their components.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RequestedPaths {
     names: BTreeMap<String, RequestedPath>,
@@ -15,17 +14,17 @@ pub(super) struct RequestedPaths {
 
 #[derive(Debug, Clone, Default)]
 struct RequestedPath {
-    /// The whole path, where one ends here.
+    /// The full path, if one ends at this node.
     path: Option<String>,
     below: RequestedPaths,
 }
 
-/// Where a path of field names ends in a document.
+/// The result of looking up a path in a document.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Place<'a> {
     Value(RawBsonRef<'a>),
     Missing,
-    /// The path enters an array called so.
+    /// The path enters the array with this name.
     InArray(&'a str),
 }
 
@@ -38,7 +37,7 @@ pub(super) enum Gap<'a> {
     NotViable(&'a str, RawBsonRef<'a>),
 }
 
-/// What stands at each path that was asked for.
+/// The lookup results of all requested paths.
 #[derive(Debug, Default)]
 pub(super) struct Places<'a> {
     found: BTreeMap<&'a str, Place<'a>>,
@@ -68,7 +67,7 @@ impl RequestedPaths {
 
     /// Recursion is bounded by the nesting of the document.
     fn collect<'a>(&'a self, document: &'a RawDocument, places: &mut Places<'a>) {
-        // Of several fields of one name the first counts.
+        // Of duplicate field names, the first is used.
         let mut open: BTreeMap<&str, &'a RequestedPath> = self
             .names
             .iter()

@@ -1,4 +1,4 @@
-//! Which member of an array a query matched, as entries of the first edition have it.
+//! Finds the array element that a query matched, for log entries of the first edition.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
@@ -8,9 +8,8 @@ use document::raw::{self, DocumentWriter, elements};
 use crate::context::Context;
 use crate::filter::Filter;
 
-/// By the rules of the first edition, under which a position in a path counts like any other
-/// member; later editions ask [`Filter::matched_element`]. The last condition that says anything
-/// decides.
+/// The first edition's rule, under which a position in a path counts like any other element; later
+/// editions use [`Filter::matched_element`]. The last condition that yields a position wins.
 pub fn matched_element_of_first_edition(
     query: &RawDocument,
     document: &RawDocument,
@@ -31,7 +30,7 @@ pub fn matched_element_of_first_edition(
     last
 }
 
-/// Tries the members of the first array on `path` one by one, each alone in the place of the array.
+/// Tests each element of the first array on `path`, as a single-element array at that path.
 fn first_match(path: &str, condition: RawBsonRef<'_>, document: &RawDocument) -> Option<usize> {
     let (names, array) = first_array(path, document)?;
     let mut query = DocumentWriter::with_capacity(64);
@@ -58,7 +57,7 @@ fn first_array<'a>(
     None
 }
 
-/// A document that has nothing but an array of one member at the path.
+/// A document with only a single-element array at the path.
 fn alone(names: &[&str], member: RawBsonRef<'_>) -> RawDocumentBuf {
     let (array, outer) = names
         .split_last()

@@ -1,5 +1,4 @@
-//! Rewrites a document by a tree of changes in one pass: what the tree does not name is copied as
-//! bytes.
+//! Applies a tree of changes to a document in one pass; untouched fields are copied as bytes.
 
 use std::fmt::{Display, Formatter};
 
@@ -15,12 +14,12 @@ use super::places::Places;
 use super::tree::{self, Node};
 use crate::interruption;
 
-/// Nulls that setting a member beyond the end of an array may create.
+/// The maximum number of nulls that setting an element past the end of an array may add.
 const ARRAY_PADDING_MAX: usize = 1_500_000;
-/// Bytes beyond the old size that most updates stay within.
+/// Extra output capacity in bytes, enough for most updates.
 const GROWTH: usize = 64;
 
-/// What is at a place now.
+/// The location of an existing field or array element.
 struct Place<'a> {
     name: &'a str,
     in_array: bool,
@@ -32,13 +31,13 @@ struct Parent<'a> {
     value: RawBsonRef<'a>,
 }
 
-/// What holds for all changes of a document.
+/// The context shared by all changes to a document.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings<'a> {
     /// Before the update.
     pub document: &'a RawDocument,
     pub filters: &'a ArrayFilters,
-    /// What modifiers asked for.
+    /// The values at the paths that modifiers requested.
     pub places: &'a Places<'a>,
     pub context: &'a UpdateContext,
     pub edition: Edition,
@@ -47,7 +46,7 @@ pub(super) struct Surroundings<'a> {
 struct Rewrite<'a> {
     of: Surroundings<'a>,
     out: DocumentWriter,
-    /// Components from the root to the place being changed.
+    /// Components from the root to the field being changed.
     path: Vec<String>,
 }
 
@@ -221,7 +220,7 @@ impl<'a> Rewrite<'a> {
         write(&mut self.out, &self.path, place.name, value)
     }
 
-    /// Only the document that an upsert inserts gets such a field at its top.
+    /// Rejects a new `$`-prefixed top-level field, unless an upsert is inserting the document.
     fn check_top_level(&self, name: &str) -> Result<(), DocumentError> {
         let is_refused = self.of.edition > Edition::First && !self.of.context.inserting;
         match is_refused && name.starts_with('$') {
@@ -230,8 +229,7 @@ impl<'a> Rewrite<'a> {
         }
     }
 
-    /// Creates what `node` says at a place where there is nothing; writes nothing when it creates
-    /// nothing.
+    /// Applies `node` to a missing field; writes nothing if no field is created.
     fn missing(&mut self, node: &Node, name: &str) -> Result<(), DocumentError> {
         let start = self.out.len();
         charge(name.len())?;
@@ -267,7 +265,7 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    /// Changes members named by their index; those beyond the end are created behind padding.
+    /// Changes elements by index; an index past the end pads the array with nulls.
     fn members_by_index(
         &mut self,
         fields: &[(String, Node)],
@@ -316,7 +314,7 @@ impl<'a> Rewrite<'a> {
         length: &mut usize,
     ) -> Result<(), DocumentError> {
         let start = self.out.len();
-        // First without padding: most often there is none, and nothing may be created at all.
+        // Try without padding first: usually none is needed, and the node may create nothing.
         self.missing(node, name)?;
         if self.out.len() == start {
             return Ok(());
@@ -378,7 +376,8 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    /// The changes below `node` cannot be where they should: each says whether that is an error.
+    /// Handles changes below `node` whose path is not viable; each operator decides whether it
+    /// fails.
     fn non_viable(
         &self,
         node: &Node,
@@ -474,7 +473,7 @@ fn write(
     check_length(out.len())
 }
 
-/// Whether `value` may stand at `path`, so many levels deep.
+/// Checks that `value`, written at depth `level`, stays within the nesting limit.
 pub(super) fn check_nesting(
     level: usize,
     value: RawBsonRef<'_>,
@@ -491,7 +490,7 @@ pub(super) fn check_nesting(
     Ok(())
 }
 
-/// Joins the components of a path when it is shown.
+/// Displays path components joined by dots.
 struct DottedPath<'p>(&'p [String]);
 
 impl Display for DottedPath<'_> {

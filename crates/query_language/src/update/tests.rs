@@ -1,4 +1,4 @@
-//! Updates against a model that edits trees, one path after the other.
+//! Tests updates against a reference model that edits document trees one path at a time.
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use document::ErrorKind;
@@ -43,7 +43,7 @@ impl Edit {
         }
     }
 
-    /// The new value; `None` takes the field away.
+    /// The new value; `None` removes the field.
     fn change(&self, existing: Option<&Bson>) -> Result<Option<Bson>, ()> {
         Ok(Some(match (self, existing) {
             (Edit::Unset, _) => return Ok(None),
@@ -180,7 +180,7 @@ proptest! {
         let mut update = Document::new();
         for (path, edit) in &changes {
             let (modifier, argument) = edit.modifier();
-            // `$push` of a document with `$each` is no value; the strategy has no such names.
+            // A document with `$each` would not be a plain value; the strategy never generates one.
             let fields = update
                 .entry(modifier.to_owned())
                 .or_insert_with(|| Bson::Document(Document::new()));
@@ -198,8 +198,7 @@ proptest! {
             prop_assert_eq!(result, Err(ErrorKind::ConflictingUpdateOperators));
             return Ok(());
         }
-        // The last one of the same path and modifier counts; digits come before letters, as in the
-        // rules.
+        // The last change with the same path and modifier wins; digits sort before letters.
         let mut last: Vec<(Vec<&str>, Edit)> = Vec::new();
         for (path, edit) in changes {
             last.retain(|(known, _)| *known != path);
@@ -368,7 +367,7 @@ fn which_updates_are_replacements_and_which_positional() {
     assert!(!parse(doc! { "$set": { "a.$[]": 1 } }).is_positional());
 }
 
-/// Values that are looked up among sorted ones, against looking at each of them.
+/// Tests the binary search among values against a linear search.
 mod sets {
     use bson::raw::{RawBson, RawBsonRef};
     use proptest::prelude::*;
@@ -383,13 +382,13 @@ mod sets {
         order::compare(left.as_raw_bson_ref(), right.as_raw_bson_ref()).is_eq()
     }
 
-    /// For comparing: no NaN equals another.
+    /// Encodes values for comparison, because NaN does not equal itself.
     fn bytes(values: &[RawBson]) -> Vec<u8> {
         let array = array_of(values.iter().map(RawBson::as_raw_bson_ref));
         array.as_bytes().to_vec()
     }
 
-    /// `array` after `{$operator: {a: values}}`, the values under `$each` where that is asked for.
+    /// `array` after `{$operator: {a: values}}`, with the values under `$each` if `each` is set.
     fn updated(operator: &str, each: bool, values: &[RawBson], array: &[RawBson]) -> Vec<RawBson> {
         let list = |values: &[RawBson]| array_of(values.iter().map(RawBson::as_raw_bson_ref));
         let mut update = DocumentWriter::with_capacity(64);

@@ -15,7 +15,7 @@ use document::{DocumentError, Edition, ErrorKind};
 
 use super::operator::{Operator, PathChange};
 
-/// What happens at one place of a document.
+/// The changes at one path of a document.
 #[derive(Debug, Clone)]
 pub(super) enum Node {
     /// A modifier.
@@ -39,7 +39,7 @@ pub(super) enum Component<'a> {
     Selected(&'a str),
 }
 
-/// Whether a component of a path stands for members of an array.
+/// Whether a path component is `$`, `$[]` or `$[identifier]`.
 pub(super) fn is_placeholder(part: &str) -> bool {
     part == "$" || part.starts_with("$[") && part.ends_with(']')
 }
@@ -67,7 +67,7 @@ pub(super) fn parse_path(
         }
         components.push(parse_component(path, part, edition)?);
     }
-    // No document has them: what follows may go down the path step by step.
+    // No document is this deep, and the limit bounds later recursion over the path.
     if components.len() > NESTING_MAX + 1 && edition > Edition::First {
         return Err(DocumentError::new(
             ErrorKind::Overflow,
@@ -114,8 +114,8 @@ fn parse_component<'a>(
             identifier => Component::Selected(identifier),
         });
     }
-    // Since MongoDB 5.0 names may begin with a dollar sign; what the top level may have is checked
-    // where it is written.
+    // Since MongoDB 5.0 names may begin with `$`; top-level names are checked when they are
+    // written.
     if edition > Edition::First || matches!(rest, "ref" | "id" | "db") {
         return Ok(Component::Name(part));
     }
@@ -156,13 +156,13 @@ pub(super) fn is_numeric(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// The index a component names in an array: digits without needless zeros.
+/// Parses a component as an array index: digits without leading zeros.
 pub(super) fn array_index(name: &str) -> Option<usize> {
     let canonical = name == "0" || is_numeric(name) && !name.starts_with('0');
     if canonical { name.parse().ok() } else { None }
 }
 
-/// Builds the tree; `matched_element` stands in for `$`.
+/// Builds the tree, substituting `matched_element` for `$`.
 pub(super) fn build(
     changes: &[PathChange],
     matched_element: Option<&str>,
@@ -171,7 +171,7 @@ pub(super) fn build(
     builder::build(changes, matched_element, edition)
 }
 
-/// Both nodes apply to one array member.
+/// Merges two nodes that apply to the same array element.
 pub(super) fn merge(
     left: &Node,
     right: &Node,
@@ -214,7 +214,7 @@ pub(super) fn merge(
     }
 }
 
-/// The lower of two next names, and on which side it stands: less is left, equal is both.
+/// The lower of the two next names, and its side: `Less` is left, `Equal` is both.
 fn lower_name<'n>(
     left: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,
     right: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,
@@ -231,9 +231,9 @@ fn lower_name<'n>(
     }
 }
 
-/// The node of field `name`.
+/// The position of field `name` in `fields`.
 pub(super) fn find(fields: &[(String, Node)], name: &str, edition: Edition) -> Option<usize> {
-    /// Below this, comparing all names is quicker than searching.
+    /// Up to this many fields, a linear search is faster than a binary search.
     const FEW: usize = 8;
     if fields.len() <= FEW {
         return fields.iter().position(|(known, _)| known == name);

@@ -1,4 +1,4 @@
-//! The document an upsert inserts: what the filter says must be equal, then the update.
+//! Builds the document that an upsert inserts: the filter's equalities, then the update.
 
 use std::collections::BTreeMap;
 use std::str::Split;
@@ -71,7 +71,7 @@ fn replacement_with_id(
     Ok(writer.finish())
 }
 
-/// The one value that a filter gives the `_id` of a replacement.
+/// The filter's single `_id` equality, for a replacement.
 fn only_id<'f>(
     equalities: &[(&'f str, RawBsonRef<'f>)],
 ) -> Result<Option<(&'f str, RawBsonRef<'f>)>, DocumentError> {
@@ -99,7 +99,7 @@ fn matched_twice(path: &str) -> DocumentError {
     )
 }
 
-/// Fields in the order they came.
+/// Fields in insertion order.
 #[derive(Default)]
 struct Fields<'f> {
     fields: Vec<(&'f str, Field<'f>)>,
@@ -112,7 +112,7 @@ enum Field<'f> {
 }
 
 impl<'f> Fields<'f> {
-    /// Whether nothing else stands at the path, above or below it.
+    /// Inserts a value; returns false if its path equals, extends or is a prefix of another.
     fn insert(&mut self, mut names: Split<'f, char>, value: RawBsonRef<'f>) -> bool {
         let Some(mut name) = names.next() else {
             return false;

@@ -1,5 +1,4 @@
-//! Values that the members of an array are looked up among, so that the work grows with the
-//! members.
+//! A set of values in which array elements are looked up by binary search, to avoid quadratic work.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
@@ -8,13 +7,13 @@ use document::value_order::ValueOrder;
 #[derive(Debug)]
 pub(super) struct DistinctValues {
     values: Vec<RawBson>,
-    /// Ascending, each with the place of its value.
+    /// Ascending keys, each with the index of its value.
     keys: Vec<(Vec<u8>, usize)>,
     order: ValueOrder,
 }
 
 impl DistinctValues {
-    /// Of those that compare as equal, the first stays.
+    /// Of equal values, keeps the first.
     pub fn new(values: Vec<RawBson>, order: ValueOrder) -> DistinctValues {
         let keys = values
             .iter()
@@ -29,12 +28,12 @@ impl DistinctValues {
         }
     }
 
-    /// Whether one of them equals `value`.
+    /// Whether the set contains `value`.
     pub fn contain(&self, value: RawBsonRef<'_>) -> bool {
         self.position(&self.order.key(value)).is_some()
     }
 
-    /// Where in the order of the values the one with this key stands.
+    /// The index in `values` of the value with this key.
     fn position(&self, key: &[u8]) -> Option<usize> {
         let found = self
             .keys
@@ -42,7 +41,7 @@ impl DistinctValues {
         found.ok().map(|found| self.keys[found].1)
     }
 
-    /// Those that no member equals.
+    /// The values that equal none of `members`.
     pub fn missing_from<'a>(
         &'a self,
         members: impl Iterator<Item = RawBsonRef<'a>>,

@@ -15,7 +15,7 @@ impl Rewriter<'_> {
         if self.skip("^") {
             text.push('^');
         }
-        // A bracket in the first place is a member.
+        // A `]` in the first position is a literal.
         let mut first = true;
         while first || !self.rest.starts_with(']') {
             first = false;

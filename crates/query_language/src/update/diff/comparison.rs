@@ -12,7 +12,7 @@ use document::raw::{Element, array_as_document, elements};
 
 use super::sections::{Sections, begin_array_diff, is_identical, name_and_value};
 
-/// What an oplog entry needs around a diff, as MongoDB counts it.
+/// The overhead of an oplog entry around a diff, as MongoDB counts it.
 const ENVELOPE_BYTES: usize = 15;
 
 /// `None` unless an oplog entry with the diff is smaller than one with `after`.

@@ -1,4 +1,4 @@
-//! What an update wrote to a document, in the format of MongoDB's `$v: 2` oplog entries.
+//! The changes that an update made to a document, in the format of MongoDB's `$v: 2` oplog entries.
 //!
 //! A diff is nested like the document, so its size is linear in what was written:
 //!
@@ -40,7 +40,7 @@ const PATH_BYTES_MIN: usize = 16 << 10;
 pub struct Diff(RawDocumentBuf);
 
 impl Diff {
-    /// Wraps what [`Diff::as_document`] returned.
+    /// Wraps a result of [`Diff::as_document`].
     pub fn from_document(document: RawDocumentBuf) -> Diff {
         Diff(document)
     }
@@ -60,7 +60,7 @@ impl Diff {
         paths::list(&self.0)
     }
 
-    /// What the operators in `fields` wrote; `None` if nothing.
+    /// The diff of the operators in `fields`; `None` if they wrote nothing.
     pub(super) fn of_operators(
         fields: &[(String, Node)],
         of: Surroundings<'_>,

@@ -12,7 +12,7 @@ struct Part<'d> {
     in_array: bool,
 }
 
-/// What a diff says about one path.
+/// The change at one path of a diff.
 enum Leaf<'d> {
     Set(RawBsonRef<'d>),
     Removed,

@@ -1,4 +1,4 @@
-//! `$addToSet`, with `$each`: appends the values that no member equals.
+//! `$addToSet`, with `$each`: appends the values that are not yet in the array.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, display, raw};

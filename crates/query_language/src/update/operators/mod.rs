@@ -1,5 +1,5 @@
-//! The registry of update modifiers: one entry each. An entry parses `{$modifier: {path:
-//! argument}}` for one path; what it gives says, for one field at a time, what becomes of it.
+//! The registry of update modifiers. Each entry parses `{$modifier: {path: argument}}` for one path
+//! into operators, each of which computes the change to one field.
 
 mod add_to_set;
 mod arithmetic;
@@ -19,8 +19,8 @@ use document::DocumentError;
 use super::operator::{ParseResult, PathChange};
 use crate::context::Comparison;
 
-/// Parses the argument of a modifier for one path into the changes it stands for (`$rename` is
-/// two). The comparison says how values are compared.
+/// Parses the argument of a modifier for one path into changes (two for `$rename`). `comparison`
+/// defines the order of values.
 pub(super) type ParseModifier = fn(
     path: &str,
     argument: RawBsonRef<'_>,
@@ -28,7 +28,7 @@ pub(super) type ParseModifier = fn(
     changes: &mut Vec<PathChange>,
 ) -> ParseResult;
 
-/// Every modifier that exists.
+/// All update modifiers.
 const REGISTRY: &[(&str, ParseModifier)] = &[
     ("$addToSet", add_to_set::parse),
     ("$bit", bit::parse),
@@ -47,7 +47,7 @@ const REGISTRY: &[(&str, ParseModifier)] = &[
     ("$unset", unset::parse),
 ];
 
-/// The names of all of them.
+/// The names of all modifiers.
 pub(crate) fn modifier_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }

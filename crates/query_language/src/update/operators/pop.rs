@@ -1,4 +1,4 @@
-//! `$pop`: the first (-1) or last (1) member of an array goes away.
+//! `$pop`: removes the first (-1) or last (1) element of an array.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;

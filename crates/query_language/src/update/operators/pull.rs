@@ -1,4 +1,4 @@
-//! `$pull` and `$pullAll`: members that match a condition, or equal one of the values, go away.
+//! `$pull` and `$pullAll`: remove the elements that match a condition or equal one of the values.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBson, RawBsonRef, RawDocument};
@@ -12,7 +12,7 @@ use crate::update::operator::{
 };
 use crate::update::values::DistinctValues;
 
-/// Field that carries a member while a predicate on bare values looks at it.
+/// The field that wraps an array element while a value predicate tests it.
 const MEMBER: &str = "member";
 
 #[derive(Debug)]
@@ -65,8 +65,8 @@ pub(super) fn parse_all(
     Ok(())
 }
 
-/// `{$gt: 5}` speaks of the member itself; `{a: 5}` and `{$or: [...]}` of its fields. So does
-/// a leading `$not` from the third edition on, which makes it an error, as in MongoDB.
+/// `{$gt: 5}` tests the element itself; `{a: 5}` and `{$or: [...]}` test its fields. So does a
+/// leading `$not` from the third edition on, which makes it an error, as in MongoDB.
 fn is_value_predicate(condition: &RawDocument, edition: Edition) -> bool {
     raw::elements(condition).next().is_some_and(|first| {
         first.name.starts_with('$')

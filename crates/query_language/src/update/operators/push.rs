@@ -18,10 +18,10 @@ use crate::update::operator::{
 #[derive(Debug)]
 struct Push {
     values: Vec<RawBson>,
-    /// Where the values go, from the end when negative; `None`: behind the last member.
+    /// The insertion index, from the end if negative; `None` appends.
     position: Option<i64>,
     sort: Option<MemberOrder>,
-    /// The first (or, negative, the last) so many members stay.
+    /// Keeps this many elements from the start or, if negative, from the end.
     slice: Option<i64>,
 }
 
@@ -36,7 +36,7 @@ struct MemberOrder {
 enum By {
     /// The member itself.
     Whole(Direction),
-    /// What documents have at these paths. Other members have nothing there.
+    /// The values at these paths. They are missing for elements that are not documents.
     Fields(Vec<(Path, Direction)>),
 }
 
@@ -139,7 +139,7 @@ impl MemberOrder {
         Ok(())
     }
 
-    /// Its byte order is the order of the members.
+    /// The sort key of an element, which compares bytewise.
     fn key(
         &self,
         member: RawBsonRef<'_>,
@@ -170,8 +170,8 @@ fn at<'a>(document: &'a RawDocument, path: &Path) -> Option<RawBsonRef<'a>> {
     Some(value)
 }
 
-/// The order of the first edition: that of the lowest keys which the members would have in an
-/// index. Where some member has none, its fields are compared one by one.
+/// The first edition's sort: by the lowest index key of each element. An element without a key is
+/// compared field by field.
 fn sort_as_an_index(members: &mut Vec<RawBsonRef<'_>>, fields: &[(Path, Direction)]) {
     let empty = bson::RawDocumentBuf::new();
     let rules = KeyRules {

@@ -56,7 +56,7 @@ pub(super) fn parse(
             )));
         }
     }
-    // The one path of an update that comes as a string: a field's name in BSON has no zero byte.
+    // Only this update path is a string value, so unlike a BSON field name it may contain a NUL.
     if comparison.edition() > Edition::First {
         validate::check_field_name(destination)
             .map_err(|error| DocumentError::location(9_867_600, error.message))?;

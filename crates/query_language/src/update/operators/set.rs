@@ -1,5 +1,4 @@
-//! `$set` and `$setOnInsert`: the field gets a value; the latter only in a document that an upsert
-//! inserts.
+//! `$set` and `$setOnInsert`: set a field; the latter only when an upsert inserts the document.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::{DocumentError, Edition, raw};
@@ -66,8 +65,8 @@ impl Operator for Set {
     }
 
     fn non_viable(&self, target: &Target<'_>) -> NonViable {
-        // Outside an upsert `$setOnInsert` never looks at its path. Inside one a path through a
-        // scalar is found where the filter gave the scalar.
+        // `$setOnInsert` ignores its path unless the upsert inserts. In that case the path can run
+        // into a scalar that came from the filter.
         let looks =
             !self.on_insert_only || target.context.inserting && target.edition > Edition::First;
         match looks {

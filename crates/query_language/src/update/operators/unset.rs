@@ -1,4 +1,4 @@
-//! `$unset`: the field goes away; paths that do not exist are no error.
+//! `$unset`: removes the field; a missing path is not an error.
 
 use bson::raw::RawBsonRef;
 use document::DocumentError;

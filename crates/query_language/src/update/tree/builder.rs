@@ -1,5 +1,5 @@
-//! Growing the tree change by change. Fields stand in ordered maps until it is whole, so that many
-//! changes cost no more than their number.
+//! Builds the update tree one change at a time. Fields are kept in ordered maps until it is
+//! complete, which avoids quadratic time for many changes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use document::{DocumentError, Edition, ErrorKind};
 use super::{Component, Node, compare_names, parse_path};
 use crate::update::operator::{Operator, PathChange};
 
-/// [`Node`] while changes are still to come.
+/// A [`Node`] under construction.
 enum GrowingNode {
     Change(Arc<dyn Operator>),
     Fields(Fields),
@@ -26,7 +26,7 @@ struct Members {
     places: BTreeMap<Option<String>, usize>,
 }
 
-/// Sorts as fields of the tree do.
+/// A field name that sorts in the tree's order.
 #[derive(PartialEq, Eq)]
 struct FieldName(String, Edition);
 
@@ -42,7 +42,7 @@ impl PartialOrd for FieldName {
     }
 }
 
-/// One change and its path taken apart.
+/// One change and its parsed path.
 struct Path<'c> {
     change: &'c PathChange,
     components: Vec<Component<'c>>,
@@ -93,7 +93,7 @@ impl Path<'_> {
         }
     }
 
-    /// `node` stands at component `position` already; the change goes below it.
+    /// Inserts the change below `node`, the existing node of component `position`.
     fn insert_below(&self, node: &mut GrowingNode, position: usize) -> Result<(), DocumentError> {
         let next = position + 1;
         if next == self.components.len() {
@@ -118,7 +118,7 @@ impl Path<'_> {
         }
     }
 
-    /// The chain of nodes for what follows component `position`.
+    /// The chain of nodes for the components after `position`.
     fn branch(&self, position: usize) -> GrowingNode {
         let mut node = GrowingNode::Change(Arc::clone(&self.change.operator));
         for component in self.components[position + 1..].iter().rev() {
@@ -144,7 +144,7 @@ impl Path<'_> {
         node
     }
 
-    /// Something else changes what stands at component `position`.
+    /// The error for a conflict with another change at component `position`.
     fn conflict(&self, position: usize) -> DocumentError {
         let path = &self.change.path;
         let end = path.match_indices('.').nth(position);

@@ -25,7 +25,8 @@ impl OpenCursors {
         let mut cursors = self.0.lock();
         if cursors.len() == cursors.capacity() {
             cursors.retain(|cursor| cursor.strong_count() > 0);
-            // Leaves room, so that the next scan is paid for by as many additions.
+            // Leave spare capacity, so that the cost of the next scan is amortized over as many
+            // insertions.
             let live = cursors.len();
             cursors.reserve(live);
         }

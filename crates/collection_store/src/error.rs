@@ -10,7 +10,7 @@ use state_machine::CommandError;
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a call failed.
+/// The error of a failed call.
 ///
 /// After [`Error::Storage`], [`Error::Corrupt`], [`Error::Panicked`] or [`Error::Closed`], a write
 /// that was in progress may or may not have been applied.
@@ -95,8 +95,8 @@ pub enum Error {
     Internal(String),
 }
 
-/// An error of a lower layer on its way to becoming an [`Error`]. `From` implementations would
-/// make those layers' types part of the public API.
+/// Converts a lower layer's error to an [`Error`]. `From` implementations would make those layers'
+/// types part of the public API.
 pub(crate) trait Translate<T> {
     fn translate(self) -> Result<T>;
 }

@@ -24,7 +24,7 @@ use crate::stack::on_large_stack;
 use crate::transaction::SessionPool;
 use crate::{Error, Options, Result};
 
-/// How long an operation that the node has turned away waits to learn why the node is ending.
+/// How long an operation that the node has rejected waits for the node's exit reason.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Instance {
@@ -44,7 +44,8 @@ pub(crate) struct Instance {
     executor: Mutex<Option<ExecutorThread>>,
 }
 
-/// Work for a requester is subject to the limits on client input, such as the length of a path.
+/// Marks work as a client's, so that the limits on client input apply, such as the length of a
+/// path.
 struct Application;
 
 impl Requester for Application {

@@ -150,7 +150,7 @@ fn errors_are_typed() -> Result<()> {
 
     let is_rejected = |error: Option<Error>| matches!(error, Some(Error::Rejected(_)));
     assert!(is_rejected(raw.count(doc! { "$nope": 1 }).err()));
-    // Neither may be taken for the other.
+    // An update must not be accepted as a replacement, or the reverse.
     assert!(is_rejected(raw.update_one(doc! {}, doc! { "a": 1 }).err()));
     assert!(is_rejected(raw.update_one(doc! {}, doc! {}).err()));
     let operators = doc! { "$set": { "a": 1 } };

@@ -1,4 +1,4 @@
-//! The library as a guest in a process: its resources, its threads, and its failures.
+//! The library inside a host process: its resources, threads and failures.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

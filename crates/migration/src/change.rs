@@ -1,4 +1,4 @@
-//! Change events, reduced to what they invalidate, and positions in the stream.
+//! Change events, reduced to the data that they invalidate, and positions in the stream.
 
 use bson::raw::{RawBsonRef, cstr};
 use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, Timestamp, rawdoc};
@@ -174,7 +174,7 @@ impl Change {
         }
     }
 
-    /// Whether the event takes a name away from its collection.
+    /// Whether the event drops or renames collections.
     pub fn is_barrier(&self) -> bool {
         matches!(
             self.kind,

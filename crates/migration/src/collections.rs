@@ -21,7 +21,7 @@ const CHUNK_DOCUMENTS_MAX: usize = 5_000;
 /// A scan restarts when its cursor is lost, for example to a rename or a capped eviction.
 const SCAN_ATTEMPTS_MAX: usize = 10;
 
-/// What every step of a migration works with.
+/// The dependencies shared by all steps of a migration.
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub source: &'a dyn Source,
@@ -44,7 +44,7 @@ struct Owned {
 }
 
 impl<'a> Collections<'a> {
-    /// Loads the records, and drops what a crash left unusable.
+    /// Loads the records, and drops the collections that a crash left unusable.
     pub fn recover(context: Context<'a>) -> Result<Self> {
         let now = context.source.now()?;
         let mut collections = Collections {

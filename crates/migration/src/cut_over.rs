@@ -78,7 +78,7 @@ pub(crate) struct CutOver<'a> {
 struct Comparison<'d> {
     definition: &'d Definition,
     compared: Compared,
-    /// Leaves out the documents that are about to expire.
+    /// Excludes the documents that are about to expire.
     filter: Option<bson::RawDocumentBuf>,
     differences: Vec<String>,
 }
@@ -172,7 +172,8 @@ impl CutOver<'_> {
         Ok(outcome)
     }
 
-    /// Copies again what the stream does not cover, if it differs.
+    /// Compares all collections. Those that the stream does not cover are copied again if they
+    /// differ.
     fn compare_all<'d>(
         &self,
         follower: &mut Follower<'_>,

@@ -1,5 +1,5 @@
-//! A collection's or view's options and indexes: what the target gets at each stage, and a
-//! canonical form in which the listings of different servers can be compared.
+//! The options and indexes of a collection or view: the subset that the target gets at each stage,
+//! and a canonical form in which the listings of different servers can be compared.
 
 use bson::{Bson, DateTime, Document, RawDocument, RawDocumentBuf, doc};
 use data_transfer::Supported;
@@ -44,7 +44,7 @@ pub(crate) struct Definition {
     pub options: Document,
     /// As the target lists them, without the `_id` index.
     pub indexes: Vec<Document>,
-    /// What was left out, and why.
+    /// The features that were omitted, each with the reason.
     pub unsupported: Vec<String>,
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn is_equivalent(left: &Document, right: &Document) -> bool {
     is_equivalent_in(left, right, |_| true)
 }
 
-/// The same, for some of the fields.
+/// Like `is_equivalent`, restricted to `fields`.
 pub(crate) fn is_equivalent_in(
     left: &Document,
     right: &Document,

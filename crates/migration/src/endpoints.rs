@@ -1,4 +1,5 @@
-//! What copying and following need from the two deployments. The model test implements it in memory.
+//! The interfaces to the source and the target that copying and following use. The model test
+//! implements them in memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

@@ -36,7 +36,7 @@ pub(crate) struct Follower<'a> {
     buffer_end: Option<RawDocumentBuf>,
     /// Every event up to this time is applied or in the buffer.
     received_until: Time,
-    /// Of the last reply.
+    /// The source's time in the last reply.
     source_time: Time,
     /// May be ahead of the checkpoint, by events that wrote nothing.
     position: Position,
@@ -52,7 +52,7 @@ pub(crate) struct Follower<'a> {
 
 struct Listing {
     scope: Scope,
-    /// When it was complete.
+    /// The source's time when the listing completed.
     time: Time,
     definitions: Vec<Definition>,
     void: BTreeSet<Namespace>,
@@ -86,7 +86,7 @@ impl<'a> Follower<'a> {
         Ok(follower)
     }
 
-    /// Applies one batch of events, and the listing if its time has come.
+    /// Applies one batch of events, and the pending listing once the stream has reached its time.
     pub fn step(&mut self) -> Result<()> {
         if self.listing.is_none()
             && let Some(scope) = self.outdated.take()
@@ -314,7 +314,7 @@ impl<'a> Follower<'a> {
         };
         let mut documents = writes.replacements.iter().chain(&writes.inserts);
         if documents.any(|it| document::validate::document(it).is_err()) {
-            // No index is to blame.
+            // The document itself is invalid, so dropping an index would not help.
             return target.write(namespace, &writes);
         }
         if write(&writes)? {
@@ -457,7 +457,7 @@ impl<'a> Follower<'a> {
             Some(owned) if *owned == definition.identity => {
                 self.context.target.define(definition, stage)
             }
-            // An event that is still to come explains the difference.
+            // A later event will explain the difference.
             Some(_) => Ok(()),
         }
     }

@@ -54,7 +54,7 @@ pub use progress::{Notice, Phase, Status};
 pub use report::Report;
 pub use run::{Environment, run};
 
-/// Why a migration, or one attempt at it, failed. No message contains a password.
+/// The failure of a migration or of one attempt. No message contains a password.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A server is unreachable or changing roles; a later attempt may succeed.

@@ -1,4 +1,4 @@
-//! What a migration reports while it runs. The caller renders it.
+//! Progress notices of a running migration. The caller renders them.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ pub enum Notice<'a> {
     },
 }
 
-/// What the migration is doing.
+/// The phase of a migration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Phase {
@@ -49,7 +49,7 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// What the migration is doing.
+    /// The current phase.
     pub phase: Phase,
     /// Documents that the latest copy or comparison has passed.
     pub documents: u64,

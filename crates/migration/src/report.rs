@@ -1,5 +1,5 @@
-//! The report on a source: what will be copied, what is unsupported, and what cannot be followed.
-//! It reads the catalog, not the documents.
+//! The report on a source: the data to copy, unsupported features, and collections without change
+//! events. It reads the catalog, not the documents.
 
 use bson::{RawDocumentBuf, rawdoc};
 use serde::Serialize;
@@ -28,9 +28,9 @@ pub struct Report {
     pub users: usize,
     /// Roles that will be copied.
     pub roles: usize,
-    /// What the target will lack. It stops the migration unless the user accepts it.
+    /// Features that the target will lack. They stop the migration unless the user accepts that.
     pub unsupported: Vec<String>,
-    /// What else the user should know.
+    /// Other findings for the user.
     pub notes: Vec<String>,
 }
 

@@ -27,13 +27,13 @@ use crate::{Error, MigrateOptions, Outcome, Report, Result, Verdict};
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the command line supplies besides the options.
+/// The inputs from the command line other than the options.
 pub struct Environment<'a> {
     /// The source's connection string.
     pub source: &'a str,
     /// The password of this user of the source, if the connection string has none.
     pub source_password: &'a dyn Fn(&str) -> Result<Password>,
-    /// How long one command looks for the source's primary.
+    /// The timeout for finding the source's primary, per command.
     pub patience: Duration,
     /// Not called for a dry run.
     pub target: &'a dyn Fn() -> Result<Access>,
@@ -105,7 +105,7 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         migration.run()
     });
     if !matches!(result, Err(Error::Unavailable(_))) {
-        // Otherwise it expires.
+        // If the release fails, the lease expires.
         let _ = lease.release();
     }
     result.map(Some)

@@ -193,7 +193,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Runs a command on a collection. The inner error is the server's verdict on the command.
+    /// Runs a command on a collection. The inner error is the server's rejection of the command.
     pub(super) fn command(
         &self,
         namespace: &Namespace,

@@ -1,8 +1,8 @@
 //! Lets one process at a time work on a migration, and carries a cut-over request to it.
 //!
 //! The holder increments a counter on the target every second. Another process takes over after
-//! watching it stand still for five seconds, so no clocks are compared. The holder writes only
-//! within three seconds of a renewal, and its transactions check the owner besides.
+//! seeing it unchanged for five seconds, so no clocks are compared. The holder writes only within
+//! three seconds of a renewal, and its transactions also check the owner.
 //!
 //! A request lapses unless its process keeps waiting. Otherwise an interrupted `--cut-over` would
 //! end the migration later, after the application has resumed its writes.
@@ -166,7 +166,7 @@ impl<'a> Lease<'a> {
         self.renew()
     }
 
-    /// Spares the next process its wait.
+    /// Releases the lease, so that the next process need not wait for it to expire.
     pub fn release(&self) -> Result<()> {
         self.modify(doc! { "$set": { "owner": null } }).map(drop)
     }

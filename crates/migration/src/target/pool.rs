@@ -38,7 +38,7 @@ impl Pool {
         if result.is_ok() {
             self.idle.lock().push(client);
         } else {
-            // After a failover, the other connections are just as useless.
+            // After a failover, the idle connections are stale too.
             self.idle.lock().clear();
         }
         result

@@ -20,7 +20,7 @@ const DUPLICATE_KEY: i64 = 11_000;
 pub(super) struct Batch<'a> {
     pub namespace: &'a Namespace,
     pub command: RawDocumentBuf,
-    /// What the command calls its statements.
+    /// The name of the command's document sequence.
     pub sequence: &'static str,
     pub statements: Vec<RawDocumentBuf>,
 }

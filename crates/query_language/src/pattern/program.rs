@@ -19,10 +19,10 @@ use super::{PROGRAM_BYTES_MAX, invalid};
 
 /// Patterns with up to this many capture groups are exempt from the group limit.
 const GROUPS_FREE: usize = 64;
-/// Limits [`PROGRAM_BYTES_MAX`] times the number of capture groups. A search may store the position
-/// of every group for every state, 32 bytes each, and a state takes about 28 bytes of the program.
-/// This allows 64 MiB, or about 700 plain groups. It is enforced when an update is planned, not
-/// when it is applied.
+/// Limits the program's size (at most [`PROGRAM_BYTES_MAX`]) times its number of capture groups. A
+/// search may store the position of every group for every state, 32 bytes each, and a state takes
+/// about 28 bytes of the program. This allows 64 MiB, or about 700 plain groups. It is enforced for
+/// client operations, such as planning an update, but not in apply.
 const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
 /// The lazy DFA of one search.
 const DFA_BYTES_MAX: usize = 2 << 20;

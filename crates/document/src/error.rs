@@ -29,7 +29,7 @@ pub enum ErrorKind {
     DollarPrefixedFieldName,
     /// 53: `_id` has a type that cannot identify a document.
     InvalidIdField,
-    /// 54: a projection or update names `_id`'s part wrongly.
+    /// 54: the filter of an upsert gives more than one value for a path.
     NotSingleValueField,
     /// 55: the fields of a DBRef are inconsistent.
     InvalidDBRef,

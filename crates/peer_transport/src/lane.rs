@@ -495,6 +495,7 @@ impl Lane {
             self.counters
                 .bytes_sent
                 .fetch_add(buffer.len() as u64, Ordering::Relaxed);
+            buffer.clear();
             buffer.shrink_to(BUFFER_BYTES_KEPT);
         }
     }

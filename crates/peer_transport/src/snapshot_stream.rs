@@ -130,7 +130,8 @@ impl Sender<'_> {
 
     /// Blocks until the window has room for `bytes`, or nothing is in flight.
     fn wait_for_window(&mut self, bytes: u64) -> Result<(), ConnectionError> {
-        while self.sent > self.acknowledged
+        // The receiver does not acknowledge less than this, so waiting for it would time out.
+        while self.sent - self.acknowledged >= ACKNOWLEDGE_BYTES
             && self.sent + bytes > self.acknowledged.saturating_add(self.window)
         {
             if self.answer(STALL_TIMEOUT)? == Kind::SnapshotDone {

@@ -277,8 +277,9 @@ pub(crate) async fn go_on(
         }
     };
     let name = UserName::new(&exchange.user, &pending.database);
-    // Look the user up again: it may have been dropped since `saslStart`.
+    // Look the user up again: it may have been dropped or given another password since `saslStart`.
     let user = name.find(&subject.security.database.node.reader().snapshot())?;
+    let user = user.filter(|user| exchange.uses_one_of(&user.credentials));
     let (answer, user) = match (exchange.finish(payload), user) {
         (Ok(answer), Some(user)) => (answer, user),
         (outcome, _) => {

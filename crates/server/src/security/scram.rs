@@ -144,6 +144,11 @@ impl Exchange {
         Ok((exchange, answer))
     }
 
+    /// Whether the proof is checked against one of these credentials.
+    pub fn uses_one_of(&self, credentials: &[Credentials]) -> bool {
+        credentials.contains(&self.credentials)
+    }
+
     /// Verifies the client's proof, and returns the server signature.
     pub fn finish(self, last: &[u8]) -> Result<String, ScramError> {
         let text = std::str::from_utf8(last).map_err(|_| ScramError::Malformed)?;

@@ -115,6 +115,7 @@ fn go_on<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn authenticate<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
+        login::know_latest_users(&invocation.server.database).await;
         let mut fields = DocumentWriter::new();
         by_certificate(invocation, invocation.request.body, &mut fields).await?;
         Ok(fields.into())

@@ -32,7 +32,7 @@ use crate::lsm::deletion::Deletions;
 use crate::lsm::garbage::Garbage;
 use crate::lsm::list::{Lists, TableList};
 use crate::lsm::maintenance::{FlushObstacle, Maintenance};
-use crate::lsm::order::{KeyRange, Versioned, successor};
+use crate::lsm::order::Versioned;
 use crate::lsm::prefetch_cache::{PrefetchCache, PrefetchedEntry};
 use crate::lsm::scan::MergeScan;
 use crate::lsm::table::TableStore;

@@ -208,6 +208,20 @@ fn a_damaged_chunk_is_refused_and_named() {
 }
 
 #[test]
+fn a_chunk_larger_than_the_window_follows_one_that_is_not_acknowledged() {
+    let limits = Limits {
+        snapshot_bytes_per_second: u64::MAX,
+        ..patient()
+    };
+    let (a, b) = (node_at("127.0.0.1:0", 1, 1, limits), node(1, 2));
+    a.knows(2, &b.address);
+    let chunks = [1_000, 5 << 20].map(|bytes| Ok(vec![5; bytes]));
+    let delivered = stream_snapshot(&a, Box::new(chunks.into_iter()));
+    assert!(delivered.recv_timeout(PATIENCE).expect("the transfer ends"));
+    assert_eq!(b.recorder.seen.lock().snapshot.len(), 1_000 + (5 << 20));
+}
+
+#[test]
 fn a_sender_stays_within_the_receivers_window() {
     let limits = Limits {
         snapshot_bytes_per_second: u64::MAX,

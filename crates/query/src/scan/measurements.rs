@@ -152,7 +152,7 @@ impl Measurements {
             };
             (position, count) = (next, count + more);
             if count >= rows || *position >= *to {
-                ends.push(position[..].min(to).to_vec());
+                ends.push(position.as_slice().min(to).to_vec());
                 count = 0;
             }
         }

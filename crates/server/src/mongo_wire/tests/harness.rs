@@ -150,6 +150,12 @@ pub(super) struct TestClient {
 impl TestClient {
     /// Authenticates to `admin` with SCRAM-SHA-256, and returns the server's last reply.
     pub(super) async fn log_in(&mut self, user: &str, password: &str) -> Document {
+        let finish = self.start_login(user, password).await;
+        self.command(&finish).await
+    }
+
+    /// Runs `saslStart`, and returns the command that completes the login.
+    pub(super) async fn start_login(&mut self, user: &str, password: &str) -> Document {
         let payload = |text: String| Binary {
             subtype: BinarySubtype::Generic,
             bytes: text.into_bytes(),
@@ -184,11 +190,10 @@ impl TestClient {
             .zip(signature)
             .map(|(a, b)| a ^ b)
             .collect();
-        let finish = doc! {
+        doc! {
             "saslContinue": 1, "conversationId": reply.get_i32("conversationId").expect("a number"),
             "payload": payload(format!("{last},p={}", BASE64.encode(proof))), "$db": "admin",
-        };
-        self.command(&finish).await
+        }
     }
 
     /// Sends a command in one message and reads its reply.

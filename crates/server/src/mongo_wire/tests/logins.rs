@@ -54,6 +54,25 @@ async fn wrong_passwords_and_unknown_users_are_answered_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_that_began_with_the_old_password_fails() {
+    let (server, mut root) = start().await;
+    let mut client = writer(&server, &mut root, "ann").await;
+    let finish = client.start_login("ann", "ann").await;
+    succeed(
+        &mut root,
+        &doc! {"updateUser": "ann", "pwd": "new", "$db": "admin"},
+    )
+    .await;
+    assert_eq!(code(&client.command(&finish).await), 18);
+
+    let finish = client.start_login("ann", "new").await;
+    succeed(&mut root, &doc! {"dropUser": "ann", "$db": "admin"}).await;
+    writer(&server, &mut root, "ann").await;
+    assert_eq!(code(&client.command(&finish).await), 18);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_revoked_is_revoked_on_open_connections() {
     let (server, mut root) = start().await;
     let mut client = writer(&server, &mut root, "ann").await;

@@ -9,6 +9,7 @@
 //! Between batches it pauses for a multiple of the last batch's duration. That leaves most of the
 //! machine to clients, and slows the monitor further under load.
 
+mod legacy_measurements;
 mod measurements;
 
 use std::collections::BTreeMap;
@@ -117,13 +118,14 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         .into_iter()
         .map(|index_id| (index_id, None))
         .collect();
-    let mut series = Expiry::of_all(
-        &database.node.reader().snapshot(),
-        database.runtime.wall_ms(),
-    )?;
+    let mut series = Expiry::of_all(database)?;
     let mut batches = 0;
-    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
+    while !(places.is_empty() && series.is_empty()) {
         batches += 1;
+        // A time series needs no limit: its cutoff is fixed, and its position only advances.
+        if batches > BATCHES_PER_PASS_MAX {
+            places.clear();
+        }
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
             let Some(batch) = find(database, index_id, after.clone()).await? else {

@@ -23,7 +23,7 @@ use state_machine::{
 use crate::support::{Database, delete, namespace, pipeline, raw};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Mode {
+pub enum Mode {
     /// No core is idle.
     Busy,
     /// A worker fills the window and exits before `spawn` returns, so its work is reproducible.
@@ -73,7 +73,7 @@ impl Workers for TestWorkers {
     }
 }
 
-struct Client {
+pub struct Client {
     workers: Arc<TestWorkers>,
     pool: Arc<MemoryPool>,
     keys: AtomicU64,
@@ -126,7 +126,11 @@ fn find(filter: Document, limit: Option<u64>) -> Query {
 }
 
 impl Client {
-    fn new(mode: Mode, range_documents: u64) -> Arc<Client> {
+    pub fn spawned(&self) -> u64 {
+        self.workers.spawned.load(Relaxed)
+    }
+
+    pub fn new(mode: Mode, range_documents: u64) -> Arc<Client> {
         Client::with_memory(mode, range_documents, 1 << 30)
     }
 
@@ -239,7 +243,7 @@ impl Client {
     }
 
     /// Suspends the cursor, and checks that no thread and no memory remain.
-    fn suspend(&self) {
+    pub fn suspend(&self) {
         for scan in self.scans.lock().iter().filter_map(Weak::upgrade) {
             scan.suspend();
         }

@@ -4,17 +4,19 @@
 
 use std::sync::Arc;
 
-use bson::{Bson, DateTime, Document, bson, doc, rawdoc};
+use bson::{Bson, DateTime, Document, RawDocumentBuf, bson, doc, rawdoc};
 use platform::SimulatedDisk;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use query::{
-    DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, Interrupt, Row, Verbosity,
+    AggregateRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest, Interrupt,
+    Row, Verbosity,
 };
 use query_language::Context;
 use splitmix::Random;
-use state_machine::{Command, Snapshot};
+use state_machine::{Command, Reply, SeriesSearch, Snapshot, keyspace};
 use storage_engine::{Engine, LsmEngine, Options};
 
+use crate::parallel_model::{Client, Mode};
 use crate::support::{Database, delete, namespace, pipeline, raw, rows};
 
 const STEP_MS: i64 = 47_000;
@@ -78,6 +80,11 @@ fn measurement(random: &mut Random, series: usize, step: i64) -> Document {
     };
     let mut document = doc! { "_id": 1, "t": at(step - random.below(2) as i64), "v": v };
     document.extend(pick(random, &metas[series]).map(|it| ("m".to_owned(), it)));
+    document.insert("i", pick(random, &[0, 1, -7, 40, i32::MAX, i32::MIN]));
+    document.insert(
+        "d",
+        pick(random, &[0.0, -0.0, 0.1, 2.5, 1e17, f64::INFINITY]),
+    );
     let rare = [
         bson!(f64::NAN),
         bson!("text"),
@@ -110,6 +117,9 @@ fn filter(random: &mut Random) -> Document {
     let by_value = [
         doc! { "v": { "$gt": number } },
         doc! { "w": { "$gte": 20 * number } },
+        doc! { "i": { "$in": [number, -7.0] }, "d": { "$lte": 0 } },
+        doc! { "w": { "$lt": pick(random, &[bson!(number), bson!(f64::NAN), bson!((1_i64 << 60) + 1)]) } },
+        doc! { "$or": [{ "i": 1 }, { "d": { "$gt": number } }] },
         doc! { "w": pick(random, &[Bson::Null, bson!("text"), bson!(f64::NAN)]) },
         doc! { "$expr": { "$lt": ["$w", number] } },
     ];
@@ -131,6 +141,7 @@ fn stages(random: &mut Random) -> Vec<Document> {
     let keys = [
         bson!("$m"),
         bson!("$m.s"),
+        bson!("$i"),
         bson!({ "m": "$m", "r": "$m.r" }),
         Bson::Null,
         bson!({ "s": "$m.s", "at": truncated("hour", 1) }),
@@ -151,6 +162,9 @@ fn stages(random: &mut Random) -> Vec<Document> {
         doc! { "$avg": "$v" },
         doc! { "$sum": "$w" },
         doc! { "$sum": 1 },
+        doc! { pick(random, &["$sum", "$avg", "$min", "$max"]): "$i" },
+        doc! { pick(random, &["$sum", "$avg", "$min", "$max"]): "$d" },
+        doc! { "$sum": { "$multiply": ["$v", 2] } },
         doc! { "$min": "$w" },
         doc! { "$stdDevPop": "$v" },
     ];
@@ -164,8 +178,10 @@ fn stages(random: &mut Random) -> Vec<Document> {
         group.insert(name, pick(random, accumulators));
     }
     let sort = doc! { "$sort": pick(random, &[doc! { "t": -1 }, doc! { "t": 1 }, doc! { "m.s": 1, "t": -1 }, doc! { "m.r": -1 }]) };
-    let rest = match random.below(8) {
+    let rest = match random.below(10) {
         0 => vec![],
+        8 => vec![doc! { "$project": { "w": 1, "r": "$m.r" } }],
+        9 => vec![doc! { "$sort": { "v": -1 } }, doc! { "$limit": 5 }],
         1 => vec![doc! { "$count": "n" }],
         // Ties are in no defined order where one series is read backward.
         2 => vec![
@@ -195,21 +211,39 @@ fn distinct(key: &str, filter: &Document) -> DistinctRequest {
 }
 
 fn check(snapshot: &Snapshot, random: &mut Random) {
-    let all = query::find(snapshot, FindRequest::new(namespace(), rawdoc! {})).unwrap();
-    let all: Vec<Row> = all.map(Result::unwrap).collect();
+    let stored = snapshot.scan(snapshot.collection(&namespace()).unwrap().id);
+    let stored = stored.map(|entry| RawDocumentBuf::from_bytes(entry.unwrap().1.to_vec()));
+    let all: Vec<Row> = stored.map(|it| it.unwrap().into()).collect();
     let on_all = |stages: &[Document]| {
         let (input, request) = (all.clone().into_iter().map(Ok), pipeline(stages));
         query::aggregate_of(input, &request.pipeline, request.context, request.interrupt)
     };
-    for _ in 0..60 {
+    let mut spawned = 0;
+    for _ in 0..100 {
         let stages = stages(random);
-        let found = rows(query::aggregate(snapshot, pipeline(&stages))).unwrap();
+        let mode = pick(random, &[Mode::Busy, Mode::Inline, Mode::Threads]);
+        let client = Client::new(mode, pick(random, &[20, 100]));
+        let request = AggregateRequest {
+            interrupt: Interrupt::of(client.clone()),
+            ..pipeline(&stages)
+        };
+        let cursor = query::aggregate(snapshot, request).unwrap();
+        let found: Vec<Document> = cursor
+            .inspect(|_| {
+                if random.below(100) == 0 {
+                    client.suspend();
+                }
+            })
+            .map(|row| Document::try_from(&*row.unwrap()).unwrap())
+            .collect();
+        spawned += client.spawned();
         let expected = rows(on_all(&stages)).unwrap();
         assert!(
             found.iter().map(raw).eq(expected.iter().map(raw)),
             "{stages:?}\n{found:?}\n{expected:?}"
         );
     }
+    assert!(spawned > 0, "no query used a worker");
     for key in ["m", "m.s", "m.r"] {
         let filter = filter(random);
         let matches = on_all(&[doc! { "$match": &filter }]).unwrap();
@@ -250,6 +284,81 @@ fn every_access_gives_what_the_stages_give_on_all_measurements() {
             .unwrap();
         check(&series.database.reader().snapshot(), random);
     }
+}
+
+#[test]
+fn expiry_deletes_the_start_of_each_series_with_its_index_entries() {
+    let mut series = Series::new();
+    let reading = |m: i32, step: i64| doc! { "t": at(step), "m": m, "v": step };
+    // One series is longer than an entry may delete, and most have nothing to delete.
+    series.insert((-5_000..10).map(|step| reading(0, step)));
+    series.insert((1..600).map(|m| reading(m, if m % 290 == 0 { 0 } else { 1 })));
+    series
+        .database
+        .create_index(rawdoc! { "key": { "v": 1 }, "name": "v" })
+        .unwrap();
+    series.compact();
+    let set_expiry = |series: &mut Series, seconds: i64| {
+        let (namespace, changes) = (namespace(), rawdoc! { "expireAfterSeconds": seconds });
+        series.database.apply(Command::ModifyCollection {
+            namespace,
+            changes,
+            index: None,
+        });
+    };
+    let search = |series: &Series, from: &[u8]| {
+        let snapshot = series.database.reader().snapshot();
+        let id = snapshot.collection(&namespace()).unwrap().id;
+        snapshot
+            .find_expired_measurements(id, from, at(0).timestamp_millis() + 60_000)
+            .unwrap()
+    };
+    set_expiry(&mut series, 60);
+    let SeriesSearch::Found(overtaken) = search(&series, &[]) else {
+        panic!("measurements have expired");
+    };
+    set_expiry(&mut series, 1_000_000);
+    assert!(matches!(
+        series.database.apply(*overtaken),
+        Reply::MeasurementsExpired { deleted: 0, .. }
+    ));
+
+    set_expiry(&mut series, 60);
+    let (mut position, mut counts) = (Some(Vec::new()), Vec::new());
+    while let Some(from) = position {
+        position = match search(&series, &from) {
+            SeriesSearch::Finished => None,
+            SeriesSearch::NotBefore(next) => Some(next),
+            SeriesSearch::Found(command) => match series.database.apply(*command) {
+                Reply::MeasurementsExpired { deleted, next } => {
+                    counts.push(deleted);
+                    next
+                }
+                other => panic!("{other:?}"),
+            },
+        };
+    }
+    assert_eq!(counts, [2_032, 2_032, 937, 1, 1]);
+    let snapshot = series.database.reader().snapshot();
+    assert_eq!(snapshot.counts(&namespace()).unwrap().documents, 9 + 597);
+    let index_id = snapshot
+        .collection(&namespace())
+        .unwrap()
+        .indexes
+        .last()
+        .unwrap()
+        .id;
+    assert_eq!(
+        snapshot.prefix(&keyspace::index_prefix(index_id)).count(),
+        9 + 597
+    );
+    let left = rows(query::find(
+        &snapshot,
+        FindRequest::new(namespace(), rawdoc! {}),
+    ))
+    .unwrap();
+    assert_eq!(left.len(), 9 + 597);
+    assert!(left.iter().all(|it| it.get_i64("v").unwrap() > 0));
 }
 
 #[test]

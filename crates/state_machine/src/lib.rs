@@ -32,6 +32,7 @@ pub mod limits;
 mod machine;
 mod reader;
 mod reply;
+mod series_expiry;
 mod snapshot_transfer;
 #[cfg(test)]
 mod tests;
@@ -76,6 +77,7 @@ pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, ResultsReply, StatementProgress,
     StatementResult, WriteReply,
 };
+pub use series_expiry::SeriesSearch;
 pub use snapshot_transfer::{
     CHUNK_HEADER_BYTES, CHUNK_VERSION, ChunkError, CollectionSummary, Export, ImportError,
     Progress, SnapshotImport, Survey, chunk_bytes,

@@ -30,6 +30,13 @@ pub enum Reply {
         /// Documents deleted.
         deleted: u32,
     },
+    /// Of [`crate::Command::ExpireMeasurements`].
+    MeasurementsExpired {
+        /// Measurements deleted.
+        deleted: u32,
+        /// The position to resume from; `None` at the end of the collection.
+        next: Option<Vec<u8>>,
+    },
     /// Of [`crate::Command::CommitTransaction`]: all of its writes were applied.
     Committed,
     /// Of [`crate::Command::DrawNumbers`].

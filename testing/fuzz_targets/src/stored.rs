@@ -305,6 +305,11 @@ pub(crate) fn commands() -> Vec<Command> {
         },
         Command::AbortIndexBuild { index_id: 3 },
         Command::ScanForArrays { collection_id: 1 },
+        Command::ExpireMeasurements {
+            collection_id: 1,
+            now_ms: 5,
+            from: vec![7],
+        },
         Command::PublishCollection {
             from: things(),
             from_id: 1,

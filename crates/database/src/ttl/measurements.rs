@@ -1,142 +1,79 @@
 //! Expiry in time series collections with `expireAfterSeconds`.
 //!
-//! The leader searches a snapshot and proposes ordinary deletes of the keys that it found, with the
-//! cutoff time in their filter. The search costs two seeks per series and needs no index.
+//! The leader searches a snapshot with one seek per series, and proposes a command that deletes key
+//! ranges (see [`SeriesSearch`]). A pass in which nothing has expired writes nothing.
 
-use std::sync::Arc;
+use state_machine::{FEATURE_LEVEL_RESULTS, Reply, SeriesSearch};
 
-use bson::raw::CString;
-use bson::{DateTime, RawBson, RawDocumentBuf, rawdoc};
-use document::raw;
-use query::{FindCursor, FindRequest, Hint, QueryError, ScanDirection};
-use state_machine::catalog::time_series::Candidate;
-use state_machine::{
-    CollectionEntry, Command, CommandError, Image, Operation, Reply, Snapshot, Statement,
-    StatementResult, WriteCommand, WriteTerms,
-};
-
+use super::legacy_measurements;
 use crate::write_path::{propose, unexpected};
 use crate::{Database, Error, containment};
 
-/// Measurements per command.
-const BATCH_MEASUREMENTS: usize = 1_000;
-
 /// The expiry of one collection during one pass.
-pub(super) struct Expiry {
-    collection: Arc<CollectionEntry>,
-    filter: RawDocumentBuf,
-    /// `None` once it is exhausted.
-    search: Option<FindCursor>,
-    /// Candidates that the last command did not reach.
-    remaining: Vec<RawBson>,
+pub(super) enum Expiry {
+    Ranges {
+        collection_id: u32,
+        /// The time at which the pass began, so that it ends.
+        now_ms: i64,
+        /// `None` at the end of the collection.
+        position: Option<Vec<u8>>,
+    },
+    Legacy(Box<legacy_measurements::Expiry>),
 }
 
 impl Expiry {
     /// One for each collection whose measurements expire.
-    pub fn of_all(snapshot: &Snapshot, now_ms: i64) -> Result<Vec<Expiry>, Error> {
-        let mut all = Vec::new();
-        for collection in snapshot.catalog().collections() {
-            let Some(series) = collection.time_series() else {
-                continue;
-            };
-            let Some(seconds) = series.expire_after_seconds else {
-                continue;
-            };
-            let cutoff =
-                DateTime::from_millis(now_ms.saturating_sub(seconds.saturating_mul(1_000)));
-            let filter = if series.time_field.starts_with('$') {
-                // A filter would read the name as an operator.
-                let time = rawdoc! { "$getField": { "$literal": &*series.time_field } };
-                rawdoc! { "$expr": { "$lte": [time, cutoff] } }
-            } else {
-                let mut filter = RawDocumentBuf::new();
-                let name = CString::try_from(&*series.time_field)?;
-                filter.append(name, rawdoc! { "$lte": cutoff });
-                filter
-            };
-            let request = FindRequest {
-                hint: Some(Hint::Natural(ScanDirection::Forward)),
-                is_of_write: true,
-                ..FindRequest::new(collection.namespace.clone(), filter.clone())
-            };
-            all.push(Expiry {
-                collection: Arc::clone(collection),
-                filter,
-                search: Some(query::find(snapshot, request)?),
-                remaining: Vec::new(),
-            });
-        }
-        Ok(all)
+    pub fn of_all(database: &Database) -> Result<Vec<Expiry>, Error> {
+        let (snapshot, now_ms) = (
+            database.node.reader().snapshot(),
+            database.runtime.wall_ms(),
+        );
+        let has_ranges = database.node.status().feature_level >= FEATURE_LEVEL_RESULTS;
+        let expiring = snapshot.catalog().collections().filter(|collection| {
+            collection
+                .time_series()
+                .is_some_and(|it| it.expire_after_seconds.is_some())
+        });
+        let all = expiring.map(|collection| match has_ranges {
+            true => Ok(Expiry::Ranges {
+                collection_id: collection.id,
+                now_ms,
+                position: Some(Vec::new()),
+            }),
+            false => legacy_measurements::Expiry::new(&snapshot, collection, now_ms)
+                .map(|it| Expiry::Legacy(Box::new(it))),
+        });
+        all.collect()
     }
 
     /// Deletes a batch and returns the number of deleted measurements; `None` when this pass is
     /// over.
     pub async fn step(&mut self, database: &Database) -> Result<Option<u64>, Error> {
-        let candidates = self.next_batch(database).await?;
-        if candidates.is_empty() || !self.is_current(database) {
+        let (collection_id, now_ms, position) = match self {
+            Expiry::Legacy(expiry) => return expiry.step(database).await,
+            Expiry::Ranges {
+                collection_id,
+                now_ms,
+                position,
+            } => (*collection_id, *now_ms, position),
+        };
+        let (Some(from), reader) = (position.take(), database.node.reader()) else {
             return Ok(None);
-        }
-        let operation = Operation::Delete {
-            filter: self.filter.clone(),
-            candidates,
-            multi: true,
-            image: Image::None,
-        };
-        let command = Command::Write(WriteCommand {
-            namespace: self.collection.namespace.clone(),
-            session: None,
-            ordered: true,
-            now_ms: database.runtime.wall_ms(),
-            terms: WriteTerms {
-                collection_id: Some(self.collection.id),
-                ..WriteTerms::default()
-            },
-            statements: vec![Statement {
-                statement_id: 0,
-                operation,
-            }],
-        });
-        let mut result = match propose(database, &command).await? {
-            Reply::Write(mut reply) => reply.results.pop().map(|(_, result)| result),
-            Reply::Failed(CommandError::CollectionGone { .. }) => return Ok(None),
-            other => return Err(unexpected(&other)),
-        };
-        if let Some(StatementResult::Suspended { done, remaining }) = result {
-            // The next pass finds the measurements that have moved.
-            let is_unreached =
-                |it: &RawBson| matches!(Candidate::parse(it.as_raw_bson_ref()), Candidate::At(_));
-            self.remaining = remaining.into_iter().filter(is_unreached).collect();
-            result = Some(*done);
-        }
-        match result {
-            Some(StatementResult::Deleted { n, .. }) => Ok(Some(n)),
-            Some(StatementResult::Failed(error)) => Err(error.into()),
-            _ => Ok(None),
-        }
-    }
-
-    async fn next_batch(&mut self, database: &Database) -> Result<Vec<RawBson>, Error> {
-        let Some(mut search) = self.search.take_if(|_| self.remaining.is_empty()) else {
-            return Ok(std::mem::take(&mut self.remaining));
         };
         let searching = containment::blocking(database, "a TTL pass", move || {
-            let mut batch = Vec::new();
-            for row in search.by_ref().take(BATCH_MEASUREMENTS) {
-                batch.extend(raw::field(&row?, "_id").map(raw::owned));
-            }
-            Ok::<_, QueryError>((search, batch))
+            reader
+                .snapshot()
+                .find_expired_measurements(collection_id, &from, now_ms)
         });
-        let (search, batch) = searching.await??;
-        self.search = (batch.len() == BATCH_MEASUREMENTS).then_some(search);
-        Ok(batch)
-    }
-
-    /// False once the collection has been dropped, replaced or given another expiry.
-    fn is_current(&self, database: &Database) -> bool {
-        let snapshot = database.node.reader().snapshot();
-        let current = snapshot.collection(&self.collection.namespace);
-        current.is_some_and(|current| {
-            current.id == self.collection.id && current.options == self.collection.options
-        })
+        let (deleted, next) = match searching.await?? {
+            SeriesSearch::Finished => return Ok(None),
+            SeriesSearch::NotBefore(next) => (0, Some(next)),
+            SeriesSearch::Found(command) => match propose(database, &command).await? {
+                Reply::MeasurementsExpired { deleted, next } => (deleted, next),
+                other => return Err(unexpected(&other)),
+            },
+        };
+        *position = next;
+        Ok(Some(deleted.into()))
     }
 }

@@ -10,6 +10,7 @@ use crate::catalog::damaged;
 use crate::expiry::ExpiredKeys;
 use crate::keyspace;
 use crate::reply::Reply;
+use crate::series_expiry::ExpiredMeasurements;
 
 pub(super) fn run(
     overlay: &mut Overlay<'_>,
@@ -55,4 +56,29 @@ pub(super) fn run(
         deleted += 1;
     }
     Ok(Reply::DocumentsExpired { deleted })
+}
+
+/// Deletes the ranges of expired measurements that start at `from`, as far as one entry may.
+pub(super) fn measurements(
+    overlay: &mut Overlay<'_>,
+    collection_id: u32,
+    now_ms: i64,
+    from: &[u8],
+) -> Result<Reply, Stop> {
+    let (mut deleted, mut next) = (0, None);
+    if let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned()
+        && let Some(mut walk) = ExpiredMeasurements::new(&collection, from, now_ms)
+    {
+        while !overlay.budget.stops_documents()
+            && let Some((key, stored)) = walk
+                .next(|from, to| overlay.range_before(from, to))
+                .or_fault()?
+        {
+            let measurement = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
+            documents::remove(overlay, &collection, &key, measurement)?;
+            deleted += 1;
+        }
+        next = walk.rest();
+    }
+    Ok(Reply::MeasurementsExpired { deleted, next })
 }

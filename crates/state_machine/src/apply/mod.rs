@@ -204,6 +204,11 @@ fn evaluate(
         Command::ScanForArrays { collection_id } => {
             return array_paths::scan(overlay, collection_id).map(|()| Reply::ArraysScanned);
         }
+        Command::ExpireMeasurements {
+            collection_id,
+            now_ms,
+            from,
+        } => return expire::measurements(overlay, collection_id, now_ms, &from),
         Command::Reclaim { limit } => return reclaim::run(overlay, limit),
         Command::ExpireDocuments {
             index_id,

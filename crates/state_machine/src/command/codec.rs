@@ -56,6 +56,7 @@ mod kind {
     pub(super) const ABORT_INDEX_BUILD: u8 = 34;
     pub(super) const RESULTS: u8 = 35;
     pub(super) const SCAN_FOR_ARRAYS: u8 = 36;
+    pub(super) const EXPIRE_MEASUREMENTS: u8 = 37;
 }
 
 mod operation {
@@ -161,6 +162,16 @@ impl Command {
                 output.u8(kind::SCAN_FOR_ARRAYS);
                 output.u32(*collection_id);
             }
+            Command::ExpireMeasurements {
+                collection_id,
+                now_ms,
+                from,
+            } => {
+                output.u8(kind::EXPIRE_MEASUREMENTS);
+                output.i64(*now_ms);
+                output.u32(*collection_id);
+                output.bytes(from);
+            }
             Command::AbortIndexBuild { index_id } => {
                 output.u8(kind::ABORT_INDEX_BUILD);
                 output.u32(*index_id);
@@ -260,7 +271,9 @@ impl Command {
                 input.i64("time").ok()
             }
             kind::SET_CLOCK if version >= VERSION_OF_CLOCK => input.i64("time").ok(),
-            kind::RESULTS if version >= VERSION_OF_IDENTITIES => input.i64("time").ok(),
+            kind::RESULTS | kind::EXPIRE_MEASUREMENTS if version >= VERSION_OF_IDENTITIES => {
+                input.i64("time").ok()
+            }
             kind::COMMIT_TRANSACTION => transaction::decode_time(&mut input).ok(),
             _ => None,
         }
@@ -375,6 +388,13 @@ fn decode_kind(input: &mut Input<'_>, kind: u8, version: u8) -> Result<Command, 
         kind::SCAN_FOR_ARRAYS if version >= VERSION_OF_IDENTITIES => Command::ScanForArrays {
             collection_id: input.u32("collection id")?,
         },
+        kind::EXPIRE_MEASUREMENTS if version >= VERSION_OF_IDENTITIES => {
+            Command::ExpireMeasurements {
+                now_ms: input.i64("time")?,
+                collection_id: input.u32("collection id")?,
+                from: input.bytes("position")?.to_vec(),
+            }
+        }
         kind::INDEX_BUILD_CHUNK => Command::IndexBuildChunk {
             index_id: input.u32("index id")?,
             limit: input.u32("limit")?,

@@ -329,6 +329,15 @@ pub enum Command {
         /// The collection to scan.
         collection_id: u32,
     },
+    /// Delete the next expired measurements of a time series. (Version 7.)
+    ExpireMeasurements {
+        /// The collection, whose current `expireAfterSeconds` applies.
+        collection_id: u32,
+        /// The leader's time, in milliseconds since the epoch.
+        now_ms: i64,
+        /// The id part of the key at which to start.
+        from: Vec<u8>,
+    },
     /// Drop indexes.
     DropIndexes {
         /// The collection.
@@ -436,6 +445,9 @@ impl Command {
                 format!("build completion of index {index_id}")
             }
             Command::ExpireDocuments { index_id, .. } => format!("expiry by index {index_id}"),
+            Command::ExpireMeasurements { collection_id, .. } => {
+                format!("expiry in collection {collection_id}")
+            }
             Command::ScanForArrays { collection_id } => {
                 format!("a scan of collection {collection_id} for arrays")
             }
@@ -496,6 +508,7 @@ impl Command {
         match self {
             Command::Results(_)
             | Command::AbortIndexBuild { .. }
+            | Command::ExpireMeasurements { .. }
             | Command::ScanForArrays { .. } => format::VERSION_OF_IDENTITIES,
             Command::SetClock { .. } => 6,
             Command::CommitTransaction(TransactionCommit {

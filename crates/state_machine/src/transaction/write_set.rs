@@ -109,6 +109,7 @@ impl WriteSet {
                 }
             }
             Command::ExpireDocuments { entries, .. } if !entries.is_empty() => at(WriteSet::EXPIRY),
+            Command::ExpireMeasurements { .. } => at(WriteSet::EXPIRY),
             Command::CreateCollection { .. }
             | Command::DropCollection { .. }
             | Command::DropDatabase { .. } => at(WriteSet::CATALOG),

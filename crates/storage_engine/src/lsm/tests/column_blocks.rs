@@ -5,6 +5,7 @@ use platform::SimulatedDisk;
 
 use super::*;
 use crate::Piece;
+use crate::lsm::order::successor;
 
 fn key(series: u8, time: i64) -> Vec<u8> {
     [

@@ -1,0 +1,123 @@
+//! Expiry in a time series. The expired measurements are one key range at the start of each series.
+//!
+//! The leader finds the first of them, and a [`Command::ExpireMeasurements`] deletes the ranges from
+//! there on. The log therefore holds one key per entry instead of one per measurement.
+
+use std::ops::Bound;
+
+use storage_engine::{Slice, StorageFault};
+
+use crate::catalog::time_series::MeasurementKey;
+use crate::catalog::{CollectionEntry, damaged};
+use crate::{Command, EntryScan, Snapshot, keyspace};
+
+/// The work of one entry or search, in measurements. Both numbers are part of the log format.
+const STEPS_MAX: u32 = 2_048;
+const STEPS_PER_SEEK: u32 = 16;
+
+/// A bounded walk over the expired measurements of a collection, in key order.
+pub(crate) struct ExpiredMeasurements {
+    cutoff_ms: i64,
+    /// The key at which the walk continues; `None` at the end of the collection.
+    position: Option<Vec<u8>>,
+    end: Bound<Vec<u8>>,
+    entries: Option<EntryScan>,
+    steps: u32,
+}
+
+impl ExpiredMeasurements {
+    /// Starts at the id part `from`. `None` unless the collection is a time series that expires.
+    pub fn new(collection: &CollectionEntry, from: &[u8], now_ms: i64) -> Option<Self> {
+        let seconds = collection.time_series()?.expire_after_seconds?;
+        Some(ExpiredMeasurements {
+            cutoff_ms: now_ms.saturating_sub(seconds.saturating_mul(1_000)),
+            position: Some(keyspace::document_key_from_id_part(collection.id, from)),
+            end: keyspace::prefix_end(&keyspace::documents_prefix(collection.id)),
+            entries: None,
+            steps: 0,
+        })
+    }
+
+    /// The next key and measurement, unless the walk has ended or used up its steps.
+    pub fn next(
+        &mut self,
+        range: impl Fn(Bound<&[u8]>, Bound<&[u8]>) -> EntryScan,
+    ) -> Result<Option<(Slice, Slice)>, StorageFault> {
+        while let Some(position) = self.position.as_mut().filter(|_| self.steps < STEPS_MAX) {
+            let entries = self.entries.get_or_insert_with(|| {
+                self.steps += STEPS_PER_SEEK;
+                range(
+                    Bound::Included(position),
+                    self.end.as_ref().map(Vec::as_slice),
+                )
+            });
+            let Some((key, value)) = entries.next().transpose()? else {
+                self.position = None;
+                break;
+            };
+            let parts = MeasurementKey::parse(keyspace::id_part(&key))
+                .ok_or_else(|| damaged("expiring measurements", "an invalid key"))?;
+            if parts.time_ms <= self.cutoff_ms {
+                self.steps += 1;
+                (*key).clone_into(position);
+                position.push(0);
+                return Ok(Some((key, value)));
+            }
+            self.entries = None;
+            self.position =
+                match keyspace::prefix_end(&key[..keyspace::PREFIX_BYTES + parts.series.len()]) {
+                    Bound::Excluded(next) if next.starts_with(&key[..keyspace::PREFIX_BYTES]) => {
+                        Some(next)
+                    }
+                    _ => None,
+                };
+        }
+        Ok(None)
+    }
+
+    /// The id part at which another walk continues; `None` if nothing is left.
+    pub fn rest(self) -> Option<Vec<u8>> {
+        self.position.map(|key| keyspace::id_part(&key).to_vec())
+    }
+}
+
+/// The result of [`Snapshot::find_expired_measurements`].
+#[derive(Debug)]
+pub enum SeriesSearch {
+    /// Deletes the expired measurements from the first one on.
+    Found(Box<Command>),
+    /// Nothing has expired before this position; the search continues there.
+    NotBefore(Vec<u8>),
+    /// Nothing is left to expire.
+    Finished,
+}
+
+impl Snapshot {
+    /// Searches some series of a collection, from the position `from` on, which is empty at first.
+    /// The command needs feature level 9.
+    ///
+    /// # Errors
+    /// Fails on a local storage fault.
+    pub fn find_expired_measurements(
+        &self,
+        collection_id: u32,
+        from: &[u8],
+        now_ms: i64,
+    ) -> Result<SeriesSearch, StorageFault> {
+        let collection = self.catalog().collection_by_id(collection_id);
+        let Some(mut walk) = collection.and_then(|it| ExpiredMeasurements::new(it, from, now_ms))
+        else {
+            return Ok(SeriesSearch::Finished);
+        };
+        Ok(match walk.next(|from, to| self.range(from, to))? {
+            Some((key, _)) => SeriesSearch::Found(Box::new(Command::ExpireMeasurements {
+                collection_id,
+                now_ms,
+                from: keyspace::id_part(&key).to_vec(),
+            })),
+            None => walk
+                .rest()
+                .map_or(SeriesSearch::Finished, SeriesSearch::NotBefore),
+        })
+    }
+}

@@ -150,9 +150,11 @@ impl Senders {
         if let Some(error) = self.failure.lock().take() {
             return Err(error);
         }
-        queue
-            .send(Batch::new(to, statements))
-            .map_err(|_| TransferError::Failed("all connections have failed".to_owned()))
+        queue.send(Batch::new(to, statements)).map_err(|_| {
+            // The last connection may have failed while this call waited for the queue.
+            let cause = self.failure.lock().take();
+            cause.unwrap_or_else(|| TransferError::Failed("all connections have failed".to_owned()))
+        })
     }
 
     /// Waits until all queued batches have been sent and acknowledged.

@@ -2,6 +2,7 @@
 //!
 //! The rows of a block fall into *runs* that are in one group. The first row of a run becomes a
 //! document with the fields that the `$group` reads, and the `$group` takes the others as columns.
+//! If the key depends on a column that varies, each row is a run.
 //! Accumulators receive the same values in the same order as from a scan, which reads all that is not
 //! in a usable block.
 
@@ -27,15 +28,15 @@ pub(crate) struct ColumnPlan {
     scan: SeriesScan,
     demand: ColumnDemand,
     time_field: String,
+    /// The meta field, if the filter may read it.
+    filtered: Option<String>,
 }
 
 /// A running [`ColumnPlan`]. It cannot be suspended; its reader takes all of it at once.
 pub(crate) struct ColumnRows {
     scan: Scan,
     filter: Filter,
-    demand: ColumnDemand,
-    time_field: String,
-    plan: SeriesScan,
+    plan: ColumnPlan,
     block: Option<DecodedBlock>,
 }
 
@@ -43,6 +44,8 @@ struct DecodedBlock {
     constants: RawDocumentBuf,
     times: Vec<i64>,
     inputs: Vec<DecodedColumn>,
+    /// The fields of [`ColumnDemand::constants`] that are not constant in this block.
+    varying: Vec<(String, DecodedColumn)>,
     /// The rows that have not been returned.
     rest: Range<usize>,
 }
@@ -73,7 +76,7 @@ impl DecodedColumn {
 impl ColumnPlan {
     pub fn of(
         planned: &PlannedFind,
-        mut demand: ColumnDemand,
+        demand: ColumnDemand,
         state: &dyn ReadableState,
     ) -> Result<Option<ColumnPlan>, QueryError> {
         let (find, collection) = (&planned.find, planned.collection.as_ref());
@@ -101,38 +104,55 @@ impl ColumnPlan {
         if !is_possible {
             return Ok(None);
         }
-        if !find.filter.is_always_true() {
-            demand.constants.extend(series.meta_field.clone());
-        }
-        let fits = |block: ColumnBlock| {
-            constants_of(&block, &demand.constants).is_some()
-                && demand.inputs.iter().all(|it| block.numbers(it).is_some())
-        };
-        // The ordinary scan can use workers.
-        let is_whole = matches!(planned.plan.access, Access::Collection(_));
-        if !scan.first_block(state)?.map_or(!is_whole, fits) {
-            return Ok(None);
-        }
-        Ok(Some(ColumnPlan {
+        let plan = ColumnPlan {
             scan,
             demand,
             time_field: series.time_field.clone(),
-        }))
+            filtered: series
+                .meta_field
+                .clone()
+                .filter(|_| !find.filter.is_always_true()),
+        };
+        // The ordinary scan can use workers.
+        let is_whole = matches!(planned.plan.access, Access::Collection(_));
+        let first = plan.scan.first_block(state)?;
+        let fits = first.map_or(!is_whole, |block| plan.decode(&block, &[]).is_some());
+        Ok(fits.then_some(plan))
     }
 
     /// Starts the scan in place of `planned`, from which it was derived.
     pub fn rows(mut self, mut planned: PlannedFind, state: &dyn ReadableState) -> ColumnRows {
         self.scan.offers_columns = true;
-        let (filter, plan) = (planned.find.filter.clone(), self.scan.clone());
-        planned.plan.access = Access::Series(self.scan);
+        planned.plan.access = Access::Series(self.scan.clone());
         ColumnRows {
+            filter: planned.find.filter.clone(),
             scan: planned.scan(state),
-            filter,
-            demand: self.demand,
-            time_field: self.time_field,
-            plan,
+            plan: self,
             block: None,
         }
+    }
+
+    /// The rows from the key `from` on; `None` if the block has to be read as documents.
+    fn decode(&self, block: &ColumnBlock, from: &[u8]) -> Option<DecodedBlock> {
+        let (constant, varying): (Vec<_>, Vec<_>) =
+            (self.demand.constants.iter()).partition(|name| constants_of(block, [*name]).is_some());
+        let constants = constants_of(block, constant.into_iter().chain(&self.filtered))?;
+        let varying = varying
+            .into_iter()
+            .map(|name| Some((name.clone(), DecodedColumn::of(block, name)?)));
+        let inputs = self
+            .demand
+            .inputs
+            .iter()
+            .map(|name| DecodedColumn::of(block, name));
+        let times = block.times()?;
+        Some(DecodedBlock {
+            constants,
+            varying: varying.collect::<Option<_>>()?,
+            inputs: inputs.collect::<Option<_>>()?,
+            rest: self.scan.rows_in_time(block, &times, from)?,
+            times,
+        })
     }
 }
 
@@ -142,14 +162,12 @@ impl ColumnRows {
             if let Some(block) = &mut self.block
                 && let Some(row) = block.rest.next()
             {
-                return Ok(Some(
-                    block.document(row, &self.time_field, &self.demand).into(),
-                ));
+                return Ok(Some(block.document(row, &self.plan).into()));
             }
             self.block = None;
             let step = self.scan.advance();
             if let Some((block, from)) = self.scan.offered_columns()
-                && let Some(decoded) = self.decode(&block, &from)
+                && let Some(decoded) = self.plan.decode(&block, &from)
             {
                 self.accept(decoded)?;
             }
@@ -164,9 +182,9 @@ impl ColumnRows {
 
     /// Takes the rest of the run of the last document, if that was from a block.
     pub fn followers(&mut self) -> Option<Followers<'_>> {
-        let block = self.block.as_mut()?;
+        let block = self.block.as_mut().filter(|it| it.varying.is_empty())?;
         let Range { start, end } = block.rest;
-        let last_ms = self.demand.end_of_period(block.times[start - 1]);
+        let last_ms = self.plan.demand.end_of_period(block.times[start - 1]);
         let count = block.times[start..end].partition_point(|time| *time <= last_ms);
         block.rest.start += count;
         let columns = block
@@ -185,35 +203,15 @@ impl ColumnRows {
         Ok((self.scan.counts.matched, self.scan.counts))
     }
 
-    /// The rows from the key `from` on; `None` if the block has to be read as documents.
-    fn decode(&self, block: &ColumnBlock, from: &[u8]) -> Option<DecodedBlock> {
-        let constants = constants_of(block, &self.demand.constants)?;
-        let inputs = self
-            .demand
-            .inputs
-            .iter()
-            .map(|name| DecodedColumn::of(block, name));
-        let times = block.times()?;
-        let rest = self.plan.rows_in_time(block, &times, from)?;
-        Some(DecodedBlock {
-            constants,
-            inputs: inputs.collect::<Option<_>>()?,
-            times,
-            rest,
-        })
-    }
-
     fn accept(&mut self, block: DecodedBlock) -> Result<(), QueryError> {
         let rows = block.rest.len() as u64;
         self.scan.pass_offered_columns();
         self.scan.counts.documents += rows;
         // The filter has the same result for all of these rows.
         if rows > 0
-            && self.filter.try_matches(&block.document(
-                block.rest.start,
-                &self.time_field,
-                &self.demand,
-            ))?
+            && self
+                .filter
+                .try_matches(&block.document(block.rest.start, &self.plan))?
         {
             self.scan.counts.matched += rows;
             self.block = Some(block);
@@ -224,14 +222,15 @@ impl ColumnRows {
 
 impl DecodedBlock {
     /// A name may occur twice, with the same value.
-    fn document(&self, row: usize, time_field: &str, demand: &ColumnDemand) -> RawDocumentBuf {
+    fn document(&self, row: usize, plan: &ColumnPlan) -> RawDocumentBuf {
         let mut document = DocumentWriter::with_capacity(self.constants.as_bytes().len() + 64);
         document.append(
-            time_field,
+            &plan.time_field,
             RawBsonRef::DateTime(DateTime::from_millis(self.times[row])),
         );
         raw::elements(&self.constants).for_each(|it| document.copy(&it));
-        for (name, column) in demand.inputs.iter().zip(&self.inputs) {
+        let varying = self.varying.iter().map(|(name, column)| (name, column));
+        for (name, column) in varying.chain(plan.demand.inputs.iter().zip(&self.inputs)) {
             if let Some(value) = column.part(row..row + 1).first() {
                 document.append(name, value);
             }

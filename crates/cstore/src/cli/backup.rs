@@ -149,7 +149,7 @@ fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError>
     let progress = TransferProgress::new(expected, args.quiet);
     let failed = |error: node::BackupError| CliError::Failed(format!("backup: {error}"));
     let mut writer = BackupWriter::new(output, &head).map_err(failed)?;
-    let mut pace = Pace::new(args.mib_per_second << 20);
+    let mut pace = Pace::new(args.mib_per_second.saturating_mul(1 << 20));
     while !writer.is_whole() {
         let reply = connection.run("admin", rawdoc! { "cstoreBackupNext": id })?;
         let chunks = reply

@@ -171,7 +171,7 @@ impl Workload {
 pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
     if args
         .duration
-        .is_some_and(|seconds| !seconds.is_finite() || seconds <= 0.0)
+        .is_some_and(|seconds| !(f64::MIN_POSITIVE..1e18).contains(&seconds))
         || !(0.0..1e6).contains(&args.warmup)
     {
         return Err(CliError::Failed(

@@ -42,8 +42,8 @@ const PARSED_BYTES_PER_BYTE: usize = 4;
 /// Smaller rows are not worth spooling to a file.
 const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
 
-/// Each growth of a batch's buffer copies it. Pages that are never written take no memory, so a large
-/// buffer grows by more than a vector would.
+/// Each growth of a batch's buffer copies it, so a large buffer grows by more than a vector would.
+/// The spare capacity is not written, and is released or charged before the reply waits for its client.
 const FAST_GROWTH_BYTES_MIN: usize = 64 << 10;
 const GROWTH_FACTOR: usize = 16;
 /// Room for the fields of a reply around a full batch.

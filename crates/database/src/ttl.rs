@@ -120,12 +120,8 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         .collect();
     let mut series = Expiry::of_all(database)?;
     let mut batches = 0;
-    while !(places.is_empty() && series.is_empty()) {
+    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
         batches += 1;
-        // A time series needs no limit: its cutoff is fixed, and its position only advances.
-        if batches > BATCHES_PER_PASS_MAX {
-            places.clear();
-        }
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
             let Some(batch) = find(database, index_id, after.clone()).await? else {

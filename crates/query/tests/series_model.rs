@@ -338,7 +338,7 @@ fn expiry_deletes_the_start_of_each_series_with_its_index_entries() {
             },
         };
     }
-    assert_eq!(counts, [2_032, 2_032, 937, 1, 1]);
+    assert_eq!(counts, [2_044, 2_044, 913, 2]);
     let snapshot = series.database.reader().snapshot();
     assert_eq!(snapshot.counts(&namespace()).unwrap().documents, 9 + 597);
     let index_id = snapshot

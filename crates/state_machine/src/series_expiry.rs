@@ -11,9 +11,11 @@ use crate::catalog::time_series::MeasurementKey;
 use crate::catalog::{CollectionEntry, damaged};
 use crate::{Command, EntryScan, Snapshot, keyspace};
 
-/// The work of one entry or search, in measurements. Both numbers are part of the log format.
-const STEPS_MAX: u32 = 2_048;
-const STEPS_PER_SEEK: u32 = 16;
+/// The work of one entry, in measurements. Both numbers are part of the log format.
+pub(crate) const ENTRY_STEPS: u32 = 2_048;
+const STEPS_PER_SEEK: u32 = 4;
+/// The work of one search, which delays no write.
+const SEARCH_STEPS: u32 = 32 * ENTRY_STEPS;
 
 /// A bounded walk over the expired measurements of a collection, in key order.
 pub(crate) struct ExpiredMeasurements {
@@ -22,19 +24,19 @@ pub(crate) struct ExpiredMeasurements {
     position: Option<Vec<u8>>,
     end: Bound<Vec<u8>>,
     entries: Option<EntryScan>,
-    steps: u32,
+    steps_left: u32,
 }
 
 impl ExpiredMeasurements {
     /// Starts at the id part `from`. `None` unless the collection is a time series that expires.
-    pub fn new(collection: &CollectionEntry, from: &[u8], now_ms: i64) -> Option<Self> {
+    pub fn new(collection: &CollectionEntry, from: &[u8], now_ms: i64, steps: u32) -> Option<Self> {
         let seconds = collection.time_series()?.expire_after_seconds?;
         Some(ExpiredMeasurements {
             cutoff_ms: now_ms.saturating_sub(seconds.saturating_mul(1_000)),
             position: Some(keyspace::document_key_from_id_part(collection.id, from)),
             end: keyspace::prefix_end(&keyspace::documents_prefix(collection.id)),
             entries: None,
-            steps: 0,
+            steps_left: steps,
         })
     }
 
@@ -43,9 +45,9 @@ impl ExpiredMeasurements {
         &mut self,
         range: impl Fn(Bound<&[u8]>, Bound<&[u8]>) -> EntryScan,
     ) -> Result<Option<(Slice, Slice)>, StorageFault> {
-        while let Some(position) = self.position.as_mut().filter(|_| self.steps < STEPS_MAX) {
+        while let Some(position) = self.position.as_mut().filter(|_| self.steps_left > 0) {
             let entries = self.entries.get_or_insert_with(|| {
-                self.steps += STEPS_PER_SEEK;
+                self.steps_left = self.steps_left.saturating_sub(STEPS_PER_SEEK);
                 range(
                     Bound::Included(position),
                     self.end.as_ref().map(Vec::as_slice),
@@ -58,7 +60,7 @@ impl ExpiredMeasurements {
             let parts = MeasurementKey::parse(keyspace::id_part(&key))
                 .ok_or_else(|| damaged("expiring measurements", "an invalid key"))?;
             if parts.time_ms <= self.cutoff_ms {
-                self.steps += 1;
+                self.steps_left = self.steps_left.saturating_sub(1);
                 (*key).clone_into(position);
                 position.push(0);
                 return Ok(Some((key, value)));
@@ -105,7 +107,8 @@ impl Snapshot {
         now_ms: i64,
     ) -> Result<SeriesSearch, StorageFault> {
         let collection = self.catalog().collection_by_id(collection_id);
-        let Some(mut walk) = collection.and_then(|it| ExpiredMeasurements::new(it, from, now_ms))
+        let Some(mut walk) =
+            collection.and_then(|it| ExpiredMeasurements::new(it, from, now_ms, SEARCH_STEPS))
         else {
             return Ok(SeriesSearch::Finished);
         };

@@ -327,12 +327,16 @@ impl<'s> MessageIo<'s> {
     /// whether or not its command reserved memory.
     async fn flush_blocked(&mut self, written: usize) -> Result<(), Ending> {
         let server = self.server;
-        let output = std::mem::take(&mut self.output);
+        let mut output = std::mem::take(&mut self.output);
+        // Spare capacity may be resident, if the allocator has reused the pages of another reply.
+        if output.capacity() > 2 * output.len() {
+            output.shrink_to_fit();
+        }
         let unsent = &output[written..];
         let copying = std::mem::take(&mut self.output_memory.copying);
         if server
             .budget
-            .try_grow(&mut self.output_memory, output.len())
+            .try_grow(&mut self.output_memory, output.capacity())
         {
             drop(copying);
             return self.write_all(unsent).await;
@@ -343,7 +347,7 @@ impl<'s> MessageIo<'s> {
         let spooled =
             permit.and_then(|permit| Spooled::write(&server.database.spool, permit, unsent).ok());
         let Some(mut spooled) = spooled else {
-            let memory = server.budget.try_reserve(&self.client, output.len());
+            let memory = server.budget.try_reserve(&self.client, output.capacity());
             let _memory = memory.ok_or(Ending::Overloaded)?;
             drop(copying);
             return self.write_all(unsent).await;

@@ -10,7 +10,7 @@ use crate::catalog::damaged;
 use crate::expiry::ExpiredKeys;
 use crate::keyspace;
 use crate::reply::Reply;
-use crate::series_expiry::ExpiredMeasurements;
+use crate::series_expiry::{ENTRY_STEPS, ExpiredMeasurements};
 
 pub(super) fn run(
     overlay: &mut Overlay<'_>,
@@ -67,7 +67,7 @@ pub(super) fn measurements(
 ) -> Result<Reply, Stop> {
     let (mut deleted, mut next) = (0, None);
     if let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned()
-        && let Some(mut walk) = ExpiredMeasurements::new(&collection, from, now_ms)
+        && let Some(mut walk) = ExpiredMeasurements::new(&collection, from, now_ms, ENTRY_STEPS)
     {
         while !overlay.budget.stops_documents()
             && let Some((key, stored)) = walk

@@ -56,7 +56,7 @@ pub(crate) struct SuiteArgs {
     #[arg(long)]
     list: bool,
     /// Duration of a throughput measurement; a query is repeated for a third of it
-    #[arg(long, default_value_t = 1.2, value_parser = positive)]
+    #[arg(long, default_value_t = 4.5, value_parser = positive)]
     seconds: f64,
     /// Time limit of one query
     #[arg(long, default_value_t = 15.0, value_name = "SECONDS", value_parser = positive)]

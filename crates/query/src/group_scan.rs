@@ -27,7 +27,9 @@ use crate::scan::range::RangeScan;
 use crate::scan::step::ScanCounts;
 
 /// Stepping over this many entries costs about as much as a seek.
-const STEPS_MAX: u32 = 48;
+const STEPS_MAX: u32 = 64;
+/// The limit unless the previous run was short. A long run is likely to be followed by another.
+const PROBE_STEPS_MAX: u32 = 24;
 /// After a run that was too long to step over, the next runs are skipped by seeking at once. Their
 /// number doubles, up to this, as long as runs stay long.
 const DIRECT_SEEKS_MAX: u32 = 256;
@@ -147,6 +149,7 @@ impl GroupScan {
             finished_run: None,
             direct_seeks: 0,
             backoff: 1,
+            steps_max: PROBE_STEPS_MAX,
             visits: 0,
             counts: ScanCounts::default(),
         }
@@ -206,6 +209,7 @@ pub(crate) struct GroupRows {
     /// Runs that are still to be skipped without stepping.
     direct_seeks: u32,
     backoff: u32,
+    steps_max: u32,
     /// Entries that were examined, other than by skipping a run.
     visits: u64,
     counts: ScanCounts,
@@ -280,20 +284,21 @@ impl GroupRows {
             self.direct_seeks -= 1;
         } else {
             let mut last = None;
-            let mut steps = 0;
-            while steps < STEPS_MAX {
+            let (mut steps, steps_max) =
+                (0, std::mem::replace(&mut self.steps_max, PROBE_STEPS_MAX));
+            while steps < steps_max {
                 let before = steps;
                 let entry = self.walk.next_where(&*self.state, &mut |key, _| {
                     let is_in_run = key.starts_with(prefix);
                     steps += u32::from(is_in_run);
-                    !is_in_run || steps == STEPS_MAX || self.plan.needs_both_ends
+                    !is_in_run || steps == steps_max || self.plan.needs_both_ends
                 })?;
                 self.counts.keys += u64::from(steps - before);
                 match entry {
                     Some(entry) if entry.0.starts_with(prefix) => last = Some(entry),
                     following => {
                         self.walk.ahead = following;
-                        self.backoff = 1;
+                        (self.backoff, self.steps_max) = (1, STEPS_MAX);
                         return Ok(Skipped::Stepped(last));
                     }
                 }

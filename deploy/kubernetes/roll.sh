@@ -1,16 +1,19 @@
 #!/bin/sh
-# Replaces the pods of the StatefulSet cstore that do not have its current template, without losing the quorum.
-# Usage: sh roll.sh [KUBECTL_OPTION...], for example --namespace=db
+# Replaces the pods of a StatefulSet that do not have its current template, without losing the quorum.
+# Usage: [STATEFULSET=cstore] sh roll.sh [KUBECTL_OPTION...], for example --namespace=db
 #
 # Pods are evicted, never deleted, so the API server refuses for as long as the disruption budget forbids it. The script
 # can be interrupted and run again.
 set -eu
+name=${STATEFULSET:-cstore}
 
 # Without the budget, every eviction would succeed at once.
-kubectl "$@" get poddisruptionbudget cstore >/dev/null
+# shellcheck disable=SC2016 # The variables are the template's.
+selector=$(kubectl "$@" get poddisruptionbudget "$name" -o \
+    'go-template={{range $label, $value := .spec.selector.matchLabels}}{{$label}}={{$value}},{{end}}')
 
 while :; do
-    state=$(kubectl "$@" get statefulset cstore -o \
+    state=$(kubectl "$@" get statefulset "$name" -o \
         'jsonpath={.metadata.namespace},{.metadata.generation},{.status.observedGeneration},{.status.updateRevision},{.spec.replicas},{.status.updatedReplicas},{.status.readyReplicas}')
     IFS=, read -r namespace generation observed revision replicas updated ready <<END
 $state
@@ -22,7 +25,7 @@ END
             exit
         fi
         outdated=$(kubectl "$@" get pods -o 'jsonpath={.items[*].metadata.name}' \
-            -l "app.kubernetes.io/name=cstore,app.kubernetes.io/component=member,controller-revision-hash!=$revision")
+            -l "${selector}controller-revision-hash!=$revision")
         for pod in $outdated; do
             if printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$pod" |
                 kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$pod/eviction" -f - >/dev/null; then

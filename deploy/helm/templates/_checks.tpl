@@ -1,0 +1,37 @@
+{{- /* Rejects values that would have no effect or would cost the quorum, where values.schema.json cannot. Renders nothing. */ -}}
+{{- define "cstore.checks" -}}
+{{- $auth := .Values.auth -}}
+{{- $tls := .Values.tls -}}
+
+{{- if ne (len $auth.usernames) (len $auth.databases) -}}
+  {{- fail "auth.usernames and auth.databases must have the same length" -}}
+{{- else if and $auth.passwords (ne (len $auth.usernames) (len $auth.passwords)) -}}
+  {{- fail "auth.passwords must be empty or as long as auth.usernames" -}}
+{{- else if and (not $auth.enabled) (or $auth.rootPassword $auth.usernames) -}}
+  {{- fail "auth.rootPassword and auth.usernames need auth.enabled" -}}
+{{- else if and $auth.existingSecret (or $auth.rootPassword $auth.passwords $auth.replicaSetKey) -}}
+  {{- fail "auth.existingSecret replaces auth.rootPassword, auth.passwords and auth.replicaSetKey; remove them" -}}
+{{- else if eq $auth.existingSecret (include "cstore.name" .) -}}
+  {{- fail "auth.existingSecret has the name of the chart's own Secret; choose another" -}}
+{{- else if and $auth.existingSecret (gt (len $auth.usernames) 1) -}}
+  {{- fail "auth.existingSecret supports one entry in auth.usernames; create the others with `cstore user add`" -}}
+{{- else if and (not $tls.enabled) (or $tls.existingSecret $tls.certificateSecret) -}}
+  {{- fail "tls.existingSecret and tls.certificateSecret need tls.enabled" -}}
+{{- else if and $tls.existingSecret $tls.certificateSecret -}}
+  {{- fail "set either tls.existingSecret or tls.certificateSecret" -}}
+{{- else if and .Values.metrics.serviceMonitor.enabled (not .Values.metrics.enabled) -}}
+  {{- fail "metrics.serviceMonitor.enabled needs metrics.enabled" -}}
+{{- end -}}
+
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "cstore.name" .) -}}
+  {{- $fixed := dig "annotations" "cstore/fixed-values" "" .metadata -}}
+  {{- $modes := list (dig "annotations" "cstore/tls-mode" "" .metadata) (include "cstore.tlsMode" $) -}}
+  {{- if and $fixed (ne $fixed (include "cstore.fixedValues" $)) -}}
+    {{- fail (printf "these values cannot change after the installation: %s; manage users with `cstore user`" $fixed) -}}
+  {{- else if lt (int $.Values.replicaCount) (int .spec.replicas) -}}
+    {{- fail "lowering replicaCount can lose the quorum; first run `cstore member remove` for the last pods, then `kubectl scale`" -}}
+  {{- else if and (has "disabled" $modes) (has "require" $modes) (gt (int $.Values.replicaCount) 1) -}}
+    {{- fail "members without TLS cannot reach members that require it; first roll out tls.enabled with tls.mode=allowTLS" -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,100 @@
+# The names are those of Bitnami's MongoDB chart, unless marked "ours". Any other value is an error. See docs/install.md#helm.
+
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# The default target of deploy/container/Containerfile.
+image:
+  registry: ""
+  repository: cstore
+  tag: ""  # the chart's appVersion
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The only architecture. For a single server, set replicaCount to 1.
+architecture: replicaset
+# 1, or 3 to 7. Two members would lose their quorum at every restart.
+replicaCount: 3
+replicaSetName: rs0
+# Ours. Lets `helm install` create a new cluster, unless it finds the volumes of an earlier one. A tool that renders the chart
+# without access to Kubernetes finds none, so set this to false there after the first installation.
+bootstrap: true
+# Options of `cstore serve`, such as --slow-ms=50.
+extraFlags: []
+
+# Users are created once, with the cluster. Empty passwords and keys are generated.
+auth:
+  enabled: true
+  rootUser: root
+  rootPassword: ""
+  # Each user gets the role readWrite in the database at the same position, and authenticates against that database.
+  usernames: []
+  databases: []
+  passwords: []
+  # 32 to 1,024 characters. Members use it even if auth.enabled is false.
+  replicaSetKey: ""
+  # Replaces the passwords and the key above. Its keys are mongodb-root-password, mongodb-replica-set-key and, for at most one
+  # user, mongodb-passwords.
+  existingSecret: ""
+
+tls:
+  enabled: false
+  # allowTLS and preferTLS also accept plaintext. A running cluster needs one of them between no TLS and requireTLS.
+  mode: requireTLS
+  # A CA that signs the members' certificate, in the keys mongodb-ca-cert and mongodb-ca-key. Without it, a CA is generated.
+  existingSecret: ""
+  # Ours. Your own certificate for *.NAME-headless.NAMESPACE.svc.DOMAIN and its private key, both in the key tls-combined.pem,
+  # and its CA in ca.crt.
+  certificateSecret: ""
+
+persistence:
+  # If false, deleting all pods deletes the cluster and its users, and the chart must be installed again.
+  enabled: true
+  storageClass: ""  # the default class; "-" for none
+  accessModes: [ReadWriteOnce]
+  size: 20Gi
+  annotations: {}
+
+# The members serve the metrics themselves, under their own names (docs/monitoring.md); there is no exporter.
+metrics:
+  # Adds the Service NAME-metrics.
+  enabled: false
+  # The bearer token for the metrics and the dashboard, which are served even without that Service.
+  password: ""
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+
+# The server derives its memory budget from the limit.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# hard: one member per node. soft: members share a node if necessary, and then fail together. Replaced by affinity.
+podAntiAffinityPreset: hard
+affinity: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podLabels: {}
+podAnnotations: {}
+
+podSecurityContext:
+  enabled: true
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+containerSecurityContext:
+  enabled: true
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+  seccompProfile:
+    type: RuntimeDefault

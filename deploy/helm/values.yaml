@@ -13,7 +13,7 @@ image:
 
 # The only architecture. For a single server, set replicaCount to 1.
 architecture: replicaset
-# 1, or 3 to 7. Two members would lose their quorum at every restart.
+# 1, or 3 to 7; two members would lose their quorum at every restart. A single member initializes an empty volume at any start.
 replicaCount: 3
 replicaSetName: rs0
 # Ours. Lets `helm install` create a new cluster, unless it finds the volumes of an earlier one. A tool that renders the chart

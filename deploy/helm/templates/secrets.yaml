@@ -32,7 +32,7 @@ volumes do, because the users on those volumes keep their passwords.
   {{- if and $hasData $given $old (ne $given $old) -}}
     {{- fail (printf "%s differs from %s in the Secret %s, which the cluster uses; see docs/install.md#helm" (first $source) $key $name) -}}
   {{- else if and $hasData (not $given) (not $old) (has $key (list "mongodb-root-password" "mongodb-passwords")) -}}
-    {{- fail (printf "the cluster already has users, but the Secret %s lacks %s; set %s" $name $key (first $source)) -}}
+    {{- fail (printf "cannot read the existing %s from the Secret %s; set %s, or for a dry run use --dry-run=server" $key $name (first $source)) -}}
   {{- end -}}
   {{- $_ := set $data $key (coalesce $given $old (last $source)) -}}
 {{- end -}}

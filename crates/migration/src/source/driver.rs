@@ -2,6 +2,8 @@
 //!
 //! Every command to the source passes through here, and only those in [`READ_COMMANDS`] are sent.
 
+use std::io;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bson::{Document, RawDocument, RawDocumentBuf};
@@ -36,10 +38,18 @@ const CURSOR_LOST_CODES: [i32; 5] = [43, 136, 175, 237, 13388];
 const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
 pub(crate) const UNAUTHORIZED: i32 = 13;
 
+/// Never shut down: a task of the driver panics if another one is cancelled before it.
+static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+});
+
 pub(crate) struct Driver {
     /// `None` only while dropping.
     client: Option<Client>,
-    runtime: Runtime,
+    runtime: &'static Runtime,
 }
 
 /// A failed command, for the callers that handle some codes.
@@ -58,10 +68,7 @@ impl Driver {
         patience: Duration,
         password: &dyn Fn(&str) -> Result<Password>,
     ) -> Result<Driver> {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(2)
-            .enable_all()
-            .build();
+        let runtime = RUNTIME.as_ref();
         let runtime =
             runtime.map_err(|error| Error::Failed(format!("cannot start threads: {error}")))?;
         let client = runtime.block_on(super::connect::open(uri, patience, password))?;

@@ -3,7 +3,7 @@
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
 
-use super::Column;
+use super::column::Column;
 
 /// The running value of one accumulator in one group.
 pub(crate) trait Accumulator: Send {

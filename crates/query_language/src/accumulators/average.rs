@@ -4,8 +4,8 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;
 use document::{DocumentError, Edition};
 
-use super::Column;
 use super::accumulator::Accumulator;
+use super::column::Column;
 use super::total::Total;
 
 struct Average {

@@ -6,8 +6,8 @@ use bson::raw::{RawBson, RawBsonRef};
 use document::value_order::ValueOrder;
 use document::{DocumentError, raw};
 
-use super::Column;
 use super::accumulator::{Accumulator, value_bytes};
+use super::column::Column;
 
 struct MinMax {
     order: ValueOrder,

@@ -13,7 +13,7 @@ use document::Edition;
 use document::number::{Numeric, decimal};
 use document::order::Decimal;
 
-use super::Column;
+use super::column::Column;
 
 /// Significant digits of a sum of doubles when it is converted to a decimal.
 const SUM_DIGITS: usize = 34;

@@ -78,15 +78,26 @@ fn check_forward_scan(
     assert!(wanted.map(|(_, entry)| entry).eq(&returned));
 }
 
-/// Takes from the front where the pattern has a 1 bit, from the back where it has a 0.
+/// [`range_from_both_ends`], after checking a forward scan of the same range.
 fn both_ends(
+    engine: &dyn Engine,
+    from: Bound<&[u8]>,
+    to: Bound<&[u8]>,
+    as_of: Version,
+    pattern: u64,
+) -> Pairs {
+    check_forward_scan(engine, from, to, as_of, pattern);
+    range_from_both_ends(engine, from, to, as_of, pattern)
+}
+
+/// Takes from the front where the pattern has a 1 bit, from the back where it has a 0.
+fn range_from_both_ends(
     engine: &dyn Engine,
     from: Bound<&[u8]>,
     to: Bound<&[u8]>,
     as_of: Version,
     mut pattern: u64,
 ) -> Pairs {
-    check_forward_scan(engine, from, to, as_of, pattern);
     let mut entries = engine.range(from, to, as_of);
     let (mut front, mut back) = (Vec::new(), Vec::new());
     loop {

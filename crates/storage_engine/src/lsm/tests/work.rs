@@ -117,10 +117,21 @@ fn old_and_new_versions_are_passed_by_seeking() {
             .concat()
         {
             let scan = || {
-                let found = both_ends(&*engine, Bound::Unbounded, Bound::Unbounded, as_of, pattern);
+                let found = range_from_both_ends(
+                    &*engine,
+                    Bound::Unbounded,
+                    Bound::Unbounded,
+                    as_of,
+                    pattern,
+                );
                 let value = as_of.to_be_bytes().repeat(12);
                 assert_eq!(found, [1, 2, 3].map(|it| (numbered(it), value.clone())));
             };
+            let forward = || {
+                let scan = engine.forward_scan(Bound::Unbounded, Bound::Unbounded, as_of, 0);
+                assert!(scan.unwrap().next_where(&mut |_, _| false).is_none());
+            };
+            assert!(skipped(&engine, forward) <= 60);
             assert!(skipped(&engine, scan) <= 60);
             // Out of 240 blocks.
             assert!(blocks_read(&engine, scan) <= 16);

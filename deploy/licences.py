@@ -1,25 +1,28 @@
 #!/usr/bin/env python3
 """Prints the names, versions, licences and copyright notices of all libraries that are part of the program.
 
-Whoever passes the binary on has to pass these on with it. Usage: deploy/licences.py [TARGET_TRIPLE] > FILE
+They must accompany every copy of the binary. Usage: deploy/licences.py [TARGET_TRIPLE] > FILE
 """
 
 import json
 import pathlib
 import subprocess
 import sys
+from typing import Any
 
 TARGET = sys.argv[1] if len(sys.argv) > 1 else "host-tuple"
 # How libraries name the files with their terms and their authors.
 NOTICES = ("license", "licence", "copying", "copyright", "notice", "unlicense")
+# GPL texts that do not apply: of data that only a library's tests read, and Zstandard's alternative to its BSD licence.
+NOT_APPLICABLE = ("test_data/*", "zstd/COPYING")
 
 
-def metadata():
+def metadata() -> Any:
     command = ["cargo", "metadata", "--format-version=1", "--locked", "--filter-platform", TARGET]
     return json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
 
 
-def linked(resolve, root):
+def linked(resolve: dict[str, Any], root: str) -> set[str]:
     """Ids of what `root` is linked with: neither what only its build runs, nor what only its tests use."""
     nodes = {node["id"]: node for node in resolve["nodes"]}
     found, waiting = set(), [root]
@@ -34,13 +37,18 @@ def linked(resolve, root):
     return found
 
 
-def notices(package):
+def notices(package: dict[str, Any]) -> list[str]:
+    """The package's licence texts, including those of the code that it bundles, such as C libraries."""
     directory = pathlib.Path(package["manifest_path"]).parent
-    files = (path for path in sorted(directory.iterdir()) if path.is_file() and path.name.lower().startswith(NOTICES))
-    return [path.read_text(errors="replace").strip() for path in files]
+    texts = []
+    for path in sorted(directory.rglob("*")):
+        is_notice = path.name.lower().startswith(NOTICES) or path.parent == directory / "LICENSES"
+        if is_notice and path.is_file() and not any(path.match(pattern) for pattern in NOT_APPLICABLE):
+            texts.append(path.read_text(errors="replace").strip())
+    return list(dict.fromkeys(texts))
 
 
-def main():
+def main() -> None:
     found = metadata()
     packages = {package["id"]: package for package in found["packages"]}
     root = next(id for id, package in packages.items() if package["name"] == "cstore" and package["source"] is None)
@@ -48,7 +56,8 @@ def main():
     others.sort(key=lambda package: (package["name"], package["version"]))
 
     print("Libraries in this program, and their licences. The notices follow, each once.\n")
-    users = {}
+    print("Rust standard library: MIT OR Apache-2.0; by The Rust Project Developers")
+    users: dict[str, list[str]] = {}
     for package in others:
         name = f"{package['name']} {package['version']}"
         texts = notices(package)

@@ -1,8 +1,9 @@
 //! `mongodb`: the same workloads on three members of MongoDB and on three of Collection Store.
 //!
 //! Promises: both systems get the same data and the same commands from the same client, with
-//! default settings. They run one after the other, because pausing a replica set would trigger
-//! elections. Query results are compared between the systems; the other workloads check their own
+//! default settings. They take turns at each workload while the other is idle, so that a change in
+//! the machine's speed affects both.
+//! Query results are compared between the systems; the other workloads check their own
 //! invariants. A workload that fails or times out is reported as such and the run continues. The
 //! output files are rewritten after every workload, so an interrupted run keeps its results.
 //! Does not: measure a driver, a network, or data that exceeds the machine's memory.
@@ -38,8 +39,8 @@ use crate::cluster::{self, Cluster, ClusterError};
 use crate::load::LoadError;
 use crate::mongo::Exchange;
 use crate::scenario::{ScenarioError, beside_this_program, create_directory, file};
-use answers::Answer;
-use results::{Row, Run, System};
+
+use results::{Outcome, Row, Run, System};
 use runner::Runner;
 use workloads::{Group, Kind, Workload};
 
@@ -56,7 +57,7 @@ pub(crate) struct SuiteArgs {
     #[arg(long)]
     list: bool,
     /// Duration of a throughput measurement; a query is repeated for a third of it
-    #[arg(long, default_value_t = 4.5, value_parser = positive)]
+    #[arg(long, default_value_t = 2.0, value_parser = positive)]
     seconds: f64,
     /// Time limit of one query
     #[arg(long, default_value_t = 15.0, value_name = "SECONDS", value_parser = positive)]
@@ -124,6 +125,11 @@ pub(crate) fn run(args: &SuiteArgs) -> Result<bool, ScenarioError> {
     Ok(rows.all(|row| row.problems().is_empty()))
 }
 
+/// A query is measured this often, and the round with the median ratio is reported.
+const QUERY_ROUNDS: usize = 3;
+/// A slower query is measured in one round.
+const REPEATED_MS_MAX: f64 = 1_000.0;
+
 /// The results so far, and where they are saved.
 struct Report {
     prefix: PathBuf,
@@ -164,19 +170,21 @@ fn measure(
             footprints: BTreeMap::new(),
             rows: workloads.iter().map(Row::new).collect(),
         });
-        let mut expected = BTreeMap::new();
-        for system in [System::Mongodb, System::Cstore] {
-            let directory = create_directory(&args.work_dir)?;
-            let cluster = args.start(system, &directory)?;
-            if system == System::Mongodb {
-                report.current().mongodb = mongodb_build(cluster.clients()[0])?;
-            }
-            let runner = Runner::new(cluster, &directory, scale, args)?;
-            measure_system(runner, system, workloads, &mut expected, report)?;
-            fs::remove_dir_all(&directory).map_err(file(&directory))?;
-            // The next system must not pay for writing back this one's pages.
-            rustix::fs::sync();
+        let directories = [
+            create_directory(&args.work_dir)?,
+            create_directory(&args.work_dir)?,
+        ];
+        let mongodb = args.start(System::Mongodb, &directories[0])?;
+        report.current().mongodb = mongodb_build(mongodb.clients()[0])?;
+        let mongodb = Runner::new(mongodb, &directories[0], scale, args)?;
+        let cstore = args.start(System::Cstore, &directories[1])?;
+        let cstore = Runner::new(cstore, &directories[1], scale, args)?;
+        measure_both(mongodb, cstore, workloads, report)?;
+        for directory in &directories {
+            fs::remove_dir_all(directory).map_err(file(directory))?;
         }
+        // The next run must not pay for writing back this one's pages.
+        rustix::fs::sync();
     }
     Ok(())
 }
@@ -196,12 +204,11 @@ fn mongodb_build(member: SocketAddr) -> Result<String, LoadError> {
     Ok(version.to_owned())
 }
 
-/// Fills in one system's side of every row. `expected` has MongoDB's answers, by row.
-fn measure_system(
-    mut runner: Runner,
-    system: System,
+/// Fills in every row.
+fn measure_both(
+    mut mongodb: Runner,
+    mut cstore: Runner,
     workloads: &[Workload],
-    expected: &mut BTreeMap<usize, Vec<Answer>>,
     report: &mut Report,
 ) -> Result<(), ScenarioError> {
     let begin = Instant::now();
@@ -209,33 +216,60 @@ fn measure_system(
     let has_equal_data = |it: &Workload| matches!(it.group, Group::Loading | Group::Queries);
     let last_with_equal_data = workloads.iter().rposition(has_equal_data);
     for (at, workload) in workloads.iter().enumerate() {
-        let (outcome, answers) = runner.measure(workload, false);
-        let (seconds, name) = (begin.elapsed().as_secs(), &workload.name);
-        eprintln!("{seconds:4} s  {system}  {name}: {outcome}");
-        let run = report.current();
-        let row = &mut run.rows[at];
-        match system {
-            System::Mongodb => {
-                row.mongodb = outcome;
-                expected.insert(at, answers);
-                if matches!(workload.kind, Kind::PointRead | Kind::Ycsb(_)) {
-                    row.mongodb_linearizable = runner.measure(workload, true).0;
-                }
-            }
-            System::Cstore => {
-                row.cstore = outcome;
-                if let (Kind::Query(query), Some(expected)) = (workload.kind, expected.get(&at)) {
-                    row.answers_compared = expected.len().min(answers.len());
-                    row.mismatch = answers::compare(query.order, expected, &answers).err();
-                }
-            }
+        let mut rounds = vec![measure_round(&mut mongodb, &mut cstore, workload)];
+        let is_short = |it: &Outcome| it.figures().is_some_and(|it| it.time_ms < REPEATED_MS_MAX);
+        while matches!(workload.kind, Kind::Query(_))
+            && rounds.len() < QUERY_ROUNDS
+            && rounds
+                .iter()
+                .all(|it| is_short(&it.cstore) && is_short(&it.mongodb))
+        {
+            rounds.push(measure_round(&mut mongodb, &mut cstore, workload));
         }
+        let ratio = |row: &Row| {
+            let both = row.cstore.figures().zip(row.mongodb.figures());
+            both.map_or(f64::INFINITY, |(ours, theirs)| {
+                ours.time_ms / theirs.time_ms
+            })
+        };
+        rounds.sort_by(|left, right| ratio(left).total_cmp(&ratio(right)));
+        let (seconds, name) = (begin.elapsed().as_secs(), &workload.name);
+        let ratios: Vec<f64> = rounds.iter().map(ratio).collect();
+        // A failure in any round is reported.
+        let failed = rounds.iter().position(|row| !row.problems().is_empty());
+        let row = rounds.swap_remove(failed.unwrap_or(ratios.len() / 2));
+        eprintln!(
+            "{seconds:4} s  {name}: {} / {}; {ratios:.2?}",
+            row.cstore, row.mongodb
+        );
+        let run = report.current();
+        run.rows[at] = row;
         if Some(at) == last_with_equal_data {
-            run.footprints.insert(system, runner.footprint(system));
+            for (system, runner) in [(System::Mongodb, &mongodb), (System::Cstore, &cstore)] {
+                run.footprints.insert(system, runner.footprint(system));
+            }
         }
         report.save()?;
     }
     Ok(())
+}
+
+fn measure_round(mongodb: &mut Runner, cstore: &mut Runner, workload: &Workload) -> Row {
+    // Loading must not separate the two measurements.
+    mongodb.load_for(workload);
+    cstore.load_for(workload);
+    let mut row = Row::new(workload);
+    let (expected, answers);
+    (row.mongodb, expected) = mongodb.measure(workload, false);
+    (row.cstore, answers) = cstore.measure(workload, false);
+    if let Kind::Query(query) = workload.kind {
+        row.answers_compared = expected.len().min(answers.len());
+        row.mismatch = answers::compare(query.order, &expected, &answers).err();
+    }
+    if matches!(workload.kind, Kind::PointRead | Kind::Ycsb(_)) {
+        row.mongodb_linearizable = mongodb.measure(workload, true).0;
+    }
+    row
 }
 
 impl SuiteArgs {

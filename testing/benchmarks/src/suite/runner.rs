@@ -73,12 +73,25 @@ impl Runner {
         })
     }
 
+    /// Loads the data that a workload needs. [`Runner::measure`] reports a failure.
+    pub fn load_for(&mut self, workload: &Workload) {
+        self.find_leader().ok();
+        self.prepare(workload).ok();
+    }
+
+    /// The other system's load may have caused an election.
+    fn find_leader(&mut self) -> Result<(), ClusterError> {
+        self.target.leader = self.target.cluster.wait_ready()?;
+        Ok(())
+    }
+
     /// Runs a workload; a query also returns the results of its first executions.
     pub fn measure(&mut self, workload: &Workload, linearizable: bool) -> (Outcome, Vec<Answer>) {
         // With a repeated seed, an update would write the value that is already there.
         self.target.seed = Random::new(linearizable.into())
             .split(&workload.name)
             .next();
+        self.find_leader().ok();
         let prepared = self.prepare(workload);
         let result = prepared.and_then(|loading| {
             let result = self.run(workload, linearizable, loading);
@@ -86,9 +99,8 @@ impl Runner {
         });
         result.unwrap_or_else(|mut reason| {
             // The cause may have been an election, or a member that crashed.
-            match self.target.cluster.wait_ready() {
-                Ok(leader) => self.target.leader = leader,
-                Err(error) => reason = format!("{reason}; {error}"),
+            if let Err(error) = self.find_leader() {
+                reason = format!("{reason}; {error}");
             }
             (Outcome::Failed(reason), Vec::new())
         })

@@ -175,7 +175,7 @@ impl Cluster {
         self.members[member].output()
     }
 
-    fn leader(&self) -> Result<SocketAddr, String> {
+    pub(crate) fn leader(&self) -> Result<SocketAddr, String> {
         let mut reason = "no leader has been elected".to_owned();
         for client in &self.clients {
             match (self.leads)(*client) {

@@ -75,14 +75,15 @@ impl Runner {
 
     /// Loads the data that a workload needs. [`Runner::measure`] reports a failure.
     pub fn load_for(&mut self, workload: &Workload) {
-        self.find_leader().ok();
+        self.follow_leader();
         self.prepare(workload).ok();
     }
 
     /// The other system's load may have caused an election.
-    fn find_leader(&mut self) -> Result<(), ClusterError> {
-        self.target.leader = self.target.cluster.wait_ready()?;
-        Ok(())
+    fn follow_leader(&mut self) {
+        if let Ok(leader) = self.target.cluster.leader() {
+            self.target.leader = leader;
+        }
     }
 
     /// Runs a workload; a query also returns the results of its first executions.
@@ -91,7 +92,7 @@ impl Runner {
         self.target.seed = Random::new(linearizable.into())
             .split(&workload.name)
             .next();
-        self.find_leader().ok();
+        self.follow_leader();
         let prepared = self.prepare(workload);
         let result = prepared.and_then(|loading| {
             let result = self.run(workload, linearizable, loading);
@@ -99,8 +100,9 @@ impl Runner {
         });
         result.unwrap_or_else(|mut reason| {
             // The cause may have been an election, or a member that crashed.
-            if let Err(error) = self.find_leader() {
-                reason = format!("{reason}; {error}");
+            match self.target.cluster.wait_ready() {
+                Ok(leader) => self.target.leader = leader,
+                Err(error) => reason = format!("{reason}; {error}"),
             }
             (Outcome::Failed(reason), Vec::new())
         })

@@ -14,6 +14,13 @@ from pathlib import Path
 
 from writes import Cluster
 
+# Its loader calls a method that PyMongo 4 has removed.
+LAUNCHER = """
+import pymongo, runpy
+pymongo.collection.Collection.insert = lambda collection, documents: collection.insert_many(list(documents))
+runpy.run_path("tpcc.py", run_name="__main__")
+"""
+
 
 def measure(program: Path, args: argparse.Namespace) -> tuple[int, float]:
     """New-order transactions per minute, and the CPU seconds of all members for each."""
@@ -23,10 +30,12 @@ def measure(program: Path, args: argparse.Namespace) -> tuple[int, float]:
         Path(directory, "config").write_text(f"[mongodb]\nuri = mongodb://{hosts}\nwrite_concern = majority\n")
 
         def run(*flags: str) -> str:
-            command = [sys.executable, args.checkout.resolve() / "pytpcc/tpcc.py", "--config=config", *flags, "mongodb"]
+            command = [sys.executable, "-c", LAUNCHER, f"--config={Path(directory).resolve()}/config", *flags, "mongodb"]
             command += [f"--warehouses={args.warehouses}", f"--scalefactor={args.scale_down}"]
-            done = subprocess.run(command, cwd=directory, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-            if done.returncode != 0:
+            # It finds its drivers relative to the working directory.
+            done = subprocess.run(command, cwd=args.checkout / "pytpcc", text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+            # It exits with 0 after a failed load or transaction.
+            if done.returncode != 0 or "WARNING: Failed to" in done.stdout:
                 raise RuntimeError(f"py-tpcc failed on {program}: {done.stdout[-2_000:]}")
             return done.stdout
 
@@ -38,7 +47,7 @@ def measure(program: Path, args: argparse.Namespace) -> tuple[int, float]:
             output = run("--no-load", f"--clients={args.clients}", f"--duration={args.seconds}")
             cpu_seconds = sum(cluster.cpu_seconds()) - before
     result = re.search(r"TpmC for .* WH: (\d+) (\d+) total", output)
-    if result is None:
+    if result is None or int(result[2]) == 0:
         raise RuntimeError(f"py-tpcc reported no result on {program}: {output[-2_000:]}")
     return int(result[1]), cpu_seconds / int(result[2])
 

@@ -201,7 +201,20 @@ impl Client {
         }
     }
 
-    fn find_primary(&mut self) -> Result<Connection, ClientError> {
+    /// A new connection to the primary, if one of the members known so far is the primary now.
+    pub fn current_primary(&mut self) -> Result<Option<Connection>, ClientError> {
+        for host in self.known.clone() {
+            match self.ask(&host) {
+                Err(error) if !error.is_refusal() => {}
+                Ok(None) => {}
+                decided => return decided,
+            }
+        }
+        Ok(None)
+    }
+
+    /// A new connection to the primary. Waits for an election.
+    pub fn find_primary(&mut self) -> Result<Connection, ClientError> {
         let deadline = Instant::now() + self.access.patience;
         let mut last = "no host was contacted".to_owned();
         // Probe TLS once, and only if no member has responded.

@@ -118,12 +118,7 @@ impl Connection {
         mut command: RawDocumentBuf,
         sequence: Option<(&str, &[RawDocumentBuf])>,
     ) -> Result<RawDocumentBuf, ClientError> {
-        command.append(bson::raw::cstr!("$db"), database);
-        self.request_id = self.request_id.wrapping_add(1);
-        let request = message::encode(self.request_id, &command, sequence);
-        let network = |error: io::Error| network_error(&self.address, &error);
-        self.stream.write_all(&request).map_err(network)?;
-        let reply = self.read_reply()?;
+        let reply = self.exchange(database, &mut command, sequence)?;
         match reply_error(&self.address, &reply) {
             Some(ClientError::Command {
                 code: UNAUTHORIZED,
@@ -139,6 +134,26 @@ impl Connection {
             Some(error) => Err(error),
             None => Ok(reply),
         }
+    }
+
+    /// Appends `$db` to a command, sends it and returns the reply, even if the command failed.
+    pub fn exchange(
+        &mut self,
+        database: &str,
+        command: &mut RawDocumentBuf,
+        sequence: Option<(&str, &[RawDocumentBuf])>,
+    ) -> Result<RawDocumentBuf, ClientError> {
+        command.append(bson::raw::cstr!("$db"), database);
+        self.request_id = self.request_id.wrapping_add(1);
+        let request = message::encode(self.request_id, command, sequence);
+        let network = |error: io::Error| network_error(&self.address, &error);
+        self.stream.write_all(&request).map_err(network)?;
+        self.read_reply()
+    }
+
+    /// The socket, so that another thread can end a wait by shutting it down.
+    pub fn socket(&self) -> &TcpStream {
+        &self.stream.socket
     }
 
     fn read_reply(&mut self) -> Result<RawDocumentBuf, ClientError> {

@@ -138,7 +138,7 @@ impl ClientError {
 const STATE_CHANGE_CODES: [i32; 8] = [10107, 13435, 13436, 189, 91, 11600, 11602, 10058];
 
 /// The error in a reply, if any: `ok: 0`, or a write concern error.
-fn reply_error(address: &str, reply: &RawDocument) -> Option<ClientError> {
+pub fn reply_error(address: &str, reply: &RawDocument) -> Option<ClientError> {
     let failed = !is_ok(reply);
     let source = match failed {
         true => reply,

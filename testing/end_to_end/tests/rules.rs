@@ -92,6 +92,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("load_generator", &["client"]),
+    ("shell", &["client", "tls"]),
     (
         "cstore",
         &[
@@ -99,6 +100,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "data_transfer",
             "migration",
             "load_generator",
+            "shell",
             "splitmix",
             "server",
             "node",

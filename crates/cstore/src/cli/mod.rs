@@ -14,6 +14,7 @@ mod migrate;
 mod password;
 mod recover;
 mod restore;
+mod shell;
 mod status;
 mod top;
 mod transfer;
@@ -58,6 +59,8 @@ enum Command {
     Init(init::InitFlags),
     /// Run a local development cluster, one process per node
     Dev(dev::DevArgs),
+    #[command(about = "Run JavaScript against a server, as with mongosh")]
+    Shell(Box<::shell::Options>),
     /// Show member roles, replication lag and disk usage
     Status(status::StatusArgs),
     /// Monitor throughput, latency, slow operations and cluster events
@@ -173,6 +176,9 @@ pub fn main() -> ExitCode {
     if let Some(arguments) = crate::mongod::arguments() {
         return crate::mongod::run(&arguments);
     }
+    if let Some(code) = shell::enter() {
+        return code;
+    }
     let command_line = CommandLine::try_parse().unwrap_or_else(|error| uri_parser::exit(&error));
     if !matches!(
         command_line.command,
@@ -188,6 +194,7 @@ pub fn main() -> ExitCode {
             return crate::serve::run(flags);
         }
         Command::Mongod => return crate::mongod::run(&[]),
+        Command::Shell(_) => unreachable!("`shell::enter` has run it"),
         Command::Init(flags) => init::run(flags),
         Command::Dev(args) => dev::run(args),
         Command::Status(args) => status::run(&args),

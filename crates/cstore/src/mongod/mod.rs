@@ -35,6 +35,7 @@ pub(crate) use container::Summary;
 use data_directory::DataDirectory;
 use error::Error;
 use given::Given;
+pub(crate) use network::host_name;
 use node::{Notice, Part, Severity};
 use server::{Levels, LogFormat, ProgramLog};
 use translate::Translation;

@@ -300,7 +300,8 @@ pub(super) fn usual_peer_port(port: u16) -> u16 {
         .unwrap_or_else(|| port - PEER_PORT_OFFSET)
 }
 
-fn host_name() -> String {
+/// This machine's name.
+pub(crate) fn host_name() -> String {
     let from_kernel = std::fs::read("/proc/sys/kernel/hostname");
     let from_uname = |_| {
         std::process::Command::new("uname")

@@ -1,7 +1,7 @@
 //! Initialization scripts: the `*.sh` and `*.js` files of one directory, sorted by name.
 //!
-//! The image contains no interpreter, so they run only in a derived image. A missing interpreter is
-//! an error before the data directory is touched.
+//! JavaScript runs in `mongosh` if that is on `PATH`, and otherwise in `cstore shell`. Shell scripts
+//! need `bash` or `sh`; if both are missing, that is an error before the data directory is touched.
 
 use std::ffi::OsString;
 use std::io;
@@ -36,14 +36,11 @@ pub(crate) enum ScriptError {
     #[error("{} is a directory; check the host path of its bind mount", .0.display())]
     Directory(PathBuf),
     #[error(
-        "cannot run {}: {interpreter} is not on PATH. Use a derived image that has it, or remove \
-         the script and run it from another container",
-        path.display()
+        "cannot run {}: sh is not on PATH. Use an image that has it, or remove the script and run \
+         it from another container",
+        .0.display()
     )]
-    NoInterpreter {
-        path: PathBuf,
-        interpreter: &'static str,
-    },
+    NoShell(PathBuf),
     #[error("cannot run {}: {source}", path.display())]
     Spawn { path: PathBuf, source: io::Error },
     #[error(
@@ -138,16 +135,10 @@ impl Drop for Group {
 }
 
 fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
-    let require = |interpreter| {
-        on_path(interpreter).ok_or_else(|| ScriptError::NoInterpreter {
-            path: path.to_owned(),
-            interpreter,
-        })
-    };
     let mut command;
     match path.extension().and_then(|extension| extension.to_str()) {
         Some("js") => {
-            command = require("mongosh")?;
+            command = on_path("mongosh").map_or_else(|| own_shell(path), Ok)?;
             command.args(MONGOSH_FLAGS.split(' ')).arg(database());
         }
         Some("sh") => {
@@ -158,7 +149,7 @@ fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
                 command.args(["-e", "-o", "pipefail", "-c"]);
                 command.arg(format!(r#"{variables}; . "$0""#));
             } else {
-                command = require("sh")?;
+                command = on_path("sh").ok_or_else(|| ScriptError::NoShell(path.to_owned()))?;
                 command.arg("-e");
             }
         }
@@ -166,6 +157,16 @@ fn command_for(path: &Path) -> Result<Option<Command>, ScriptError> {
     }
     command.arg(path);
     Ok(Some(command))
+}
+
+fn own_shell(script: &Path) -> Result<Command, ScriptError> {
+    let program = std::env::current_exe().map_err(|source| ScriptError::Spawn {
+        path: script.to_owned(),
+        source,
+    })?;
+    let mut command = Command::new(program);
+    command.arg0("mongosh");
+    Ok(command)
 }
 
 fn database() -> String {

@@ -1,0 +1,275 @@
+// `db.NAME`
+
+/** @import { Database } from './database.js' */
+import { ChangeStreamCursor, Cursor, FIND_OPTIONS, FindCursor, sortOf } from './cursor.js';
+import { checked, invalid, lacks, pick, required } from './errors.js';
+import { ObjectId, SHOWN } from './types.js';
+import { Bulk, checkUpdate, deletion, execute, hasOperators, insertion, modification, operationOf } from './writes.js';
+
+const NAMESPACE_NOT_FOUND = 26;
+const READ_OPTIONS = ['collation', 'comment', 'hint', 'maxTimeMS'];
+const INDEX_OPTIONS = `name background unique partialFilterExpression sparse hidden expireAfterSeconds storageEngine collation v weights
+  default_language language_override textIndexVersion 2dsphereIndexVersion bits min max bucketSize wildcardProjection`.split(/\s+/);
+
+/**
+ * Makes every unknown property a collection, as in `db.orders` and `db.system.users`.
+ * @type {<T extends object>(target: T, collection: (name: string) => Collection) => T}
+ */
+export function withCollections(target, collection) {
+  return new Proxy(target, {
+    // `await` and `JSON.stringify` probe for these two.
+    get: (object, name, receiver) =>
+      typeof name !== 'string' || name in object || /^(_|then$|toJSON$)/.test(name) ? Reflect.get(object, name, receiver) : collection(name),
+  });
+}
+
+/** @type {(keys: any, options?: Doc) => Doc} */
+function indexOf(keys, options) {
+  if (options != null && typeof options !== 'object') throw invalid('The "options" argument must be an object.');
+  const key = sortOf(keys);
+  return { key, name: [...key.entries()].flat().join('_'), ...pick(options, INDEX_OPTIONS) };
+}
+
+/** @type {(result: Doc) => Doc} */
+const updateResult = ({ acknowledged, upsertedIds, matchedCount, modifiedCount, upsertedCount }) =>
+  Object.defineProperty({ acknowledged, insertedId: upsertedIds[0] ?? null, matchedCount, modifiedCount, upsertedCount }, 'upsertedId', {
+    value: upsertedIds[0],
+  });
+
+/** @type {(filter: any) => Doc} */
+const filterOf = filter => (filter instanceof ObjectId ? { _id: filter } : (filter ?? {}));
+
+export class Collection {
+  /**
+   * @param {Database} db
+   * @param {string} name
+   */
+  constructor(db, name) {
+    if (typeof name !== 'string' || name === '' || name.includes('\0')) throw invalid(`Invalid collection name: ${name}`);
+    this._db = db;
+    this._name = name;
+    return withCollections(this, part => db.getCollection(`${name}.${part}`));
+  }
+  getDB() { return this._db; }
+  getMongo() { return this._db.getMongo(); }
+  getName() { return this._name; }
+  getFullName() { return `${this._db}.${this._name}`; }
+  toString() { return this.getFullName(); }
+  [SHOWN]() { return this.getFullName(); }
+  /** @type {(name: string, fields?: Doc) => Doc} */
+  runCommand(name, fields) { return this._db.runCommand(typeof name === 'string' ? { [name]: this._name, ...fields } : name); }
+
+  /** @type {(filter?: Doc, projection?: Doc, options?: Doc) => FindCursor} */
+  find(filter, projection, options) {
+    const fields = pick({ ...options, ...(projection && { projection }) }, FIND_OPTIONS);
+    const cursor = new FindCursor(this._db, { find: this._name, filter: filterOf(filter), ...fields }, options);
+    if (options?.sort) cursor.sort(options.sort);
+    return options?.limit ? cursor.limit(options.limit) : cursor;
+  }
+  /** @type {(filter?: Doc, projection?: Doc, options?: Doc) => Doc | null} */
+  findOne(filter, projection, options) { return this.find(filter, projection, options).limit(-1).next(); }
+  /** @param {any[]} values A pipeline and options, or stages. */
+  aggregate(...values) { return this._db._aggregate(this._name, values); }
+  /** @type {(filter?: Doc, options?: Doc) => number} */
+  countDocuments(filter, options) {
+    const limits = Object.entries(pick(options, ['skip', 'limit'])).map(([name, value]) => ({ [`$${name}`]: value }));
+    return Number(this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0);
+  }
+  /** @type {(filter?: Doc, options?: Doc) => Doc} */
+  _count(filter, options) { return { count: this._name, query: filter ?? {}, ...pick(options, [...READ_OPTIONS, 'skip', 'limit']) }; }
+  /** @type {(filter?: Doc, options?: Doc) => number} */
+  count(filter, options) { return Number(this._db._read(this._count(filter, options), options).n); }
+  /** @param {Doc} [options] */
+  estimatedDocumentCount(options) { return this.count({}, options); }
+  /** @type {(key: string, filter?: Doc, options?: Doc) => Doc} */
+  _distinct(key, filter, options) { return { distinct: this._name, key, query: filter ?? {}, ...pick(options, READ_OPTIONS) }; }
+  /** @type {(key: string, filter?: Doc, options?: Doc) => any[]} */
+  distinct(key, filter, options) { return this._db._read(this._distinct(key, filter, options), options).values; }
+  /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
+  watch(pipeline, options) { return new ChangeStreamCursor(this._db, this._name, pipeline, options); }
+  /** @param {any} [verbosity] */
+  explain(verbosity = 'queryPlanner') { return explainable(this, verbosity); }
+
+  /** @type {(document: Doc, options?: Doc) => Doc} */
+  insertOne(document, options) {
+    required('Collection.insertOne', document);
+    const { acknowledged, insertedIds } = execute(this, [insertion(document)], options).single();
+    return { acknowledged, insertedId: insertedIds[0] };
+  }
+  /** @type {(documents: Doc[], options?: Doc) => Doc} */
+  insertMany(documents, options) {
+    if (!Array.isArray(documents)) throw invalid('Argument "docs" must be an array of documents');
+    const { acknowledged, insertedIds } = execute(this, documents.map(insertion), options).bulk();
+    return { acknowledged, insertedIds: __host.legacy ? Object.values(insertedIds) : insertedIds };
+  }
+  /** @type {(documents: Doc | Doc[], options?: Doc) => Doc} */
+  insert(documents, options) {
+    required('Collection.insert', documents);
+    const list = Array.isArray(documents) ? documents : [documents];
+    return __host.legacy ? execute(this, list.map(insertion), options).legacy() : this.insertMany(list, options);
+  }
+  /** @type {(document: Doc, options?: Doc) => Doc} */
+  save(document, options) {
+    if (document._id === undefined) return this.insert(Array.isArray(document) ? document : Object.assign(document, { _id: new ObjectId() }), options);
+    return this[__host.legacy ? 'update' : 'replaceOne']({ _id: document._id }, document, { ...options, upsert: true });
+  }
+  /** @type {(filter: Doc, update: any, options?: Doc) => Doc} */
+  updateOne(filter, update, options) { return updateResult(execute(this, [modification(filter, update, options, 'one')], options).single()); }
+  /** @type {(filter: Doc, update: any, options?: Doc) => Doc} */
+  updateMany(filter, update, options) { return updateResult(execute(this, [modification(filter, update, options, 'many')], options).single()); }
+  /** @type {(filter: Doc, replacement: Doc, options?: Doc) => Doc} */
+  replaceOne(filter, replacement, options) {
+    return updateResult(execute(this, [modification(filter, replacement, options, 'replace')], options).single());
+  }
+  /** @type {(filter: Doc, update: any, options?: any, multi?: boolean) => Doc} */
+  update(filter, update, options, multi) {
+    const all = legacyUpdateOptions(options, multi);
+    const outcome = execute(this, [legacyUpdate(filter, update, all)], all);
+    return __host.legacy ? outcome.legacy() : updateResult(outcome.single());
+  }
+  /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Doc} */
+  _delete(filter, options, mode) { return pick(execute(this, [deletion(filter, options, mode)], options).single(), ['acknowledged', 'deletedCount']); }
+  /** @type {(filter: Doc, options?: Doc) => Doc} */
+  deleteOne(filter, options) { return this._delete(filter, options, 'one'); }
+  /** @type {(filter: Doc, options?: Doc) => Doc} */
+  deleteMany(filter, options) { return this._delete(filter, options, 'many'); }
+  /** @type {(filter: Doc, options?: any) => Doc} */
+  remove(filter, options) {
+    required('Collection.remove', filter);
+    const [selector, mode] = [filter instanceof ObjectId ? { _id: filter } : filter, removeMode(options)];
+    return __host.legacy ? execute(this, [deletion(selector, options, mode)], options).legacy() : this._delete(selector, options, mode);
+  }
+  /** @type {(models: Doc[], options?: Doc) => Doc} */
+  bulkWrite(models, options) { return execute(this, models.map(operationOf), options).bulk(); }
+  initializeOrderedBulkOp() { return new Bulk(this, true); }
+  initializeUnorderedBulkOp() { return new Bulk(this, false); }
+
+  /** @type {(options: Doc) => Doc} */
+  _findAndModify(options) {
+    const fields = pick(options, [...READ_OPTIONS, 'query', 'remove', 'update', 'new', 'fields', 'upsert', 'arrayFilters', 'let', 'bypassDocumentValidation']);
+    return { findAndModify: this._name, ...fields, ...(options.sort && { sort: sortOf(options.sort) }) };
+  }
+  /** @type {(options: Doc) => Doc | null} */
+  findAndModify(options) { return checked(this._db._write(this._findAndModify(options), options, { retryable: true })).value; }
+  /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
+  _findOneAnd(filter, change, options) {
+    required('Collection.findOneAndModify', filter);
+    const isNew = options?.returnDocument ? options.returnDocument === 'after' : (options?.returnNewDocument ?? options?.returnOriginal === false);
+    return this.findAndModify({ ...options, query: filter, fields: options?.projection, new: Boolean(isNew) && !change.remove, ...change });
+  }
+  /** @type {(filter: Doc, update: any, options?: Doc) => Doc | null} */
+  findOneAndUpdate(filter, update, options) {
+    checkUpdate(update, false);
+    return this._findOneAnd(filter, { update }, options);
+  }
+  /** @type {(filter: Doc, replacement: Doc, options?: Doc) => Doc | null} */
+  findOneAndReplace(filter, replacement, options) {
+    checkUpdate(replacement, true);
+    return this._findOneAnd(filter, { update: replacement }, options);
+  }
+  /** @type {(filter: Doc, options?: Doc) => Doc | null} */
+  findOneAndDelete(filter, options) { return this._findOneAnd(filter, { remove: true }, options); }
+
+  /** @type {(keys: Doc[], options?: Doc, commitQuorum?: any) => any} */
+  createIndexes(keys, options, commitQuorum) {
+    const indexes = keys.map(key => indexOf(key, options));
+    const reply = this._db._change({ createIndexes: this._name, indexes, ...pick({ commitQuorum }, ['commitQuorum']) }, options);
+    return __host.legacy ? reply : indexes.map(index => index.name);
+  }
+  /** @type {(keys: Doc, options?: Doc, commitQuorum?: any) => any} */
+  createIndex(keys, options, commitQuorum) {
+    required('Collection.createIndex', keys);
+    const created = this.createIndexes([keys], options, commitQuorum);
+    return __host.legacy ? created : created[0];
+  }
+  /** @type {(keys: Doc, options?: Doc, commitQuorum?: any) => any} */
+  ensureIndex(keys, options, commitQuorum) { return this.createIndexes([keys], options, commitQuorum); }
+  /** @returns {Doc[]} */
+  getIndexes() { return __host.legacy && !this.exists() ? [] : new Cursor(this._db, { listIndexes: this._name }).toArray(); }
+  getIndexSpecs() { return this.getIndexes(); }
+  getIndices() { return this.getIndexes(); }
+  getIndexKeys() { return this.getIndexes().map(index => index.key); }
+  /** @param {any} [index] */
+  dropIndexes(index = '*') { return this._db._change({ dropIndexes: this._name, index }); }
+  /** @param {any} index */
+  dropIndex(index) {
+    required('Collection.dropIndex', index);
+    if (index === '*' || Array.isArray(index)) throw invalid('To drop several indexes, use db.collection.dropIndexes()');
+    return this.dropIndexes(index);
+  }
+  /** @type {(index: any, hidden?: boolean) => Doc} */
+  hideIndex(index, hidden = true) {
+    return this._db._change({ collMod: this._name, index: { [typeof index === 'string' ? 'name' : 'keyPattern']: index, hidden } });
+  }
+  /** @param {any} index */
+  unhideIndex(index) { return this.hideIndex(index, false); }
+
+  exists() { return this._db.getCollectionInfos({ name: this._name })[0] ?? null; }
+  isCapped() { return Boolean(this.exists()?.options.capped); }
+  /** @param {Doc} [options] */
+  drop(options) {
+    const reply = this._db._write({ drop: this._name }, options);
+    return reply.code !== NAMESPACE_NOT_FOUND && Boolean(checked(reply));
+  }
+  /** @type {(name: string, dropTarget?: boolean) => Doc} */
+  renameCollection(name, dropTarget = false) {
+    required('Collection.renameCollection', name);
+    const command = { renameCollection: this.getFullName(), to: `${this._db}.${name}`, dropTarget };
+    return pick(this._db.getSiblingDB('admin')._change(command), ['ok', 'errmsg', 'code', 'codeName']);
+  }
+  /** @param {number} size */
+  convertToCapped(size) { return this._db._change({ convertToCapped: this._name, size }); }
+  /** @param {any} [options] */
+  validate(options = false) { return this.runCommand('validate', typeof options === 'object' ? options : { full: options }); }
+  /** @param {any} [options] */
+  stats(options) { return this.runCommand('collStats', { scale: (typeof options === 'number' ? options : options?.scale) ?? 1 }); }
+  /** @param {Doc} [latencyStats] */
+  latencyStats(latencyStats = {}) { return this.aggregate([{ $collStats: { latencyStats } }]).toArray(); }
+  dataSize() { return this.stats().size; }
+  storageSize() { return this.stats().storageSize; }
+  totalIndexSize() { return this.stats().totalIndexSize; }
+  totalSize() { return this.stats().totalSize; }
+  getPlanCache() {
+    return {
+      clear: () => this.runCommand('planCacheClear'),
+      /** @type {(pipeline?: Doc[]) => Doc[]} */
+      list: (pipeline = []) => this.aggregate([{ $planCacheStats: {} }, ...pipeline]).toArray(),
+    };
+  }
+}
+lacks(Collection.prototype, 'db.collection.', `analyzeShardKey checkMetadataConsistency compactStructuredEncryptionData configureQueryAnalyzer
+  createSearchIndex createSearchIndexes dropSearchIndex getSearchIndexes getShardDistribution getShardLocation getShardVersion mapReduce reIndex
+  updateSearchIndex`);
+
+/** @type {(options: any, multi?: boolean) => Doc} */
+const legacyUpdateOptions = (options, multi) =>
+  typeof options === 'object' ? (options ?? {}) : { upsert: Boolean(options), multi: Boolean(multi) };
+
+/** @type {(filter: Doc, update: any, options: Doc) => import('./writes.js').Operation} */
+const legacyUpdate = (filter, update, options) =>
+  modification(filter, update, options, options.multi ? 'many' : __host.legacy && !hasOperators(update) ? 'replace' : 'one');
+
+/** @type {(options: any) => 'one' | 'many'} */
+const removeMode = options => ((typeof options === 'object' ? options?.justOne : options) ? 'one' : 'many');
+
+/**
+ * The methods of `collection.explain()`.
+ * @type {(collection: Collection, verbosity: any) => Doc}
+ */
+function explainable(collection, verbosity) {
+  const [db, name] = [collection.getDB(), collection.getName()];
+  /** @type {(command: Doc) => Doc} */
+  const explain = command => db._explain(command, verbosity);
+  /** @type {Record<string, (...values: any[]) => any>} */
+  const methods = {
+    find: (...values) => Object.assign(collection.find(...values), { _verbosity: verbosity }),
+    aggregate: (...values) => db._aggregate(name, values, verbosity),
+    count: (filter, options) => explain(collection._count(filter, options)),
+    distinct: (key, filter, options) => explain(collection._distinct(key, filter, options)),
+    findAndModify: options => explain(collection._findAndModify(options)),
+    update: (filter, update, options) => explain({ update: name, updates: [legacyUpdate(filter, update, legacyUpdateOptions(options)).item] }),
+    remove: (filter, options) => explain({ delete: name, deletes: [deletion(filter, options, removeMode(options)).item] }),
+  };
+  lacks(methods, 'explain().', 'findOneAndDelete findOneAndReplace findOneAndUpdate mapReduce');
+  return { ...methods, [SHOWN]: () => `Explainable(${collection})` };
+}

@@ -1,0 +1,100 @@
+// Extended JSON, version 2 ("Extended JSON" of mongodb/specifications).
+
+import { BSONRegExp, BSONSymbol, Binary, Code, Decimal128, Double, Int32, Long, MaxKey, MinKey, ObjectId, Timestamp, UUID } from './types.js';
+import { bsonError, dateOf } from './types.js';
+
+/** The first instant of the year 10000. Relaxed mode writes later dates as numbers. */
+const YEAR_10000 = 253402300800000;
+
+/** @type {(document: Doc, convert: (value: any) => any) => Doc} */
+const mapValues = (document, convert) => Object.fromEntries(Object.entries(document).map(([name, value]) => [name, convert(value)]));
+
+/** @type {(value: number) => Doc} */
+function canonicalDouble(value) {
+  const isWhole = Number.isInteger(value) && Math.abs(value) < 1e21;
+  return { $numberDouble: Object.is(value, -0) ? '-0.0' : isWhole ? value.toFixed(1) : String(value) };
+}
+
+/** @type {(value: any, relaxed: boolean, parents: any[]) => any} */
+function serialized(value, relaxed, parents) {
+  if (value == null) return null;
+  if (typeof value === 'number') {
+    if (relaxed && Number.isFinite(value)) return value;
+    if (Object.is(value, value | 0)) return { $numberInt: String(value) };
+    return Number.isInteger(value) && value !== 0 && Math.abs(value) < 2 ** 63 ? { $numberLong: String(BigInt(value)) } : canonicalDouble(value);
+  }
+  if (['string', 'boolean', 'symbol'].includes(typeof value)) return value;
+  if (parents.includes(value)) throw bsonError('cannot convert a circular structure to EJSON');
+  /** @type {(part: any) => any} */
+  const inner = part => serialized(part, relaxed, [...parents, value]);
+  if (Array.isArray(value)) return value.map(inner);
+  if (value instanceof Error) return inner({ ...value, message: value.message, stack: value.stack, name: value.name });
+  const [type, first, second] = __host.describe(value);
+  switch (type) {
+    case 0: return inner(first);
+    case 1: return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);
+    case 3: return mapValues(Object.fromEntries(first), inner);
+    case 5: return { $binary: { base64: Uint8Array.fromHex(first).toBase64(), subType: second.toString(16).padStart(2, '0') } };
+    case 7: return { $oid: first };
+    case 9: return { $date: relaxed && first >= 0 && first < YEAR_10000 ? new Date(Number(first)).toISOString().replace('.000Z', 'Z') : { $numberLong: first } };
+    case 11: return { $regularExpression: { pattern: first, options: second } };
+    case 13: return { $code: first };
+    case 14: return { $symbol: first };
+    case 15: return { $code: first, $scope: inner(second) };
+    case 17: return { $timestamp: { t: first, i: second } };
+    // A number would lose digits.
+    case 18: return relaxed && Number.isSafeInteger(Number(first)) ? Number(first) : { $numberLong: first };
+    case 19: return { $numberDecimal: first };
+    case 127: return { $maxKey: 1 };
+    default: return { $minKey: 1 };
+  }
+}
+
+/** @type {Record<string, (value: any, wrapper: Doc, relaxed: boolean) => any>} */
+const WRAPPERS = {
+  $oid: hex => new ObjectId(hex),
+  $numberInt: (text, _, relaxed) => (relaxed ? Number(text) : new Int32(text)),
+  $numberDouble: (text, _, relaxed) => (relaxed ? Number(text) : new Double(text)),
+  $numberLong: (text, _, relaxed) => (relaxed && Number.isSafeInteger(Number(text)) ? Number(text) : new Long(text)),
+  $numberDecimal: text => new Decimal128(text),
+  $date: value => (typeof value === 'string' ? new Date(value) : dateOf(value.$numberLong ?? value)),
+  $binary: (value, wrapper) => Binary.createFromBase64(value.base64 ?? value, parseInt(value.subType ?? wrapper.$type ?? '0', 16)),
+  $uuid: text => new UUID(text),
+  $timestamp: value => new Timestamp(value),
+  $regularExpression: value => new BSONRegExp(value.pattern, value.options),
+  $regex: (pattern, wrapper, relaxed) =>
+    typeof pattern === 'string' ? new BSONRegExp(pattern, wrapper.$options) : mapValues(wrapper, part => deserialized(part, relaxed)),
+  $code: (code, wrapper, relaxed) => new Code(code, deserialized(wrapper.$scope, relaxed)),
+  $symbol: text => new BSONSymbol(text),
+  $minKey: () => new MinKey(),
+  $maxKey: () => new MaxKey(),
+  $undefined: () => null,
+};
+
+/** @type {(value: any, relaxed: boolean) => any} */
+function deserialized(value, relaxed) {
+  if (typeof value === 'number' && !relaxed) {
+    return Object.is(value, value | 0) ? new Int32(value) : Number.isSafeInteger(value) && value !== 0 ? new Long(value) : new Double(value);
+  }
+  if (value === null || typeof value !== 'object') return value;
+  if (Array.isArray(value)) return value.map(item => deserialized(item, relaxed));
+  const wrapper = Object.keys(value).find(name => Object.hasOwn(WRAPPERS, name) && value[name] !== null);
+  return wrapper ? WRAPPERS[wrapper](value[wrapper], value, relaxed) : mapValues(value, part => deserialized(part, relaxed));
+}
+
+export const EJSON = {
+  /** @type {(value: any, options?: Doc) => any} */
+  serialize: (value, options) => serialized(value, options?.relaxed ?? true, []),
+  /** @type {(value: any, options?: Doc) => any} */
+  deserialize: (value, options) => deserialized(JSON.parse(JSON.stringify(value)), options?.relaxed ?? true),
+  /** @type {(text: string, options?: Doc) => any} */
+  parse: (text, options) => deserialized(JSON.parse(text), options?.relaxed ?? true),
+  /**
+   * The options may take the place of the replacer or of the indentation.
+   * @type {(value: any, replacer?: any, space?: any, options?: Doc) => string}
+   */
+  stringify(value, replacer, space, options) {
+    options ??= [replacer, space].find(it => it && typeof it === 'object' && !Array.isArray(it));
+    return JSON.stringify(EJSON.serialize(value, options), replacer, space);
+  },
+};

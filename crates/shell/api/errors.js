@@ -1,0 +1,65 @@
+// Errors under the names that mongosh gives them, since scripts test `name`, `code` and `codeName`.
+
+/** @type {(name: string, message: string, fields?: Doc) => Error & Doc} */
+export function named(name, message, fields) {
+  const error = Object.assign(new Error(message), fields);
+  return Object.defineProperty(error, 'name', { value: name, writable: true, configurable: true });
+}
+
+/** @type {(message: string) => Error} */
+export const invalid = message => named('MongoshInvalidInputError', message);
+
+/** @type {(what: string) => Error} */
+export const unsupported = what => named('MongoshUnimplementedError', `${what} is not supported by this shell`);
+
+/**
+ * The error of a failed command, or of one write.
+ * @type {(reply: Doc, name?: string) => Error & Doc}
+ */
+export function serverError(reply, name = 'MongoServerError') {
+  const { errmsg, ...fields } = reply;
+  const error = named(name, errmsg ?? 'unknown error', fields);
+  return Object.defineProperties(error, {
+    errmsg: { value: errmsg },
+    errorResponse: { value: reply },
+    hasErrorLabel: { value: (/** @type {string} */ label) => reply.errorLabels?.includes(label) ?? false },
+  });
+}
+
+/**
+ * Returns the reply, unless the command or its write concern failed.
+ * @type {(reply: Doc) => Doc}
+ */
+export function checked(reply) {
+  if (!Number(reply.ok)) throw serverError(reply);
+  if (!reply.writeConcernError) return reply;
+  const fields = { ...pick(reply, ['errorLabels']), ...reply.writeConcernError, result: reply };
+  throw serverError(fields, 'MongoWriteConcernError');
+}
+
+/** @type {(method: string, ...values: any[]) => void} */
+export function required(method, ...values) {
+  const position = values.indexOf(undefined);
+  if (position >= 0) throw invalid(`Missing required argument at position ${position} (${method})`);
+}
+
+/**
+ * Defines methods that mongosh has and this shell lacks, so that a call fails with the method's name.
+ * @type {(object: object, owner: string, names: string) => void}
+ */
+export function lacks(object, owner, names) {
+  for (const name of names.split(/\s+/)) {
+    const value = () => {
+      throw unsupported(`${owner}${name}()`);
+    };
+    Object.defineProperty(object, name, { value: Object.assign(value, { isMissing: true }), writable: true, configurable: true });
+  }
+}
+
+/**
+ * The named options that have a value. Like a driver, the shell ignores the others.
+ * @type {(options: Doc | null | undefined, names: string[]) => Doc}
+ */
+export function pick(options, names) {
+  return Object.fromEntries(names.filter(name => options?.[name] != null).map(name => [name, options?.[name]]));
+}

@@ -1,0 +1,209 @@
+// The parts of Node.js that scripts for mongosh commonly use: timers, `process`, `Buffer` and a few modules.
+
+import { invalid, named, unsupported } from './errors.js';
+import { inspect } from './inspect.js';
+
+/** @type {Map<number, {due: number, interval?: number, run: () => void}>} */
+const timers = new Map();
+let timerCount = 0;
+/** @type {Map<Promise<any>, any>} Rejected promises without a handler, and their reasons. */
+const rejections = new Map();
+__host.trackRejection = (promise, reason, isHandled) => void (isHandled ? rejections.delete(promise) : rejections.set(promise, reason));
+
+/** @type {(repeats: boolean) => (callback: Function, delay?: number, ...values: any[]) => number} */
+const scheduler = repeats => (callback, delay, ...values) => {
+  const wait = Number(delay) || 0;
+  timers.set(++timerCount, { due: Date.now() + wait, interval: repeats ? wait : undefined, run: () => callback(...values) });
+  return timerCount;
+};
+
+/** @type {(waits: boolean) => boolean} Runs the earliest timer. Returns whether there was one to run. */
+function runTimer(waits) {
+  const [[id, timer] = []] = [...timers].sort(([, a], [, b]) => a.due - b.due);
+  if (!id || !timer || (!waits && timer.due > Date.now())) return false;
+  __host.sleep(Math.max(0, timer.due - Date.now()));
+  if (timer.interval === undefined) timers.delete(id);
+  else timer.due = Date.now() + Math.max(1, timer.interval);
+  timer.run();
+  __host.runJobs();
+  return true;
+}
+
+/**
+ * The value, or the outcome of a promise. Timers run only while the shell waits for a promise or sleeps.
+ * @type {(value: any) => any}
+ */
+export function settled(value) {
+  if (!(value instanceof Promise)) return value;
+  /** @type {{value?: any, error?: any} | undefined} */
+  let outcome;
+  value.then(result => (outcome = { value: result }), error => (outcome = { error }));
+  __host.runJobs();
+  while (!outcome) if (!runTimer(true)) throw invalid('the script waits for a promise that can never be settled');
+  if ('error' in outcome) throw outcome.error;
+  return outcome.value;
+}
+
+/** Runs the callbacks that are due, and throws the first rejection that no handler has seen. */
+export function finishJobs() {
+  __host.runJobs();
+  for (let count = timers.size; count > 0 && runTimer(false); ) count--;
+  const reasons = [...rejections.values()];
+  rejections.clear();
+  if (reasons.length > 0) throw reasons[0];
+}
+
+/** @param {number} milliseconds */
+export function sleep(milliseconds) {
+  const end = Date.now() + Number(milliseconds);
+  while ([...timers.values()].some(timer => timer.due <= end)) runTimer(true);
+  __host.sleep(Math.max(0, end - Date.now()));
+}
+
+/**
+ * Makes a missing member an error that names it, instead of `undefined`.
+ * @type {(name: string, members: Doc) => Doc}
+ */
+export const strict = (name, members) =>
+  new Proxy(members, {
+    get(target, member) {
+      if (typeof member === 'symbol' || member in target || ['then', 'toJSON', 'toBSON'].includes(member)) return Reflect.get(target, member);
+      throw unsupported(`${name}.${member}`);
+    },
+  });
+
+/** @type {Record<string, [(text: string) => Uint8Array, (bytes: Uint8Array) => string]>} */
+const ENCODINGS = {
+  utf8: [text => __host.utf8Encode(text), bytes => __host.utf8Decode(bytes.toHex())],
+  hex: [text => Uint8Array.fromHex(text), bytes => bytes.toHex()],
+  base64: [text => Uint8Array.fromBase64(text), bytes => bytes.toBase64()],
+  latin1: [text => Uint8Array.from(text, it => it.charCodeAt(0)), bytes => Array.from(bytes, it => String.fromCharCode(it)).join('')],
+};
+
+/** @param {string} [name] */
+function encoding(name = 'utf8') {
+  const found = ENCODINGS[name.toLowerCase().replace('-', '').replace(/^(ascii|binary)$/, 'latin1')];
+  if (!found) throw unsupported(`the encoding ${name}`);
+  return found;
+}
+
+class Bytes extends Uint8Array {
+  /** @param {string} [name] */
+  toString(name) { return encoding(name)[1](this); }
+}
+
+/** @type {(data: any, name?: string) => Bytes} */
+const bytesOf = (data, name) => new Bytes(typeof data === 'string' ? encoding(name)[0](data) : data);
+
+/**
+ * Gives a file error the `code` that scripts test for.
+ * @type {<T>(action: () => T) => T}
+ */
+function fileAccess(action) {
+  try {
+    return action();
+  } catch (/** @type {any} */ error) {
+    throw named('Error', error.message, { code: error.message.match(/^E[A-Z]+(?=:)/)?.[0] });
+  }
+}
+
+/** @type {(path: string) => string} */
+function normalize(path) {
+  /** @type {string[]} */
+  const parts = [];
+  for (const part of path.split('/')) {
+    if (part === '..' && parts.length > 0 && parts.at(-1) !== '..') parts.pop();
+    else if (part !== '' && part !== '.') parts.push(part);
+  }
+  return (path.startsWith('/') ? '/' : '') + parts.join('/') || '.';
+}
+
+/** @type {Record<string, (...values: string[]) => any>} */
+export const path = {
+  normalize,
+  join: (...parts) => normalize(parts.filter(Boolean).join('/')),
+  resolve: (...parts) => normalize(parts.reduce((whole, part) => (part.startsWith('/') ? part : `${whole}/${part}`), __host.cwd())),
+  dirname: file => normalize(`${file}/..`),
+  basename: (file, suffix) => (file = normalize(file).replace(/.*\//, '')).slice(0, suffix && file.endsWith(suffix) ? -suffix.length : undefined),
+  extname: file => file.match(/[^/](\.[^./]*)$/)?.[1] ?? '',
+};
+
+/** @type {Record<string, (file: string, ...values: any[]) => any>} */
+const fs = {
+  readFileSync(file, options) {
+    const [bytes, name] = [bytesOf(fileAccess(() => __host.readFile(file))), typeof options === 'string' ? options : options?.encoding];
+    return name ? bytes.toString(name) : bytes;
+  },
+  writeFileSync: (file, data) => fileAccess(() => __host.writeFile(file, bytesOf(data).toHex(), false)),
+  appendFileSync: (file, data) => fileAccess(() => __host.writeFile(file, bytesOf(data).toHex(), true)),
+  readdirSync: directory => fileAccess(() => __host.listDirectory(directory)).sort(),
+  statSync(file) {
+    const isDirectory = fileAccess(() => __host.isDirectory(file));
+    return strict('fs.Stats', { isDirectory: () => isDirectory, isFile: () => !isDirectory });
+  },
+  existsSync(file) {
+    try {
+      return Boolean(fs.statSync(file));
+    } catch {
+      return false;
+    }
+  },
+};
+
+/** @type {(code?: any) => never} */
+export const quit = code => __host.exit(Number(code ?? process.exitCode ?? 0) | 0);
+
+/** @type {Doc} */
+const process = strict('process', {
+  env: __host.environment(),
+  platform: __host.platform.replace('macos', 'darwin'),
+  exitCode: undefined,
+  exit: quit,
+  cwd: () => __host.cwd(),
+  stdout: { write: (/** @type {any} */ text) => void __host.write(String(text)) },
+  stderr: { write: (/** @type {any} */ text) => void __host.write(String(text), true) },
+});
+
+/** @type {(condition: any, message?: any) => void} */
+function assert(condition, message = 'assertion failed') {
+  if (!condition) throw message instanceof Error ? message : named('AssertionError', String(message));
+}
+
+/** @type {(holds: (a: any, b: any) => boolean, relation: string) => (a: any, b: any, message?: string) => void} */
+const comparison = (holds, relation) => (a, b, message) => assert(holds(a, b), message ?? `expected ${inspect(a)} ${relation} ${inspect(b)}`);
+const deepEqual = comparison((a, b) => a == b || inspect(a) === inspect(b), 'to equal');
+
+/** @type {Doc} */
+const MODULES = {
+  fs: strict('fs', fs),
+  path: strict('path', { ...path, sep: '/' }),
+  os: strict('os', { hostname: () => __host.hostname(), EOL: '\n' }),
+  util: strict('util', { inspect: (/** @type {any} */ value) => inspect(value) }),
+  assert: Object.assign(assert, {
+    ok: assert,
+    eq: deepEqual,
+    deepEqual,
+    deepStrictEqual: comparison((a, b) => inspect(a) === inspect(b), 'to equal'),
+    equal: comparison((a, b) => a == b, '=='),
+    strictEqual: comparison(Object.is, '==='),
+    notEqual: comparison((a, b) => a != b, '!='),
+    commandWorked: (/** @type {Doc} */ reply) => assert(reply.ok, `command failed: ${reply.errmsg}`) ?? reply,
+  }),
+  process,
+};
+
+export const NODE_GLOBALS = {
+  ...MODULES,
+  /** @param {string} name */
+  require(name) {
+    if (name.endsWith('.json')) return JSON.parse(__host.readScript(path.resolve(Reflect.get(globalThis, '__dirname') ?? '.', name)));
+    if (!Object.hasOwn(MODULES, name.replace(/^node:/, ''))) throw unsupported(`the module ${name}`);
+    return MODULES[name.replace(/^node:/, '')];
+  },
+  Buffer: strict('Buffer', { from: bytesOf, alloc: (/** @type {number} */ size) => new Bytes(size), isBuffer: (/** @type {any} */ it) => it instanceof Bytes }),
+  setTimeout: scheduler(false),
+  setInterval: scheduler(true),
+  clearTimeout: (/** @type {number} */ id) => void timers.delete(id),
+  clearInterval: (/** @type {number} */ id) => void timers.delete(id),
+  global: globalThis,
+};

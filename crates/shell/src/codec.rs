@@ -1,0 +1,258 @@
+//! Converts between JavaScript values and BSON, as mongosh does: a whole number in the 32-bit range
+//! is an int32 and any other a double; `undefined` is null; an int64 is read as a `Long`.
+//!
+//! Primitives, arrays and plain objects are converted here. Other values pass through `describe` and
+//! `revive` of `api/types.js`, as a BSON type number and up to two parts.
+
+use bson::raw::{CString, RawArrayBuf, RawBson, RawBsonRef, RawJavaScriptCodeWithScope};
+use bson::spec::ElementType;
+use bson::{Binary, DateTime, RawDocument, RawDocumentBuf, Regex, Timestamp};
+use rquickjs::function::IntoArgs;
+use rquickjs::object::Property;
+use rquickjs::{Array, Coerced, Ctx, Exception, Function, IntoJs, Object, Result, Type};
+use rquickjs::{TypedArray, Value};
+
+/// Deeper than any document that a server stores or returns.
+const DEPTH_MAX: usize = 400;
+
+pub(crate) struct Codec<'js> {
+    ctx: Ctx<'js>,
+    describe: Function<'js>,
+    revive: Function<'js>,
+    plain_prototype: Option<Object<'js>>,
+}
+
+impl<'js> Codec<'js> {
+    pub fn of(host: &Object<'js>) -> Result<Self> {
+        Ok(Codec {
+            ctx: host.ctx().clone(),
+            describe: host.get("describe")?,
+            revive: host.get("revive")?,
+            plain_prototype: host.get_prototype(),
+        })
+    }
+
+    pub fn encode(&self, value: Value<'js>) -> Result<RawDocumentBuf> {
+        self.encode_document(value, 0)
+    }
+
+    pub fn decode(&self, document: &RawDocument) -> Result<Value<'js>> {
+        self.decode_value(RawBsonRef::Document(document), 0)
+    }
+
+    fn encode_document(&self, value: Value<'js>, depth: usize) -> Result<RawDocumentBuf> {
+        match self.encode_value(value, depth)? {
+            Some(RawBson::Document(document)) => Ok(document),
+            _ => Err(self.error("expected a document")),
+        }
+    }
+
+    /// `None` for a symbol, which is omitted.
+    fn encode_value(&self, value: Value<'js>, depth: usize) -> Result<Option<RawBson>> {
+        if depth > DEPTH_MAX {
+            return Err(self.error("cannot convert a circular or too deeply nested value to BSON"));
+        }
+        Ok(Some(match value.type_of() {
+            Type::Undefined | Type::Null | Type::Uninitialized => RawBson::Null,
+            Type::Symbol => return Ok(None),
+            Type::Bool => RawBson::Boolean(value.get()?),
+            Type::Int | Type::Float => number(value.get()?),
+            Type::String => RawBson::String(text(&value)?),
+            Type::Array => {
+                let mut array = RawArrayBuf::new();
+                for item in value.get::<Array>()?.iter() {
+                    array.push(
+                        self.encode_value(item?, depth + 1)?
+                            .unwrap_or(RawBson::Null),
+                    );
+                }
+                RawBson::Array(array)
+            }
+            _ => match value.as_object() {
+                Some(object) if self.is_plain(object)? => {
+                    let fields = object.props::<Value, Value>();
+                    self.encode_fields(fields, depth)?
+                }
+                _ => return self.encode_described(&self.describe.call((value,))?, depth),
+            },
+        }))
+    }
+
+    fn is_plain(&self, object: &Object<'js>) -> Result<bool> {
+        Ok(object.type_of() == Type::Object
+            && object.get_prototype() == self.plain_prototype
+            && !object.contains_key("toBSON")?)
+    }
+
+    fn encode_fields(
+        &self,
+        fields: impl Iterator<Item = Result<(Value<'js>, Value<'js>)>>,
+        depth: usize,
+    ) -> Result<RawBson> {
+        let mut document = RawDocumentBuf::new();
+        for field in fields {
+            let (name, value) = field?;
+            if let Some(value) = self.encode_value(value, depth + 1)? {
+                document.append(self.name(text(&name)?)?, value);
+            }
+        }
+        Ok(RawBson::Document(document))
+    }
+
+    fn encode_described(&self, parts: &Array<'js>, depth: usize) -> Result<Option<RawBson>> {
+        let (first, second): (Value, Value) = (parts.get(1)?, parts.get(2)?);
+        Ok(Some(match ElementType::from(parts.get(0)?) {
+            Some(ElementType::Double) => RawBson::Double(first.get()?),
+            Some(ElementType::EmbeddedDocument) => {
+                let entries = first.get::<Vec<Array>>()?.into_iter();
+                self.encode_fields(entries.map(|it| Ok((it.get(0)?, it.get(1)?))), depth)?
+            }
+            Some(ElementType::Binary) => RawBson::Binary(Binary {
+                bytes: from_hex(&text(&first)?),
+                subtype: second.get::<u8>()?.into(),
+            }),
+            Some(ElementType::ObjectId) => RawBson::ObjectId(self.parse(&first)?),
+            Some(ElementType::DateTime) => {
+                RawBson::DateTime(DateTime::from_millis(self.parse(&first)?))
+            }
+            Some(ElementType::RegularExpression) => RawBson::RegularExpression(Regex {
+                pattern: self.name(text(&first)?)?,
+                options: self.name(text(&second)?)?,
+            }),
+            Some(ElementType::JavaScriptCode) => RawBson::JavaScriptCode(text(&first)?),
+            Some(ElementType::JavaScriptCodeWithScope) => {
+                RawBson::JavaScriptCodeWithScope(RawJavaScriptCodeWithScope {
+                    code: text(&first)?,
+                    scope: self.encode_document(second, depth + 1)?,
+                })
+            }
+            Some(ElementType::Symbol) => RawBson::Symbol(text(&first)?),
+            Some(ElementType::Timestamp) => RawBson::Timestamp(Timestamp {
+                time: first.get()?,
+                increment: second.get()?,
+            }),
+            Some(ElementType::Int64) => RawBson::Int64(self.parse(&first)?),
+            Some(ElementType::Decimal128) => RawBson::Decimal128(self.parse(&first)?),
+            Some(ElementType::MinKey) => RawBson::MinKey,
+            Some(ElementType::MaxKey) => RawBson::MaxKey,
+            // Type 0: a value that stands for another.
+            _ => return self.encode_value(first, depth + 1),
+        }))
+    }
+
+    fn decode_value(&self, value: RawBsonRef<'_>, depth: usize) -> Result<Value<'js>> {
+        if depth > DEPTH_MAX {
+            return Err(self.error("the reply is nested too deeply"));
+        }
+        let (ctx, kind) = (&self.ctx, value.element_type() as u8);
+        match value {
+            RawBsonRef::Null => Ok(Value::new_null(ctx.clone())),
+            RawBsonRef::Undefined => Ok(Value::new_undefined(ctx.clone())),
+            RawBsonRef::Boolean(value) => value.into_js(ctx),
+            RawBsonRef::Int32(value) => value.into_js(ctx),
+            RawBsonRef::Double(value) => Ok(Value::new_float(ctx.clone(), value)),
+            RawBsonRef::String(value) => value.into_js(ctx),
+            RawBsonRef::Document(document) => self.decode_document(document, depth),
+            RawBsonRef::Array(items) => {
+                let array = Array::new(ctx.clone())?;
+                for (index, item) in items.into_iter().enumerate() {
+                    let item = item.map_err(|error| self.error(error))?;
+                    array.set(index, self.decode_value(item, depth + 1)?)?;
+                }
+                Ok(array.into_value())
+            }
+            RawBsonRef::Binary(binary) => {
+                let bytes = TypedArray::<u8>::new_copy(ctx.clone(), binary.bytes)?;
+                self.revived((kind, bytes, u8::from(binary.subtype)))
+            }
+            RawBsonRef::ObjectId(id) => self.revived((kind, id.to_hex())),
+            RawBsonRef::DateTime(date) => self.revived((kind, date.timestamp_millis().to_string())),
+            RawBsonRef::RegularExpression(regex) => {
+                self.revived((kind, regex.pattern.as_str(), regex.options.as_str()))
+            }
+            RawBsonRef::JavaScriptCode(text) | RawBsonRef::Symbol(text) => {
+                self.revived((kind, text))
+            }
+            RawBsonRef::JavaScriptCodeWithScope(code) => {
+                self.revived((kind, code.code, self.decode_document(code.scope, depth)?))
+            }
+            RawBsonRef::Timestamp(time) => self.revived((kind, time.time, time.increment)),
+            RawBsonRef::Int64(value) => self.revived((kind, value.to_string())),
+            RawBsonRef::Decimal128(value) => self.revived((kind, value.to_string())),
+            RawBsonRef::MinKey | RawBsonRef::MaxKey => self.revived((kind,)),
+            RawBsonRef::DbPointer(_) => {
+                // Extended JSON is the only access to the fields of this deprecated type.
+                let pointer = bson::Bson::try_from(value).map_err(|error| self.error(error))?;
+                self.revived((kind, pointer.into_relaxed_extjson().to_string()))
+            }
+        }
+    }
+
+    fn decode_document(&self, document: &RawDocument, depth: usize) -> Result<Value<'js>> {
+        let object = Object::new(self.ctx.clone())?;
+        let mut is_reference = false;
+        for (index, field) in document.into_iter().enumerate() {
+            let (name, value) = field.map_err(|error| self.error(error))?;
+            is_reference |= index == 0 && name.as_str() == "$ref";
+            // An assignment to `__proto__` would lose the field.
+            let property = Property::from(self.decode_value(value, depth + 1)?);
+            object.prop(
+                name.as_str(),
+                property.writable().enumerable().configurable(),
+            )?;
+        }
+        if is_reference {
+            return self.revived((ElementType::EmbeddedDocument as u8, object));
+        }
+        Ok(object.into_value())
+    }
+
+    fn revived(&self, parts: impl IntoArgs<'js>) -> Result<Value<'js>> {
+        self.revive.call(parts)
+    }
+
+    fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(&self, value: &Value<'js>) -> Result<T> {
+        text(value)?.parse().map_err(|error| self.error(error))
+    }
+
+    fn name(&self, text: String) -> Result<CString> {
+        CString::try_from(text)
+            .map_err(|_| self.error("a field name or pattern contains a null byte"))
+    }
+
+    fn error(&self, message: impl std::fmt::Display) -> rquickjs::Error {
+        throw(&self.ctx, "BSONError", message)
+    }
+}
+
+/// Throws an `Error` with this name.
+pub(crate) fn throw(ctx: &Ctx<'_>, name: &str, message: impl std::fmt::Display) -> rquickjs::Error {
+    let error = Exception::from_message(ctx.clone(), &message.to_string());
+    let error = error.and_then(|it| {
+        it.prop("name", Property::from(name).writable())
+            .map(|()| it)
+    });
+    error.map_or_else(|failure| failure, Exception::throw)
+}
+
+/// A value as a string. An unpaired surrogate becomes U+FFFD.
+pub(crate) fn text(value: &Value<'_>) -> Result<String> {
+    value.get::<Coerced<rquickjs::String>>()?.to_string_lossy()
+}
+
+/// Decodes the output of JavaScript's `toHex`.
+pub(crate) fn from_hex(hex: &str) -> Vec<u8> {
+    let digit = |byte: u8| char::from(byte).to_digit(16).unwrap_or(0) as u8;
+    let pairs = hex.as_bytes().chunks_exact(2);
+    pairs.map(|it| digit(it[0]) << 4 | digit(it[1])).collect()
+}
+
+fn number(value: f64) -> RawBson {
+    let whole = value as i32;
+    // Comparing the bits keeps -0 a double.
+    if f64::from(whole).to_bits() == value.to_bits() {
+        RawBson::Int32(whole)
+    } else {
+        RawBson::Double(value)
+    }
+}

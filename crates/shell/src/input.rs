@@ -1,0 +1,179 @@
+//! Reads statements from a terminal or a pipe, and runs each as soon as it is complete.
+
+use std::io::BufRead;
+use std::path::PathBuf;
+
+use rustyline::completion::Completer;
+use rustyline::error::ReadlineError;
+use rustyline::history::FileHistory;
+use rustyline::{CompletionType, Config, Editor, Helper, highlight, hint, validate};
+
+use crate::engine::Engine;
+use crate::scanner::Scanner;
+use crate::{Options, ShellError, source};
+
+const HISTORY_FILE: &str = ".cstore_shell_history";
+const HISTORY_ENTRIES: usize = 1000;
+const STARTUP_FILE: &str = ".mongoshrc.js";
+/// Statements with one of these may contain a password, and stay out of the history.
+const SENSITIVE: [&str; 7] = [
+    "auth",
+    "createUser",
+    "updateUser",
+    "changeUserPassword",
+    "pwd",
+    "connect",
+    "mongodb://",
+];
+
+/// The lines of a statement that is not yet complete.
+#[derive(Default)]
+struct Pending {
+    text: String,
+    scanner: Scanner,
+}
+
+impl Pending {
+    /// Adds a line with its line break, and returns the statement if that completes it.
+    fn push(&mut self, line: &str, engine: &Engine) -> Result<Option<String>, ShellError> {
+        self.text.push_str(line);
+        self.scanner.feed(line);
+        // Only the parser knows that `if (a)` or `a +` continues.
+        let continues = self.scanner.needs_more()
+            || (self.scanner.is_top_level() && engine.call("isIncomplete", (&self.text,))?);
+        Ok((!continues).then(|| std::mem::take(self).text))
+    }
+}
+
+/// Runs the statements of standard input. An error does not stop the rest, as in mongosh.
+pub(crate) fn read_pipe(engine: &Engine) -> Result<u8, ShellError> {
+    let mut input = std::io::stdin().lock();
+    let unreadable = |reason: String| ShellError::Input(std::io::Error::other(reason));
+    if encoding_rs::Encoding::for_bom(input.fill_buf()?).is_some() {
+        let mut bytes = Vec::new();
+        std::io::Read::read_to_end(&mut input, &mut bytes)?;
+        return read_lines(
+            engine,
+            source::decode(&bytes).map_err(unreadable)?.as_bytes(),
+        );
+    }
+    read_lines(engine, input)
+}
+
+fn read_lines(engine: &Engine, mut input: impl BufRead) -> Result<u8, ShellError> {
+    let (mut pending, mut line, mut status) = (Pending::default(), Vec::new(), 0);
+    let mut has_invalid_bytes = false;
+    loop {
+        line.clear();
+        let is_end = input.read_until(b'\n', &mut line)? == 0;
+        has_invalid_bytes |= str::from_utf8(&line).is_err();
+        let statement = if is_end {
+            Some(std::mem::take(&mut pending.text))
+        } else {
+            pending.push(&String::from_utf8_lossy(&line), engine)?
+        };
+        if let Some(statement) = statement.filter(|it| !it.trim().is_empty()) {
+            if std::mem::take(&mut has_invalid_bytes)
+                && source::first_invalid_line(&statement).is_some()
+            {
+                let reason = "it is not valid UTF-8; convert the script to UTF-8";
+                return Err(ShellError::Input(std::io::Error::other(reason)));
+            }
+            status = engine.call("runStatement", (statement,))?;
+        }
+        if is_end {
+            return Ok(status);
+        }
+    }
+}
+
+/// Runs an interactive session until `exit` or Ctrl-D.
+pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellError> {
+    engine.interrupt.listen()?;
+    let config = Config::builder()
+        .max_history_size(HISTORY_ENTRIES)?
+        .completion_type(CompletionType::List);
+    let mut editor = Editor::<Completion<'_>, FileHistory>::with_config(config.build())?;
+    editor.set_helper(Some(Completion(engine)));
+    let history = in_home(HISTORY_FILE);
+    if let Some(path) = &history {
+        // The file does not exist before the first session.
+        let _ = editor.load_history(path);
+    }
+    if options.quiet != Some(true) {
+        engine.call::<_, ()>("greet", ())?;
+    }
+    if let Some(path) = in_home(STARTUP_FILE).filter(|it| !options.norc && it.exists()) {
+        engine.call::<_, u8>("runFile", (path.to_string_lossy().into_owned(),))?;
+    }
+    let mut pending = Pending::default();
+    loop {
+        engine.interrupt.clear();
+        let prompt = if pending.text.is_empty() {
+            engine
+                .call("prompt", ())
+                .unwrap_or_else(|_| "> ".to_owned())
+        } else {
+            "... ".to_owned()
+        };
+        let line = editor.readline(&prompt);
+        engine.interrupt.clear();
+        let statement = match line {
+            Ok(line) => pending.push(&(line + "\n"), engine)?,
+            Err(ReadlineError::Interrupted) => {
+                pending = Pending::default();
+                continue;
+            }
+            Err(ReadlineError::Eof) => return Ok(0),
+            Err(error) => return Err(error.into()),
+        };
+        let Some(statement) = statement else { continue };
+        if let Some(path) = &history
+            && !SENSITIVE.iter().any(|it| contains_word(&statement, it))
+            && editor.add_history_entry(statement.trim_end())?
+        {
+            // Saved at once, because `exit` does not return. The home directory may be read-only.
+            let _ = editor.append_history(path);
+        }
+        match engine.call::<_, u8>("runStatement", (statement,)) {
+            Err(_) if engine.interrupt.is_raised() => eprintln!("execution was interrupted"),
+            Err(error) => eprintln!("{error}"),
+            Ok(_) => {}
+        }
+    }
+}
+
+/// Whether `word` occurs other than as the start of a longer name, as `auth` does in `authors`.
+fn contains_word(text: &str, word: &str) -> bool {
+    let mut rests = text.split(word).skip(1);
+    rests.any(|rest| word.ends_with('/') || !rest.starts_with(char::is_alphanumeric))
+}
+
+fn in_home(name: &str) -> Option<PathBuf> {
+    std::env::home_dir().map(|home| home.join(name))
+}
+
+struct Completion<'a>(&'a Engine);
+
+impl Completer for Completion<'_> {
+    type Candidate = String;
+
+    fn complete(
+        &self,
+        line: &str,
+        position: usize,
+        _: &rustyline::Context<'_>,
+    ) -> rustyline::Result<(usize, Vec<String>)> {
+        let before = &line[..position];
+        let head = before.trim_end_matches(|it: char| it.is_alphanumeric() || "_$".contains(it));
+        let candidates = self.0.call("complete", (head, &before[head.len()..]));
+        Ok((head.len(), candidates.unwrap_or_default()))
+    }
+}
+
+impl hint::Hinter for Completion<'_> {
+    type Hint = String;
+}
+impl highlight::Highlighter for Completion<'_> {}
+impl validate::Validator for Completion<'_> {}
+impl Helper for Completion<'_> {}

@@ -1,0 +1,193 @@
+//! The connections of one `Mongo` object: to a single server, or to a replica set's primary and one
+//! secondary. A lost connection is opened again by the next command.
+
+use std::time::Duration;
+
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use client::{Access, Client, ClientError, Connection, ConnectionString, Password};
+
+use crate::address::Address;
+use crate::interrupt::Interrupt;
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const PASSWORD_VARIABLE: &str = "CSTORE_PASSWORD";
+
+/// A failure to reach a server or to authenticate. A failed command is a reply, not a `LinkError`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LinkError {
+    #[error("{0}")]
+    Address(String),
+    #[error(transparent)]
+    Tls(#[from] tls::TlsError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("no password was given, and there is no terminal to prompt for one ({0})")]
+    NoPassword(std::io::Error),
+    #[error("no secondary is available")]
+    NoSecondary,
+    #[error("{0:?} is not a read preference")]
+    ReadPreference(String),
+}
+
+/// A command and how to send it.
+pub(crate) struct Request<'a> {
+    pub database: &'a str,
+    pub command: &'a RawDocument,
+    pub sequence: Option<(&'a str, &'a [RawDocumentBuf])>,
+    pub read_preference: &'a str,
+    /// Whether the command may be sent a second time after a network error or a failover.
+    pub retryable: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Member {
+    /// The primary, or the only server of a direct connection.
+    Main,
+    Secondary,
+}
+
+pub(crate) struct Link {
+    pub address: Address,
+    pub database: String,
+    access: Access,
+    /// `None` for a direct connection.
+    replica_set: Option<Client>,
+    connections: [Option<Connection>; 2],
+}
+
+impl Link {
+    /// Connects and authenticates. A single host without `replicaSet` means a direct connection.
+    pub fn open(address: Address) -> Result<Link, LinkError> {
+        let uri = address.to_string().parse::<ConnectionString>();
+        let uri = uri.map_err(|error| LinkError::Address(error.to_string()))?;
+        let patience = timeout(&address, "serverSelectionTimeoutMS");
+        let access = Access::new(&uri, patience, |_| password())?;
+        let is_direct = match address.option("directConnection").as_deref() {
+            Some("true") if uri.hosts.len() > 1 => {
+                let reason = "directConnection=true requires exactly one host";
+                return Err(LinkError::Address(reason.to_owned()));
+            }
+            Some(value) => value == "true",
+            None => uri.hosts.len() == 1 && uri.replica_set.is_none(),
+        };
+        let mut link = Link {
+            database: uri.database.unwrap_or_else(|| "test".to_owned()),
+            replica_set: (!is_direct)
+                .then(|| Client::new(&access).with_reply_timeout(Duration::MAX)),
+            connections: [None, None],
+            address,
+            access,
+        };
+        let preference = link.address.option("readPreference");
+        link.select(preference.as_deref().unwrap_or("primary"))?;
+        Ok(link)
+    }
+
+    pub fn is_direct(&self) -> bool {
+        self.replica_set.is_none()
+    }
+
+    /// Returns the reply, whether or not the command succeeded.
+    pub fn send(
+        &mut self,
+        request: &Request<'_>,
+        interrupt: &Interrupt,
+    ) -> Result<RawDocumentBuf, LinkError> {
+        let mut retries = u8::from(request.retryable);
+        loop {
+            let member = self.select(request.read_preference)?;
+            let slot = &mut self.connections[member as usize];
+            let connection = slot.as_mut().expect("`select` has connected");
+            let outcome = {
+                let _watch = interrupt.watch(connection);
+                connection.exchange(
+                    request.database,
+                    &mut request.command.to_owned(),
+                    request.sequence,
+                )
+            };
+            let is_stale = match &outcome {
+                Ok(reply) => client::reply_error("", reply).is_some_and(|it| it.is_retryable()),
+                Err(_) => true,
+            };
+            // A direct connection stays open, because there is no other member to try.
+            if outcome.is_err() || (is_stale && self.replica_set.is_some()) {
+                *slot = None;
+            }
+            if !is_stale || retries == 0 || interrupt.is_raised() {
+                return Ok(outcome?);
+            }
+            retries -= 1;
+        }
+    }
+
+    /// Closes the connections.
+    pub fn close(&mut self) {
+        self.connections = [None, None];
+    }
+
+    /// Chooses a member and connects to it if necessary.
+    fn select(&mut self, read_preference: &str) -> Result<Member, LinkError> {
+        let [main, secondary] = &mut self.connections;
+        let prefers_secondary = match read_preference {
+            "primary" | "primaryPreferred" | "nearest" => false,
+            "secondary" | "secondaryPreferred" => true,
+            other => return Err(LinkError::ReadPreference(other.to_owned())),
+        };
+        let Some(client) = &mut self.replica_set else {
+            if main.is_none() {
+                *main = Some(connect_directly(&self.address, &self.access)?);
+            }
+            return Ok(Member::Main);
+        };
+        if !prefers_secondary && read_preference != "primary" && main.is_none() {
+            *main = client.current_primary()?;
+        }
+        if prefers_secondary || (main.is_none() && read_preference != "primary") {
+            if secondary.is_none() {
+                *secondary = client.secondary()?;
+            }
+            match secondary {
+                Some(_) => return Ok(Member::Secondary),
+                None if read_preference == "secondary" => return Err(LinkError::NoSecondary),
+                None => {}
+            }
+        }
+        if main.is_none() {
+            *main = Some(client.find_primary()?);
+        }
+        Ok(Member::Main)
+    }
+}
+
+fn connect_directly(address: &Address, access: &Access) -> Result<Connection, ClientError> {
+    let (host, timeout) = (&access.hosts[0], timeout(address, "connectTimeoutMS"));
+    let mut connection = access.connect(host, timeout, timeout)?;
+    let name = address.option("appName");
+    let metadata = rawdoc! {
+        "application": { "name": name.as_deref().unwrap_or("cstore shell") },
+        "driver": { "name": "cstore shell", "version": env!("CARGO_PKG_VERSION") },
+        "os": { "type": std::env::consts::OS },
+    };
+    connection.run("admin", rawdoc! { "isMaster": 1, "client": metadata })?;
+    connection.log_in(access)?;
+    connection.set_reply_timeout(Duration::MAX)?;
+    Ok(connection)
+}
+
+fn timeout(address: &Address, option: &str) -> Duration {
+    let milliseconds = address.option(option).and_then(|it| it.parse::<u32>().ok());
+    let milliseconds = milliseconds.filter(|it| *it > 0);
+    milliseconds.map_or(TIMEOUT_DEFAULT, |it| Duration::from_millis(it.into()))
+}
+
+fn password() -> Result<Password, LinkError> {
+    let given = std::env::var(PASSWORD_VARIABLE).ok();
+    let given = given.filter(|it| !it.is_empty());
+    given.map_or_else(prompt_password, Ok).map(Password::new)
+}
+
+/// Reads a password from the terminal, without echo.
+pub(crate) fn prompt_password() -> Result<String, LinkError> {
+    rpassword::prompt_password("Enter password: ").map_err(LinkError::NoPassword)
+}

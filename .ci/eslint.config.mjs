@@ -12,6 +12,11 @@ export default [
     languageOptions: { globals: globals.browser },
   },
   {
+    files: ['crates/shell/**'],
+    languageOptions: { globals: { __host: 'readonly' } },
+    rules: { 'no-redeclare': ['error', { builtinGlobals: false }] },
+  },
+  {
     files: ['**/mongosh_*.js'],
     languageOptions: { sourceType: 'script', globals: { ...globals.mongo, EJSON: 'readonly', sleep: 'readonly' } },
   },

@@ -2,14 +2,17 @@
 
 /** @import { Database } from './database.js' */
 import { ChangeStreamCursor, Cursor, FIND_OPTIONS, FindCursor, sortOf } from './cursor.js';
-import { checked, invalid, lacks, pick, required } from './errors.js';
+import { checked, invalid, lacks, noteName, pick, required } from './errors.js';
 import { ObjectId, SHOWN } from './types.js';
 import { Bulk, checkUpdate, deletion, execute, hasOperators, insertion, modification, operationOf } from './writes.js';
 
 const NAMESPACE_NOT_FOUND = 26;
 const READ_OPTIONS = ['collation', 'comment', 'hint', 'maxTimeMS'];
-const INDEX_OPTIONS = `name background unique partialFilterExpression sparse hidden expireAfterSeconds storageEngine collation v weights
-  default_language language_override textIndexVersion 2dsphereIndexVersion bits min max bucketSize wildcardProjection`.split(/\s+/);
+const INDEX_OPTIONS =
+  `name background unique partialFilterExpression sparse hidden expireAfterSeconds storageEngine collation v weights
+  default_language language_override textIndexVersion 2dsphereIndexVersion bits min max bucketSize wildcardProjection`.split(
+    /\s+/,
+  );
 
 /**
  * Makes every unknown property a collection, as in `db.orders` and `db.system.users`.
@@ -17,9 +20,13 @@ const INDEX_OPTIONS = `name background unique partialFilterExpression sparse hid
  */
 export function withCollections(target, collection) {
   return new Proxy(target, {
-    // `await` and `JSON.stringify` probe for these two.
-    get: (object, name, receiver) =>
-      typeof name !== 'string' || name in object || /^(_|then$|toJSON$)/.test(name) ? Reflect.get(object, name, receiver) : collection(name),
+    get(object, name, receiver) {
+      // `await` and `JSON.stringify` probe for the last two.
+      if (typeof name !== 'string' || name in object || /^(_|then$|toJSON$)/.test(name))
+        return Reflect.get(object, name, receiver);
+      noteName(name);
+      return collection(name);
+    },
   });
 }
 
@@ -32,9 +39,11 @@ function indexOf(keys, options) {
 
 /** @type {(result: Doc) => Doc} */
 const updateResult = ({ acknowledged, upsertedIds, matchedCount, modifiedCount, upsertedCount }) =>
-  Object.defineProperty({ acknowledged, insertedId: upsertedIds[0] ?? null, matchedCount, modifiedCount, upsertedCount }, 'upsertedId', {
-    value: upsertedIds[0],
-  });
+  Object.defineProperty(
+    { acknowledged, insertedId: upsertedIds[0] ?? null, matchedCount, modifiedCount, upsertedCount },
+    'upsertedId',
+    { value: upsertedIds[0] },
+  );
 
 /** @type {(filter: any) => Doc} */
 const filterOf = filter => (filter instanceof ObjectId ? { _id: filter } : (filter ?? {}));
@@ -50,14 +59,28 @@ export class Collection {
     this._name = name;
     return withCollections(this, part => db.getCollection(`${name}.${part}`));
   }
-  getDB() { return this._db; }
-  getMongo() { return this._db.getMongo(); }
-  getName() { return this._name; }
-  getFullName() { return `${this._db}.${this._name}`; }
-  toString() { return this.getFullName(); }
-  [SHOWN]() { return this.getFullName(); }
+  getDB() {
+    return this._db;
+  }
+  getMongo() {
+    return this._db.getMongo();
+  }
+  getName() {
+    return this._name;
+  }
+  getFullName() {
+    return `${this._db}.${this._name}`;
+  }
+  toString() {
+    return this.getFullName();
+  }
+  [SHOWN]() {
+    return this.getFullName();
+  }
   /** @type {(name: string, fields?: Doc) => Doc} */
-  runCommand(name, fields) { return this._db.runCommand(typeof name === 'string' ? { [name]: this._name, ...fields } : name); }
+  runCommand(name, fields) {
+    return this._db.runCommand(typeof name === 'string' ? { [name]: this._name, ...fields } : name);
+  }
 
   /** @type {(filter?: Doc, projection?: Doc, options?: Doc) => FindCursor} */
   find(filter, projection, options) {
@@ -67,28 +90,48 @@ export class Collection {
     return options?.limit ? cursor.limit(options.limit) : cursor;
   }
   /** @type {(filter?: Doc, projection?: Doc, options?: Doc) => Doc | null} */
-  findOne(filter, projection, options) { return this.find(filter, projection, options).limit(-1).next(); }
+  findOne(filter, projection, options) {
+    return this.find(filter, projection, options).limit(-1).next();
+  }
   /** @param {any[]} values A pipeline and options, or stages. */
-  aggregate(...values) { return this._db._aggregate(this._name, values); }
+  aggregate(...values) {
+    return this._db._aggregate(this._name, values);
+  }
   /** @type {(filter?: Doc, options?: Doc) => number} */
   countDocuments(filter, options) {
     const limits = Object.entries(pick(options, ['skip', 'limit'])).map(([name, value]) => ({ [`$${name}`]: value }));
-    return Number(this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0);
+    return Number(
+      this.aggregate([{ $match: filter ?? {} }, ...limits, { $group: { _id: 1, n: { $sum: 1 } } }], options).next()?.n ?? 0,
+    );
   }
   /** @type {(filter?: Doc, options?: Doc) => Doc} */
-  _count(filter, options) { return { count: this._name, query: filter ?? {}, ...pick(options, [...READ_OPTIONS, 'skip', 'limit']) }; }
+  _count(filter, options) {
+    return { count: this._name, query: filter ?? {}, ...pick(options, [...READ_OPTIONS, 'skip', 'limit']) };
+  }
   /** @type {(filter?: Doc, options?: Doc) => number} */
-  count(filter, options) { return Number(this._db._read(this._count(filter, options), options).n); }
+  count(filter, options) {
+    return Number(this._db._read(this._count(filter, options), options).n);
+  }
   /** @param {Doc} [options] */
-  estimatedDocumentCount(options) { return this.count({}, options); }
+  estimatedDocumentCount(options) {
+    return this.count({}, options);
+  }
   /** @type {(key: string, filter?: Doc, options?: Doc) => Doc} */
-  _distinct(key, filter, options) { return { distinct: this._name, key, query: filter ?? {}, ...pick(options, READ_OPTIONS) }; }
+  _distinct(key, filter, options) {
+    return { distinct: this._name, key, query: filter ?? {}, ...pick(options, READ_OPTIONS) };
+  }
   /** @type {(key: string, filter?: Doc, options?: Doc) => any[]} */
-  distinct(key, filter, options) { return this._db._read(this._distinct(key, filter, options), options).values; }
+  distinct(key, filter, options) {
+    return this._db._read(this._distinct(key, filter, options), options).values;
+  }
   /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
-  watch(pipeline, options) { return new ChangeStreamCursor(this._db, this._name, pipeline, options); }
+  watch(pipeline, options) {
+    return new ChangeStreamCursor(this._db, this._name, pipeline, options);
+  }
   /** @param {any} [verbosity] */
-  explain(verbosity = 'queryPlanner') { return explainable(this, verbosity); }
+  explain(verbosity = 'queryPlanner') {
+    return explainable(this, verbosity);
+  }
 
   /** @type {(document: Doc, options?: Doc) => Doc} */
   insertOne(document, options) {
@@ -110,13 +153,18 @@ export class Collection {
   }
   /** @type {(document: Doc, options?: Doc) => Doc} */
   save(document, options) {
-    if (document._id === undefined) return this.insert(Array.isArray(document) ? document : Object.assign(document, { _id: new ObjectId() }), options);
+    if (document._id === undefined)
+      return this.insert(Array.isArray(document) ? document : Object.assign(document, { _id: new ObjectId() }), options);
     return this[__host.legacy ? 'update' : 'replaceOne']({ _id: document._id }, document, { ...options, upsert: true });
   }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc} */
-  updateOne(filter, update, options) { return updateResult(execute(this, [modification(filter, update, options, 'one')], options).single()); }
+  updateOne(filter, update, options) {
+    return updateResult(execute(this, [modification(filter, update, options, 'one')], options).single());
+  }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc} */
-  updateMany(filter, update, options) { return updateResult(execute(this, [modification(filter, update, options, 'many')], options).single()); }
+  updateMany(filter, update, options) {
+    return updateResult(execute(this, [modification(filter, update, options, 'many')], options).single());
+  }
   /** @type {(filter: Doc, replacement: Doc, options?: Doc) => Doc} */
   replaceOne(filter, replacement, options) {
     return updateResult(execute(this, [modification(filter, replacement, options, 'replace')], options).single());
@@ -128,34 +176,69 @@ export class Collection {
     return __host.legacy ? outcome.legacy() : updateResult(outcome.single());
   }
   /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Doc} */
-  _delete(filter, options, mode) { return pick(execute(this, [deletion(filter, options, mode)], options).single(), ['acknowledged', 'deletedCount']); }
+  _delete(filter, options, mode) {
+    return pick(execute(this, [deletion(filter, options, mode)], options).single(), ['acknowledged', 'deletedCount']);
+  }
   /** @type {(filter: Doc, options?: Doc) => Doc} */
-  deleteOne(filter, options) { return this._delete(filter, options, 'one'); }
+  deleteOne(filter, options) {
+    return this._delete(filter, options, 'one');
+  }
   /** @type {(filter: Doc, options?: Doc) => Doc} */
-  deleteMany(filter, options) { return this._delete(filter, options, 'many'); }
+  deleteMany(filter, options) {
+    return this._delete(filter, options, 'many');
+  }
   /** @type {(filter: Doc, options?: any) => Doc} */
   remove(filter, options) {
     required('Collection.remove', filter);
     const [selector, mode] = [filter instanceof ObjectId ? { _id: filter } : filter, removeMode(options)];
-    return __host.legacy ? execute(this, [deletion(selector, options, mode)], options).legacy() : this._delete(selector, options, mode);
+    return __host.legacy
+      ? execute(this, [deletion(selector, options, mode)], options).legacy()
+      : this._delete(selector, options, mode);
   }
   /** @type {(models: Doc[], options?: Doc) => Doc} */
-  bulkWrite(models, options) { return execute(this, models.map(operationOf), options).bulk(); }
-  initializeOrderedBulkOp() { return new Bulk(this, true); }
-  initializeUnorderedBulkOp() { return new Bulk(this, false); }
+  bulkWrite(models, options) {
+    return execute(this, models.map(operationOf), options).bulk();
+  }
+  initializeOrderedBulkOp() {
+    return new Bulk(this, true);
+  }
+  initializeUnorderedBulkOp() {
+    return new Bulk(this, false);
+  }
 
   /** @type {(options: Doc) => Doc} */
   _findAndModify(options) {
-    const fields = pick(options, [...READ_OPTIONS, 'query', 'remove', 'update', 'new', 'fields', 'upsert', 'arrayFilters', 'let', 'bypassDocumentValidation']);
+    const fields = pick(options, [
+      ...READ_OPTIONS,
+      'query',
+      'remove',
+      'update',
+      'new',
+      'fields',
+      'upsert',
+      'arrayFilters',
+      'let',
+      'bypassDocumentValidation',
+    ]);
     return { findAndModify: this._name, ...fields, ...(options.sort && { sort: sortOf(options.sort) }) };
   }
   /** @type {(options: Doc) => Doc | null} */
-  findAndModify(options) { return checked(this._db._write(this._findAndModify(options), options, { retryable: true })).value; }
+  findAndModify(options) {
+    return checked(this._db._write(this._findAndModify(options), options, { retryable: true })).value;
+  }
   /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
   _findOneAnd(filter, change, options) {
     required('Collection.findOneAndModify', filter);
-    const isNew = options?.returnDocument ? options.returnDocument === 'after' : (options?.returnNewDocument ?? options?.returnOriginal === false);
-    return this.findAndModify({ ...options, query: filter, fields: options?.projection, new: Boolean(isNew) && !change.remove, ...change });
+    const isNew = options?.returnDocument
+      ? options.returnDocument === 'after'
+      : (options?.returnNewDocument ?? options?.returnOriginal === false);
+    return this.findAndModify({
+      ...options,
+      query: filter,
+      fields: options?.projection,
+      new: Boolean(isNew) && !change.remove,
+      ...change,
+    });
   }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc | null} */
   findOneAndUpdate(filter, update, options) {
@@ -168,7 +251,9 @@ export class Collection {
     return this._findOneAnd(filter, { update: replacement }, options);
   }
   /** @type {(filter: Doc, options?: Doc) => Doc | null} */
-  findOneAndDelete(filter, options) { return this._findOneAnd(filter, { remove: true }, options); }
+  findOneAndDelete(filter, options) {
+    return this._findOneAnd(filter, { remove: true }, options);
+  }
 
   /** @type {(keys: Doc[], options?: Doc, commitQuorum?: any) => any} */
   createIndexes(keys, options, commitQuorum) {
@@ -183,14 +268,26 @@ export class Collection {
     return __host.legacy ? created : created[0];
   }
   /** @type {(keys: Doc, options?: Doc, commitQuorum?: any) => any} */
-  ensureIndex(keys, options, commitQuorum) { return this.createIndexes([keys], options, commitQuorum); }
+  ensureIndex(keys, options, commitQuorum) {
+    return this.createIndexes([keys], options, commitQuorum);
+  }
   /** @returns {Doc[]} */
-  getIndexes() { return __host.legacy && !this.exists() ? [] : new Cursor(this._db, { listIndexes: this._name }).toArray(); }
-  getIndexSpecs() { return this.getIndexes(); }
-  getIndices() { return this.getIndexes(); }
-  getIndexKeys() { return this.getIndexes().map(index => index.key); }
+  getIndexes() {
+    return __host.legacy && !this.exists() ? [] : new Cursor(this._db, { listIndexes: this._name }).toArray();
+  }
+  getIndexSpecs() {
+    return this.getIndexes();
+  }
+  getIndices() {
+    return this.getIndexes();
+  }
+  getIndexKeys() {
+    return this.getIndexes().map(index => index.key);
+  }
   /** @param {any} [index] */
-  dropIndexes(index = '*') { return this._db._change({ dropIndexes: this._name, index }); }
+  dropIndexes(index = '*') {
+    return this._db._change({ dropIndexes: this._name, index });
+  }
   /** @param {any} index */
   dropIndex(index) {
     required('Collection.dropIndex', index);
@@ -199,13 +296,22 @@ export class Collection {
   }
   /** @type {(index: any, hidden?: boolean) => Doc} */
   hideIndex(index, hidden = true) {
-    return this._db._change({ collMod: this._name, index: { [typeof index === 'string' ? 'name' : 'keyPattern']: index, hidden } });
+    return this._db._change({
+      collMod: this._name,
+      index: { [typeof index === 'string' ? 'name' : 'keyPattern']: index, hidden },
+    });
   }
   /** @param {any} index */
-  unhideIndex(index) { return this.hideIndex(index, false); }
+  unhideIndex(index) {
+    return this.hideIndex(index, false);
+  }
 
-  exists() { return this._db.getCollectionInfos({ name: this._name })[0] ?? null; }
-  isCapped() { return Boolean(this.exists()?.options.capped); }
+  exists() {
+    return this._db.getCollectionInfos({ name: this._name })[0] ?? null;
+  }
+  isCapped() {
+    return Boolean(this.exists()?.options.capped);
+  }
   /** @param {Doc} [options] */
   drop(options) {
     const reply = this._db._write({ drop: this._name }, options);
@@ -218,17 +324,33 @@ export class Collection {
     return pick(this._db.getSiblingDB('admin')._change(command), ['ok', 'errmsg', 'code', 'codeName']);
   }
   /** @param {number} size */
-  convertToCapped(size) { return this._db._change({ convertToCapped: this._name, size }); }
+  convertToCapped(size) {
+    return this._db._change({ convertToCapped: this._name, size });
+  }
   /** @param {any} [options] */
-  validate(options = false) { return this.runCommand('validate', typeof options === 'object' ? options : { full: options }); }
+  validate(options = false) {
+    return this.runCommand('validate', typeof options === 'object' ? options : { full: options });
+  }
   /** @param {any} [options] */
-  stats(options) { return this.runCommand('collStats', { scale: (typeof options === 'number' ? options : options?.scale) ?? 1 }); }
+  stats(options) {
+    return this.runCommand('collStats', { scale: (typeof options === 'number' ? options : options?.scale) ?? 1 });
+  }
   /** @param {Doc} [latencyStats] */
-  latencyStats(latencyStats = {}) { return this.aggregate([{ $collStats: { latencyStats } }]).toArray(); }
-  dataSize() { return this.stats().size; }
-  storageSize() { return this.stats().storageSize; }
-  totalIndexSize() { return this.stats().totalIndexSize; }
-  totalSize() { return this.stats().totalSize; }
+  latencyStats(latencyStats = {}) {
+    return this.aggregate([{ $collStats: { latencyStats } }]).toArray();
+  }
+  dataSize() {
+    return this.stats().size;
+  }
+  storageSize() {
+    return this.stats().storageSize;
+  }
+  totalIndexSize() {
+    return this.stats().totalIndexSize;
+  }
+  totalSize() {
+    return this.stats().totalSize;
+  }
   getPlanCache() {
     return {
       clear: () => this.runCommand('planCacheClear'),
@@ -237,9 +359,13 @@ export class Collection {
     };
   }
 }
-lacks(Collection.prototype, 'db.collection.', `analyzeShardKey checkMetadataConsistency compactStructuredEncryptionData configureQueryAnalyzer
+lacks(
+  Collection.prototype,
+  'db.collection.',
+  `analyzeShardKey checkMetadataConsistency compactStructuredEncryptionData configureQueryAnalyzer
   createSearchIndex createSearchIndexes dropSearchIndex getSearchIndexes getShardDistribution getShardLocation getShardVersion mapReduce reIndex
-  updateSearchIndex`);
+  updateSearchIndex`,
+);
 
 /** @type {(options: any, multi?: boolean) => Doc} */
 const legacyUpdateOptions = (options, multi) =>
@@ -267,7 +393,8 @@ function explainable(collection, verbosity) {
     count: (filter, options) => explain(collection._count(filter, options)),
     distinct: (key, filter, options) => explain(collection._distinct(key, filter, options)),
     findAndModify: options => explain(collection._findAndModify(options)),
-    update: (filter, update, options) => explain({ update: name, updates: [legacyUpdate(filter, update, legacyUpdateOptions(options)).item] }),
+    update: (filter, update, options) =>
+      explain({ update: name, updates: [legacyUpdate(filter, update, legacyUpdateOptions(options)).item] }),
     remove: (filter, options) => explain({ delete: name, deletes: [deletion(filter, options, removeMode(options)).item] }),
   };
   lacks(methods, 'explain().', 'findOneAndDelete findOneAndReplace findOneAndUpdate mapReduce');

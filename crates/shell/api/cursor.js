@@ -43,7 +43,9 @@ export class Cursor {
     return this;
   }
   /** The reply to the command. */
-  _open() { return this._db._read({ ...this._command, cursor: pick(this._options, ['batchSize']) }, this._options); }
+  _open() {
+    return this._db._read({ ...this._command, cursor: pick(this._options, ['batchSize']) }, this._options);
+  }
   /** @param {Doc} reply */
   _receive({ cursor }) {
     this.#batch = cursor.firstBatch ?? cursor.nextBatch;
@@ -58,15 +60,27 @@ export class Cursor {
     const limits = pick({ batchSize: batchSize || undefined, maxTimeMS: maxAwaitTimeMS }, ['batchSize', 'maxTimeMS']);
     this._receive(this._db._run({ getMore: this.#id, collection: this.#collection(), ...limits }, this.#route()));
   }
-  #collection() { return this.#namespace.slice(this.#namespace.indexOf('.') + 1); }
+  #collection() {
+    return this.#namespace.slice(this.#namespace.indexOf('.') + 1);
+  }
   /** Later commands go to the member that has the cursor. */
-  #route() { return { member: this._db._mongo._preference(this._options) }; }
+  #route() {
+    return { member: this._db._mongo._preference(this._options) };
+  }
   /** Whether an empty batch does not mean that more follows at once. */
-  _isTailable() { return Boolean(this._command.tailable); }
+  _isTailable() {
+    return Boolean(this._command.tailable);
+  }
 
-  objsLeftInBatch() { return this.#batch.length - this.#position; }
-  isClosed() { return this.#id?.isZero() ?? false; }
-  isExhausted() { return this.isClosed() && this.objsLeftInBatch() === 0; }
+  objsLeftInBatch() {
+    return this.#batch.length - this.#position;
+  }
+  isClosed() {
+    return this.#id?.isZero() ?? false;
+  }
+  isExhausted() {
+    return this.isClosed() && this.objsLeftInBatch() === 0;
+  }
   hasNext() {
     while (this.objsLeftInBatch() === 0 && !this.isClosed()) this._fetch();
     return this.objsLeftInBatch() > 0;
@@ -77,14 +91,28 @@ export class Cursor {
     if (this.objsLeftInBatch() === 0 && !this.isClosed()) this._fetch();
     return this.objsLeftInBatch() > 0;
   }
-  _take() { return this.#transforms.reduce((document, transform) => transform(document), this.#batch[this.#position++]); }
-  next() { return this.hasNext() ? this._take() : null; }
-  tryNext() { return this.#isReady() ? this._take() : null; }
-  *[Symbol.iterator]() { while (this.hasNext()) yield this._take(); }
-  toArray() { return [...this]; }
-  toJSON() { return this.toArray(); }
+  _take() {
+    return this.#transforms.reduce((document, transform) => transform(document), this.#batch[this.#position++]);
+  }
+  next() {
+    return this.hasNext() ? this._take() : null;
+  }
+  tryNext() {
+    return this.#isReady() ? this._take() : null;
+  }
+  *[Symbol.iterator]() {
+    while (this.hasNext()) yield this._take();
+  }
+  toArray() {
+    return [...this];
+  }
+  toJSON() {
+    return this.toArray();
+  }
   /** @param {(document: any) => any} visit Returns `false` to stop. */
-  forEach(visit) { for (const document of this) if (visit(document) === false && !__host.legacy) break; }
+  forEach(visit) {
+    for (const document of this) if (visit(document) === false && !__host.legacy) break;
+  }
   /** @param {(document: any) => any} transform */
   map(transform) {
     this.#transforms.push(transform);
@@ -104,11 +132,17 @@ export class Cursor {
     this.#isPretty = true;
     return this;
   }
-  disableBlockWarnings() { return this; }
+  disableBlockWarnings() {
+    return this;
+  }
   /** @param {number} batchSize */
-  batchSize(batchSize) { return this._set({ batchSize }, this._options); }
+  batchSize(batchSize) {
+    return this._set({ batchSize }, this._options);
+  }
   /** @param {number} maxTimeMS */
-  maxTimeMS(maxTimeMS) { return this._set({ maxTimeMS }); }
+  maxTimeMS(maxTimeMS) {
+    return this._set({ maxTimeMS });
+  }
   /** @param {any} [verbosity] */
   explain(verbosity) {
     const cursor = 'aggregate' in this._command && { cursor: {} };
@@ -116,13 +150,19 @@ export class Cursor {
   }
 
   /** @returns {any} */
-  [SHOWN]() { return `[${this.constructor.name}]`; }
+  [SHOWN]() {
+    return `[${this.constructor.name}]`;
+  }
   [PRINTED]() {
     if (this._verbosity) return textOf(this.explain(this._verbosity));
     last.cursor = this;
     const page = [];
     while (page.length < settings.displayBatchSize && this.#isReady()) page.push(this._take());
-    const lines = __host.legacy ? page.map(it => (this.#isPretty ? tojson(it) : tojsononeline(it))) : page.length > 0 ? [textOf(page)] : [];
+    const lines = __host.legacy
+      ? page.map(it => (this.#isPretty ? tojson(it) : tojsononeline(it)))
+      : page.length > 0
+        ? [textOf(page)]
+        : [];
     const hasMore = this._isTailable() ? !this.isExhausted() : this.hasNext();
     return [...lines, ...(hasMore ? ['Type "it" for more'] : [])].join('\n');
   }
@@ -130,15 +170,25 @@ export class Cursor {
 
 export class AggregationCursor extends Cursor {
   /** @param {Doc} stage */
-  #append(stage) { return this._set({ pipeline: [...this._command.pipeline, stage] }); }
+  #append(stage) {
+    return this._set({ pipeline: [...this._command.pipeline, stage] });
+  }
   /** @param {Doc} $project */
-  projection($project) { return this.#append({ $project }); }
+  projection($project) {
+    return this.#append({ $project });
+  }
   /** @param {Doc} $sort */
-  sort($sort) { return this.#append({ $sort }); }
+  sort($sort) {
+    return this.#append({ $sort });
+  }
   /** @param {number} $skip */
-  skip($skip) { return this.#append({ $skip }); }
+  skip($skip) {
+    return this.#append({ $skip });
+  }
   /** @param {number} $limit */
-  limit($limit) { return this.#append({ $limit }); }
+  limit($limit) {
+    return this.#append({ $limit });
+  }
 }
 
 /** @type {Record<number, string>} The flags of `DBQuery.Option`. */
@@ -158,32 +208,50 @@ export function sortOf(sort) {
 }
 
 export class FindCursor extends Cursor {
-  _open() { return this._db._read({ ...this._command, ...pick(this._options, ['batchSize']) }, this._options); }
+  _open() {
+    return this._db._read({ ...this._command, ...pick(this._options, ['batchSize']) }, this._options);
+  }
   /** @param {number} limit A negative limit asks for a single batch. */
-  limit(limit) { return this._set({ limit: Math.abs(limit), ...(limit < 0 && { singleBatch: true }) }); }
+  limit(limit) {
+    return this._set({ limit: Math.abs(limit), ...(limit < 0 && { singleBatch: true }) });
+  }
   /** @param {any} sort */
-  sort(sort) { return this._set({ sort: sortOf(sort) }); }
+  sort(sort) {
+    return this._set({ sort: sortOf(sort) });
+  }
   /** @param {Doc} [options] */
-  tailable(options) { return this._set({ tailable: true, ...pick(options, ['awaitData']) }); }
+  tailable(options) {
+    return this._set({ tailable: true, ...pick(options, ['awaitData']) });
+  }
   /** @param {number} flag */
   addOption(flag) {
     if (!FIND_FLAGS[flag]) throw invalid(`Unknown flag option number: ${flag}`);
     return this._set({ [FIND_FLAGS[flag]]: true });
   }
   /** @param {number} maxAwaitTimeMS */
-  maxAwaitTimeMS(maxAwaitTimeMS) { return this._set({ maxAwaitTimeMS }, this._options); }
+  maxAwaitTimeMS(maxAwaitTimeMS) {
+    return this._set({ maxAwaitTimeMS }, this._options);
+  }
   /** @param {string} level */
-  readConcern(level) { return this._set({ readConcern: { level } }, this._options); }
+  readConcern(level) {
+    return this._set({ readConcern: { level } }, this._options);
+  }
   /** @type {(mode: string, tags?: Doc[]) => this} */
-  readPref(mode, tags) { return this._set({ readPreference: { mode, tags } }, this._options); }
+  readPref(mode, tags) {
+    return this._set({ readPreference: { mode, tags } }, this._options);
+  }
   /** The legacy shell ignores `skip` and `limit` unless asked. */
   count(appliesLimits = !__host.legacy) {
     const { find, filter } = this._command;
     const fields = pick(this._command, ['hint', 'collation', 'maxTimeMS', ...(appliesLimits ? ['skip', 'limit'] : [])]);
     return Number(this._db._read({ count: find, query: filter, ...fields }, this._options).n);
   }
-  size() { return this.count(true); }
-  finish() { return this.explain(this._verbosity); }
+  size() {
+    return this.count(true);
+  }
+  finish() {
+    return this.explain(this._verbosity);
+  }
 }
 
 const FIND_SWITCHES = ['allowDiskUse', 'allowPartialResults', 'noCursorTimeout', 'returnKey', 'showRecordId'];
@@ -191,7 +259,9 @@ const FIND_VALUES = ['collation', 'comment', 'hint', 'max', 'min', 'projection',
 export const FIND_OPTIONS = [...FIND_SWITCHES, ...FIND_VALUES, 'awaitData', 'let', 'maxTimeMS', 'singleBatch', 'tailable'];
 for (const name of [...FIND_SWITCHES, ...FIND_VALUES]) {
   /** @type {(this: FindCursor, argument?: any) => FindCursor} */
-  const value = function (argument) { return this._set(pick({ [name]: argument ?? (FIND_SWITCHES.includes(name) || null) }, [name])); };
+  const value = function (argument) {
+    return this._set(pick({ [name]: argument ?? (FIND_SWITCHES.includes(name) || null) }, [name]));
+  };
   Object.defineProperty(FindCursor.prototype, name, { value });
 }
 lacks(FindCursor.prototype, 'cursor.', 'maxScan oplogReplay');
@@ -212,12 +282,20 @@ export class ChangeStreamCursor extends Cursor {
    */
   constructor(db, target, pipeline = [], options = {}) {
     const [stages, all] = Array.isArray(pipeline) ? [pipeline, options] : [[], { ...pipeline, ...options }];
-    const $changeStream = pick(all, [...STREAM_STARTS, 'allChangesForCluster', 'fullDocument', 'fullDocumentBeforeChange', 'showExpandedEvents']);
+    const $changeStream = pick(all, [
+      ...STREAM_STARTS,
+      'allChangesForCluster',
+      'fullDocument',
+      'fullDocumentBeforeChange',
+      'showExpandedEvents',
+    ]);
     super(db, { aggregate: target, pipeline: [{ $changeStream }, ...stages], ...pick(all, ['collation', 'comment']) }, all);
     // The stream starts now, not at the first read.
     super._fetch();
   }
-  _isTailable() { return true; }
+  _isTailable() {
+    return true;
+  }
   /** @param {Doc} reply */
   _receive(reply) {
     super._receive(reply);
@@ -234,7 +312,8 @@ export class ChangeStreamCursor extends Cursor {
     try {
       super._fetch();
     } catch (/** @type {any} */ error) {
-      const isResumable = error.name === 'MongoNetworkError' || error.code === 43 || error.hasErrorLabel?.('ResumableChangeStreamError');
+      const isResumable =
+        error.name === 'MongoNetworkError' || error.code === 43 || error.hasErrorLabel?.('ResumableChangeStreamError');
       if (!isResumable || !this.#token) throw error;
       const [{ $changeStream }] = this._command.pipeline;
       for (const name of STREAM_STARTS) delete $changeStream[name];
@@ -242,6 +321,13 @@ export class ChangeStreamCursor extends Cursor {
       this._receive(this._open());
     }
   }
-  getResumeToken() { return this.#token; }
-  [PRINTED]() { return this.#token && last.cursor === this ? super[PRINTED]() : ((last.cursor = this), `ChangeStreamCursor on ${this._db}`); }
+  getResumeToken() {
+    return this.#token;
+  }
+  /** @returns {string} Events are printed only from `it` on, so that opening a stream consumes none. */
+  [PRINTED]() {
+    if (last.cursor === this) return super[PRINTED]();
+    last.cursor = this;
+    return `ChangeStreamCursor on ${this._db}`;
+  }
 }

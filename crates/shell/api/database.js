@@ -10,7 +10,17 @@ import { USER_METHODS } from './users.js';
 
 const AGGREGATE_OPTIONS = ['allowDiskUse', 'bypassDocumentValidation', 'collation', 'comment', 'hint', 'let', 'maxTimeMS'];
 /** Options of `createCollection` that concern the driver, or that servers no longer have. */
-const NOT_COLLECTION_OPTIONS = ['w', 'wtimeout', 'j', 'fsync', 'writeConcern', 'readPreference', 'readConcern', 'autoIndexId', 'strict'];
+const NOT_COLLECTION_OPTIONS = [
+  'w',
+  'wtimeout',
+  'j',
+  'fsync',
+  'writeConcern',
+  'readPreference',
+  'readConcern',
+  'autoIndexId',
+  'strict',
+];
 /** The read commands that accept a read concern. */
 const CONCERNED = ['find', 'aggregate', 'count', 'distinct'];
 
@@ -37,9 +47,13 @@ export class Database {
   }
 
   /** @type {(command: Doc, route?: Route) => Doc} Returns the reply of a failed command too. */
-  _send(command, route) { return this._mongo._send(this._name, command, { ...route, session: this._session }); }
+  _send(command, route) {
+    return this._mongo._send(this._name, command, { ...route, session: this._session });
+  }
   /** @type {(command: Doc, route?: Route) => Doc} */
-  _run(command, route) { return checked(this._send(command, route)); }
+  _run(command, route) {
+    return checked(this._send(command, route));
+  }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
@@ -53,16 +67,25 @@ export class Database {
   /** @type {(options?: Doc) => Doc | undefined} */
   _writeConcern(options) {
     const given = options?.writeConcern ?? options;
-    const concern = pick({ ...given, j: given?.j ?? given?.journal, wtimeout: given?.wtimeout ?? given?.wtimeoutMS }, ['w', 'j', 'wtimeout']);
+    const concern = pick({ ...given, j: given?.j ?? given?.journal, wtimeout: given?.wtimeout ?? given?.wtimeoutMS }, [
+      'w',
+      'j',
+      'wtimeout',
+    ]);
     return Object.keys(concern).length > 0 ? concern : this._mongo._writeConcern;
   }
   /** @type {(command: Doc, options?: Doc, route?: Route) => Doc} */
   _write(command, options, route) {
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
-    return this._send({ ...command, ...(writeConcern && { writeConcern }) }, { ...route, retryable: route?.retryable && writeConcern?.w !== 0 });
+    return this._send(
+      { ...command, ...(writeConcern && { writeConcern }) },
+      { ...route, retryable: route?.retryable && writeConcern?.w !== 0 },
+    );
   }
   /** @type {(command: Doc, options?: Doc) => Doc} A change of the catalog. */
-  _change(command, options) { return returned(this._write(command, options)); }
+  _change(command, options) {
+    return returned(this._write(command, options));
+  }
   /** @type {(command: Doc, verbosity?: any, options?: Doc) => Doc} */
   _explain(command, verbosity, options) {
     const level = typeof verbosity === 'string' ? verbosity : verbosity ? 'allPlansExecution' : 'queryPlanner';
@@ -73,23 +96,40 @@ export class Database {
     const [pipeline, options] = Array.isArray(values[0]) ? values : [values];
     const command = { aggregate: target, pipeline, ...pick(options, AGGREGATE_OPTIONS) };
     const cursor = new AggregationCursor(this, command, { ...options?.cursor, ...options });
-    if (verbosity ?? options?.explain) return cursor.explain(verbosity ?? (options.explain === true ? 'queryPlanner' : options.explain));
+    if (verbosity ?? options?.explain)
+      return cursor.explain(verbosity ?? (options.explain === true ? 'queryPlanner' : options.explain));
     // A pipeline that writes runs even if the script ignores the cursor.
     if (pipeline.at(-1)?.$out || pipeline.at(-1)?.$merge) cursor.hasNext();
     return cursor;
   }
 
-  getMongo() { return this._mongo; }
-  getName() { return this._name; }
-  getSession() { return this._session; }
-  toString() { return this._name; }
-  [SHOWN]() { return this._name; }
+  getMongo() {
+    return this._mongo;
+  }
+  getName() {
+    return this._name;
+  }
+  getSession() {
+    return this._session;
+  }
+  toString() {
+    return this._name;
+  }
+  [SHOWN]() {
+    return this._name;
+  }
   /** @param {string} name */
-  getSiblingDB(name) { return new Database(this._mongo, name, this._session); }
+  getSiblingDB(name) {
+    return new Database(this._mongo, name, this._session);
+  }
   /** @param {string} name */
-  getSisterDB(name) { return this.getSiblingDB(name); }
+  getSisterDB(name) {
+    return this.getSiblingDB(name);
+  }
   /** @param {string} name */
-  getCollection(name) { return new Collection(this, name); }
+  getCollection(name) {
+    return new Collection(this, name);
+  }
   /** @type {(command: string | Doc, options?: Doc) => Doc} */
   runCommand(command, options) {
     required('Database.runCommand', command);
@@ -97,27 +137,43 @@ export class Database {
     return returned(this._send(typeof command === 'string' ? { [command]: 1 } : command, route));
   }
   /** @param {string | Doc} command */
-  adminCommand(command) { return this.getSiblingDB('admin').runCommand(command); }
+  adminCommand(command) {
+    return this.getSiblingDB('admin').runCommand(command);
+  }
   /** @param {any[]} values */
-  aggregate(...values) { return this._aggregate(1, values); }
+  aggregate(...values) {
+    return this._aggregate(1, values);
+  }
   /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
-  watch(pipeline, options) { return new ChangeStreamCursor(this, 1, pipeline, options); }
+  watch(pipeline, options) {
+    return new ChangeStreamCursor(this, 1, pipeline, options);
+  }
 
   /** @type {(filter?: Doc, nameOnly?: boolean | Doc, authorizedCollections?: boolean) => Doc[]} */
   getCollectionInfos(filter = {}, nameOnly = false, authorizedCollections = false) {
-    const flags = typeof nameOnly === 'object' ? pick(nameOnly, ['nameOnly', 'authorizedCollections']) : { nameOnly, authorizedCollections };
+    const flags =
+      typeof nameOnly === 'object' ? pick(nameOnly, ['nameOnly', 'authorizedCollections']) : { nameOnly, authorizedCollections };
     return new Cursor(this, { listCollections: 1, filter, ...flags }).toArray();
   }
-  getCollectionNames() { return this.getCollectionInfos({}, true, true).map(info => info.name).sort(); }
+  getCollectionNames() {
+    return this.getCollectionInfos({}, true, true)
+      .map(info => info.name)
+      .sort();
+  }
   /** @type {(name: string, options?: Doc) => Doc} */
   createCollection(name, options) {
     required('Database.createCollection', name);
     const given = options !== null && typeof options === 'object' ? options : {};
-    const fields = pick(given, Object.keys(given).filter(option => !NOT_COLLECTION_OPTIONS.includes(option)));
+    const fields = pick(
+      given,
+      Object.keys(given).filter(option => !NOT_COLLECTION_OPTIONS.includes(option)),
+    );
     return pick(this._change({ create: name, ...fields }, given), ['ok', 'errmsg', 'code', 'codeName']);
   }
   /** @type {(name: string, viewOn: string, pipeline: Doc[], options?: Doc) => Doc} */
-  createView(name, viewOn, pipeline, options) { return this.createCollection(name, { viewOn, pipeline, ...options }); }
+  createView(name, viewOn, pipeline, options) {
+    return this.createCollection(name, { viewOn, pipeline, ...options });
+  }
   /** @param {Doc} [writeConcern] */
   dropDatabase(writeConcern) {
     const reply = this._change({ dropDatabase: 1 }, writeConcern);
@@ -125,31 +181,59 @@ export class Database {
   }
 
   /** @param {any} [options] */
-  stats(options) { return this.runCommand({ dbStats: 1, ...(typeof options === 'number' ? { scale: options } : options) }); }
+  stats(options) {
+    return this.runCommand({ dbStats: 1, ...(typeof options === 'number' ? { scale: options } : options) });
+  }
   printCollectionStats() {
     for (const name of this.getCollectionNames()) printjson(name, this.getCollection(name).stats(), '\n---');
   }
-  hello() { return this.runCommand('hello'); }
+  hello() {
+    return this.runCommand('hello');
+  }
   isMaster() {
     const reply = this.runCommand('isMaster');
     return { ...reply, isWritablePrimary: reply.ismaster };
   }
-  version() { return this.serverBuildInfo().version; }
-  serverBits() { return this.serverBuildInfo().bits; }
-  serverBuildInfo() { return this.adminCommand('buildInfo'); }
-  serverCmdLineOpts() { return this.adminCommand('getCmdLineOpts'); }
-  hostInfo() { return this.adminCommand('hostInfo'); }
-  listCommands() { return this.runCommand('listCommands').commands; }
+  version() {
+    return this.serverBuildInfo().version;
+  }
+  serverBits() {
+    return this.serverBuildInfo().bits;
+  }
+  serverBuildInfo() {
+    return this.adminCommand('buildInfo');
+  }
+  serverCmdLineOpts() {
+    return this.adminCommand('getCmdLineOpts');
+  }
+  hostInfo() {
+    return this.adminCommand('hostInfo');
+  }
+  listCommands() {
+    return this.runCommand('listCommands').commands;
+  }
   /** @param {Doc} [options] */
-  serverStatus(options) { return this.adminCommand({ serverStatus: 1, ...options }); }
+  serverStatus(options) {
+    return this.adminCommand({ serverStatus: 1, ...options });
+  }
   /** @param {any} [filter] */
-  currentOp(filter) { return this.adminCommand({ currentOp: 1, ...(filter === true ? { $all: true } : filter) }); }
+  currentOp(filter) {
+    return this.adminCommand({ currentOp: 1, ...(filter === true ? { $all: true } : filter) });
+  }
   /** @param {any} op */
-  killOp(op) { return this.adminCommand({ killOp: 1, op }); }
-  fsyncLock() { return this.adminCommand({ fsync: 1, lock: true }); }
-  fsyncUnlock() { return this.adminCommand('fsyncUnlock'); }
+  killOp(op) {
+    return this.adminCommand({ killOp: 1, op });
+  }
+  fsyncLock() {
+    return this.adminCommand({ fsync: 1, lock: true });
+  }
+  fsyncUnlock() {
+    return this.adminCommand('fsyncUnlock');
+  }
   /** @param {string} [message] */
-  rotateCertificates(message) { return this.adminCommand({ rotateCertificates: 1, ...pick({ message }, ['message']) }); }
+  rotateCertificates(message) {
+    return this.adminCommand({ rotateCertificates: 1, ...pick({ message }, ['message']) });
+  }
   /** @param {Doc} [options] */
   shutdownServer(options) {
     try {
@@ -160,19 +244,31 @@ export class Database {
     }
     print('server should be down...');
   }
-  getProfilingStatus() { return this.runCommand({ profile: -1 }); }
-  getProfilingLevel() { return this.getProfilingStatus().was; }
+  getProfilingStatus() {
+    return this.runCommand({ profile: -1 });
+  }
+  getProfilingLevel() {
+    return this.getProfilingStatus().was;
+  }
   /** @type {(profile: number, options?: any) => Doc} */
-  setProfilingLevel(profile, options) { return this.runCommand({ profile, ...(typeof options === 'number' ? { slowms: options } : options) }); }
-  getLogComponents() { return this.adminCommand({ getParameter: 1, logComponentVerbosity: 1 }).logComponentVerbosity; }
+  setProfilingLevel(profile, options) {
+    return this.runCommand({ profile, ...(typeof options === 'number' ? { slowms: options } : options) });
+  }
+  getLogComponents() {
+    return this.adminCommand({ getParameter: 1, logComponentVerbosity: 1 }).logComponentVerbosity;
+  }
   /** @type {(verbosity: number, component?: string) => Doc} */
   setLogLevel(verbosity, component) {
     const path = component?.split('.') ?? [];
     const logComponentVerbosity = path.reduceRight((inner, name) => ({ [name]: inner }), /** @type {Doc} */ ({ verbosity }));
     return this.adminCommand({ setParameter: 1, logComponentVerbosity });
   }
-  setSecondaryOk() { this._mongo.setSecondaryOk(); }
-  setSlaveOk() { this._mongo.setSecondaryOk(); }
+  setSecondaryOk() {
+    this._mongo.setSecondaryOk();
+  }
+  setSlaveOk() {
+    this._mongo.setSecondaryOk();
+  }
 
   getReplicationInfo() {
     const oplog = this.getSiblingDB('local').getCollection('oplog.rs');
@@ -184,17 +280,27 @@ export class Database {
     const [tFirst, tLast, now] = [new Date(first * 1000), new Date(last * 1000), new Date()].map(String);
     return { logSizeMB, usedMB, timeDiff, timeDiffHours: Math.round(timeDiff / 36) / 100, tFirst, tLast, now };
   }
-  printReplicationInfo() { printjson(this.getReplicationInfo()); }
+  printReplicationInfo() {
+    printjson(this.getReplicationInfo());
+  }
   printSecondaryReplicationInfo() {
     /** @type {Doc[]} */
     const members = this.getSiblingDB('admin')._run({ replSetGetStatus: 1 }).members;
     const newest = Math.max(...members.map(member => Number(member.optimeDate ?? 0)));
     for (const { name, optimeDate, stateStr } of members.filter(member => member.stateStr !== 'PRIMARY')) {
-      const lag = Number(optimeDate) > 0 && { syncedTo: String(optimeDate), replLag: `${(newest - optimeDate) / 1000} secs behind the primary` };
+      const lag = Number(optimeDate) > 0 && {
+        syncedTo: String(optimeDate),
+        replLag: `${(newest - optimeDate) / 1000} secs behind the primary`,
+      };
       printjson(`source: ${name}`, lag || { state: stateStr });
     }
   }
 }
-for (const [name, value] of Object.entries(USER_METHODS)) Object.defineProperty(Database.prototype, name, { value, writable: true });
-lacks(Database.prototype, 'db.', `checkMetadataConsistency cloneCollection cloneDatabase commandHelp copyDatabase createEncryptedCollection
-  getLastError getLastErrorObj printShardingStatus printSlaveReplicationInfo`);
+for (const [name, value] of Object.entries(USER_METHODS))
+  Object.defineProperty(Database.prototype, name, { value, writable: true });
+lacks(
+  Database.prototype,
+  'db.',
+  `checkMetadataConsistency cloneCollection cloneDatabase commandHelp copyDatabase createEncryptedCollection
+  getLastError getLastErrorObj printShardingStatus printSlaveReplicationInfo`,
+);

@@ -1,13 +1,28 @@
 // Extended JSON, version 2 ("Extended JSON" of mongodb/specifications).
 
-import { BSONRegExp, BSONSymbol, Binary, Code, Decimal128, Double, Int32, Long, MaxKey, MinKey, ObjectId, Timestamp, UUID } from './types.js';
+import {
+  BSONRegExp,
+  BSONSymbol,
+  Binary,
+  Code,
+  Decimal128,
+  Double,
+  Int32,
+  Long,
+  MaxKey,
+  MinKey,
+  ObjectId,
+  Timestamp,
+  UUID,
+} from './types.js';
 import { bsonError, dateOf } from './types.js';
 
 /** The first instant of the year 10000. Relaxed mode writes later dates as numbers. */
 const YEAR_10000 = 253402300800000;
 
 /** @type {(document: Doc, convert: (value: any) => any) => Doc} */
-const mapValues = (document, convert) => Object.fromEntries(Object.entries(document).map(([name, value]) => [name, convert(value)]));
+const mapValues = (document, convert) =>
+  Object.fromEntries(Object.entries(document).map(([name, value]) => [name, convert(value)]));
 
 /** @type {(value: number) => Doc} */
 function canonicalDouble(value) {
@@ -21,7 +36,9 @@ function serialized(value, relaxed, parents) {
   if (typeof value === 'number') {
     if (relaxed && Number.isFinite(value)) return value;
     if (Object.is(value, value | 0)) return { $numberInt: String(value) };
-    return Number.isInteger(value) && value !== 0 && Math.abs(value) < 2 ** 63 ? { $numberLong: String(BigInt(value)) } : canonicalDouble(value);
+    return Number.isInteger(value) && value !== 0 && Math.abs(value) < 2 ** 63
+      ? { $numberLong: String(BigInt(value)) }
+      : canonicalDouble(value);
   }
   if (['string', 'boolean', 'symbol'].includes(typeof value)) return value;
   if (parents.includes(value)) throw bsonError('cannot convert a circular structure to EJSON');
@@ -31,22 +48,42 @@ function serialized(value, relaxed, parents) {
   if (value instanceof Error) return inner({ ...value, message: value.message, stack: value.stack, name: value.name });
   const [type, first, second] = __host.describe(value);
   switch (type) {
-    case 0: return inner(first);
-    case 1: return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);
-    case 3: return mapValues(Object.fromEntries(first), inner);
-    case 5: return { $binary: { base64: Uint8Array.fromHex(first).toBase64(), subType: second.toString(16).padStart(2, '0') } };
-    case 7: return { $oid: first };
-    case 9: return { $date: relaxed && first >= 0 && first < YEAR_10000 ? new Date(Number(first)).toISOString().replace('.000Z', 'Z') : { $numberLong: first } };
-    case 11: return { $regularExpression: { pattern: first, options: second } };
-    case 13: return { $code: first };
-    case 14: return { $symbol: first };
-    case 15: return { $code: first, $scope: inner(second) };
-    case 17: return { $timestamp: { t: first, i: second } };
+    case 0:
+      return inner(first);
+    case 1:
+      return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);
+    case 3:
+      return mapValues(Object.fromEntries(first), inner);
+    case 5:
+      return { $binary: { base64: Uint8Array.fromHex(first).toBase64(), subType: second.toString(16).padStart(2, '0') } };
+    case 7:
+      return { $oid: first };
+    case 9:
+      return {
+        $date:
+          relaxed && first >= 0 && first < YEAR_10000
+            ? new Date(Number(first)).toISOString().replace('.000Z', 'Z')
+            : { $numberLong: first },
+      };
+    case 11:
+      return { $regularExpression: { pattern: first, options: second } };
+    case 13:
+      return { $code: first };
+    case 14:
+      return { $symbol: first };
+    case 15:
+      return { $code: first, $scope: inner(second) };
+    case 17:
+      return { $timestamp: { t: first, i: second } };
     // A number would lose digits.
-    case 18: return relaxed && Number.isSafeInteger(Number(first)) ? Number(first) : { $numberLong: first };
-    case 19: return { $numberDecimal: first };
-    case 127: return { $maxKey: 1 };
-    default: return { $minKey: 1 };
+    case 18:
+      return relaxed && Number.isSafeInteger(Number(first)) ? Number(first) : { $numberLong: first };
+    case 19:
+      return { $numberDecimal: first };
+    case 127:
+      return { $maxKey: 1 };
+    default:
+      return { $minKey: 1 };
   }
 }
 
@@ -58,12 +95,15 @@ const WRAPPERS = {
   $numberLong: (text, _, relaxed) => (relaxed && Number.isSafeInteger(Number(text)) ? Number(text) : new Long(text)),
   $numberDecimal: text => new Decimal128(text),
   $date: value => (typeof value === 'string' ? new Date(value) : dateOf(value.$numberLong ?? value)),
-  $binary: (value, wrapper) => Binary.createFromBase64(value.base64 ?? value, parseInt(value.subType ?? wrapper.$type ?? '0', 16)),
+  $binary: (value, wrapper) =>
+    Binary.createFromBase64(value.base64 ?? value, parseInt(value.subType ?? wrapper.$type ?? '0', 16)),
   $uuid: text => new UUID(text),
   $timestamp: value => new Timestamp(value),
   $regularExpression: value => new BSONRegExp(value.pattern, value.options),
   $regex: (pattern, wrapper, relaxed) =>
-    typeof pattern === 'string' ? new BSONRegExp(pattern, wrapper.$options) : mapValues(wrapper, part => deserialized(part, relaxed)),
+    typeof pattern === 'string'
+      ? new BSONRegExp(pattern, wrapper.$options)
+      : mapValues(wrapper, part => deserialized(part, relaxed)),
   $code: (code, wrapper, relaxed) => new Code(code, deserialized(wrapper.$scope, relaxed)),
   $symbol: text => new BSONSymbol(text),
   $minKey: () => new MinKey(),
@@ -74,7 +114,11 @@ const WRAPPERS = {
 /** @type {(value: any, relaxed: boolean) => any} */
 function deserialized(value, relaxed) {
   if (typeof value === 'number' && !relaxed) {
-    return Object.is(value, value | 0) ? new Int32(value) : Number.isSafeInteger(value) && value !== 0 ? new Long(value) : new Double(value);
+    return Object.is(value, value | 0)
+      ? new Int32(value)
+      : Number.isSafeInteger(value) && value !== 0
+        ? new Long(value)
+        : new Double(value);
   }
   if (value === null || typeof value !== 'object') return value;
   if (Array.isArray(value)) return value.map(item => deserialized(item, relaxed));

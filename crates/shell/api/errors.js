@@ -56,6 +56,30 @@ export function lacks(object, owner, names) {
   }
 }
 
+const RECENT_NAMES_MAX = 100;
+/** @type {Set<string>} Properties that scripts have read from the shell's objects and that are not methods. */
+export const recentNames = new Set();
+
+/** @param {string} name */
+export function noteName(name) {
+  recentNames.delete(name);
+  recentNames.add(name);
+  if (recentNames.size > RECENT_NAMES_MAX) recentNames.delete([...recentNames][0]);
+}
+
+/**
+ * Records the unknown properties of an object or prototype, because QuickJS does not say what "is not a function".
+ * @param {object} object
+ */
+export function noteUnknownNames(object) {
+  /** @type {(target: object, name: string | symbol, receiver: any) => any} */
+  function get(target, name, receiver) {
+    if (typeof name === 'string' && !(name in target)) noteName(name);
+    return Reflect.get(target, name, receiver);
+  }
+  Object.setPrototypeOf(object, new Proxy({}, { get }));
+}
+
 /**
  * The named options that have a value. Like a driver, the shell ignores the others.
  * @type {(options: Doc | null | undefined, names: string[]) => Doc}

@@ -1,11 +1,11 @@
 // The global names that scripts see, and the commands `use`, `show`, `it` and `help`.
 
 import { Collection } from './collection.js';
-import { FIND_FLAGS, FindCursor, last, settings } from './cursor.js';
+import { Cursor, FIND_FLAGS, FindCursor, last, settings } from './cursor.js';
 import { Database } from './database.js';
 import { EJSON } from './ejson.js';
-import { invalid, lacks, unsupported } from './errors.js';
-import { Mongo } from './mongo.js';
+import { invalid, lacks, noteUnknownNames, unsupported } from './errors.js';
+import { Mongo, Session } from './mongo.js';
 import { PRINTED, console, print, printjson, table } from './output.js';
 import { replicaSet } from './replica_set.js';
 import { NODE_GLOBALS, quit, sleep, strict } from './runtime.js';
@@ -35,10 +35,19 @@ function size(bytes) {
   return power === 0 ? `${bytes} B` : `${(bytes / 1024 ** power).toFixed(2)} ${' KMGT'[power]}iB`;
 }
 
-const databases = () => table(current().getMongo().getDBs().databases.map((/** @type {Doc} */ it) => [it.name, size(Number(it.sizeOnDisk))]), [1]);
+const databases = () =>
+  table(
+    current()
+      .getMongo()
+      .getDBs()
+      .databases.map((/** @type {Doc} */ it) => [it.name, size(Number(it.sizeOnDisk))]),
+    [1],
+  );
 
 function collections() {
-  const infos = current().getCollectionInfos({}, true, true).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const infos = current()
+    .getCollectionInfos({}, true, true)
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
   return table(infos.map(({ name, type }) => [name, type === 'collection' || __host.legacy ? '' : `[${type}]`]));
 }
 
@@ -82,6 +91,7 @@ const HELP = table([
 ]);
 
 const rs = replicaSet(current);
+[Cursor.prototype, Mongo.prototype, Session.prototype, rs].forEach(noteUnknownNames);
 for (const object of [Database.prototype, Collection.prototype, FindCursor.prototype, Mongo.prototype, rs]) {
   const value = () => `${memberNames(object).join(', ')}`.replace(/(.{1,100})(?: |$)/g, '$1\n').trimEnd();
   Object.defineProperty(object, 'help', { value, writable: true });
@@ -93,47 +103,57 @@ function setting(name) {
   return /** @type {keyof settings} */ (name);
 }
 
-Object.assign(scope, CONSTRUCTORS, NODE_GLOBALS, { EJSON, console, print, printjson, sleep, quit, exit: quit, connect, rs }, {
-  Mongo: new Proxy(Mongo, { apply: (_, __, values) => new Mongo(...values) }),
-  sh: strict('sh', {}),
-  /** @param {string} name */
-  use(name) {
-    scope.db = current().getSiblingDB(name);
-    return `switched to db ${name}`;
-  },
-  /** @type {(what: string, argument?: string) => any} */
-  show(what, argument) {
-    if (!Object.hasOwn(SHOW, what)) throw invalid(`'${what}' is not a valid argument for "show".`);
-    return SHOW[what](argument);
-  },
-  it: () => last.cursor?.[PRINTED]() || 'no cursor',
-  help: () => HELP,
-  cls: () => __host.write('\x1b[H\x1b[2J'),
-  version: () => __host.version,
-  isInteractive: () => __host.interactive,
-  passwordPrompt: () => __host.password(),
-  bsonsize: (/** @type {Doc} */ document) => __host.bsonSize(document),
-  // The shell has no telemetry.
-  disableTelemetry() {},
-  config: {
-    get: (/** @type {string} */ name) => settings[setting(name)],
-    set: (/** @type {string} */ name, /** @type {any} */ value) => void (settings[setting(name)] = value),
-  },
-  DBQuery: {
-    Option: Object.fromEntries(Object.entries(FIND_FLAGS).map(([flag, name]) => [name.replace('Cursor', ''), Number(flag)])),
-    get shellBatchSize() { return settings.displayBatchSize; },
-    set shellBatchSize(count) { settings.displayBatchSize = count; },
-  },
+Object.assign(
+  scope,
+  CONSTRUCTORS,
+  NODE_GLOBALS,
+  { EJSON, console, print, printjson, sleep, quit, exit: quit, connect, rs },
+  {
+    Mongo: new Proxy(Mongo, { apply: (_, __, values) => new Mongo(...values) }),
+    sh: strict('sh', {}),
+    /** @param {string} name */
+    use(name) {
+      scope.db = current().getSiblingDB(name);
+      return `switched to db ${name}`;
+    },
+    /** @type {(what: string, argument?: string) => any} */
+    show(what, argument) {
+      if (!Object.hasOwn(SHOW, what)) throw invalid(`'${what}' is not a valid argument for "show".`);
+      return SHOW[what](argument);
+    },
+    it: () => last.cursor?.[PRINTED]() || 'no cursor',
+    help: () => HELP,
+    cls: () => __host.write('\x1b[H\x1b[2J'),
+    version: () => __host.version,
+    isInteractive: () => __host.interactive,
+    passwordPrompt: () => __host.password(),
+    bsonsize: (/** @type {Doc} */ document) => __host.bsonSize(document),
+    // The shell has no telemetry.
+    disableTelemetry() {},
+    config: {
+      get: (/** @type {string} */ name) => settings[setting(name)],
+      set: (/** @type {string} */ name, /** @type {any} */ value) => void (settings[setting(name)] = value),
+    },
+    DBQuery: {
+      Option: Object.fromEntries(Object.entries(FIND_FLAGS).map(([flag, name]) => [name.replace('Cursor', ''), Number(flag)])),
+      get shellBatchSize() {
+        return settings.displayBatchSize;
+      },
+      set shellBatchSize(count) {
+        settings.displayBatchSize = count;
+      },
+    },
 
-  // Functions of the legacy shell. Initialization scripts for older images use them, and run as mongosh.
-  tojson,
-  tojsononeline,
-  printjsononeline: (/** @type {any} */ value) => print(tojsononeline(value)),
-  cat: (/** @type {string} */ file) => scope.fs.readFileSync(file, 'utf8'),
-  hex_md5: (/** @type {string} */ text) => __host.md5(text).toHex(),
-  pwd: () => __host.cwd(),
-  hostname: () => __host.hostname(),
-  getHostName: () => __host.hostname(),
-  _getEnv: (/** @type {string} */ name) => __host.environment()[name] ?? '',
-});
+    // Functions of the legacy shell. Initialization scripts for older images use them, and run as mongosh.
+    tojson,
+    tojsononeline,
+    printjsononeline: (/** @type {any} */ value) => print(tojsononeline(value)),
+    cat: (/** @type {string} */ file) => scope.fs.readFileSync(file, 'utf8'),
+    hex_md5: (/** @type {string} */ text) => __host.md5(text).toHex(),
+    pwd: () => __host.cwd(),
+    hostname: () => __host.hostname(),
+    getHostName: () => __host.hostname(),
+    _getEnv: (/** @type {string} */ name) => __host.environment()[name] ?? '',
+  },
+);
 lacks(scope, '', 'buildInfo convertShardKeyToHashed edit enableTelemetry fetch history run runProgram snippet');

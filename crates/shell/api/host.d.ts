@@ -29,6 +29,8 @@ declare const __host: {
   apiVersion?: string;
   apiStrict?: boolean;
   apiDeprecationErrors?: boolean;
+  /** The name of a script that had invalid bytes. Strings with U+FFFD are then not sent. */
+  invalidInput?: string;
   version: string;
   platform: string;
 

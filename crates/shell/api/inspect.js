@@ -1,6 +1,19 @@
 // Formats a value as mongosh does, except that nothing is cut off. The text is valid input.
 
-import { BSONRegExp, BSONSymbol, Binary, Code, DBRef, Decimal128, Double, Int32, Long, MaxKey, MinKey, ObjectId } from './types.js';
+import {
+  BSONRegExp,
+  BSONSymbol,
+  Binary,
+  Code,
+  DBRef,
+  Decimal128,
+  Double,
+  Int32,
+  Long,
+  MaxKey,
+  MinKey,
+  ObjectId,
+} from './types.js';
 import { SHOWN, Timestamp, UUID } from './types.js';
 
 const COLUMNS = 80;
@@ -28,7 +41,11 @@ const numeral = value => (Object.is(value, -0) ? '-0' : String(value));
  */
 function call(value) {
   /** @type {(name: string, ...parts: any[]) => string} */
-  const of = (name, ...parts) => `${name}(${parts.filter(part => part !== undefined).map(part => inspect(part)).join(', ')})`;
+  const of = (name, ...parts) =>
+    `${name}(${parts
+      .filter(part => part !== undefined)
+      .map(part => inspect(part))
+      .join(', ')})`;
   if (value instanceof ObjectId) return of('ObjectId', value.str);
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? 'Invalid Date' : of('ISODate', value.toISOString());
   if (value instanceof Timestamp) return of('Timestamp', { t: value.t, i: value.i });
@@ -36,7 +53,8 @@ function call(value) {
   if (value instanceof Double) return of(value instanceof Int32 ? 'Int32' : 'Double', value.value);
   if (value instanceof Decimal128) return of('Decimal128', value.toString());
   if (value instanceof UUID) return of('UUID', value.toString());
-  if (value instanceof Binary) return value.sub_type === 5 ? of('MD5', value.hex()) : of('Binary.createFromBase64', value.base64(), value.sub_type);
+  if (value instanceof Binary)
+    return value.sub_type === 5 ? of('MD5', value.hex()) : of('Binary.createFromBase64', value.base64(), value.sub_type);
   if (value instanceof MinKey || value instanceof MaxKey) return of(value.constructor.name);
   if (value instanceof Code) return of('Code', value.code, value.scope);
   if (value instanceof BSONRegExp) return of('BSONRegExp', value.pattern, value.options);
@@ -48,7 +66,11 @@ function call(value) {
 /** @type {(value: any, style: Style, indent: number, parents: any[]) => Piece} */
 function format(value, style, indent, parents) {
   /** @type {(text: string, color?: number) => Piece} */
-  const scalar = (text, color) => ({ text: style.colors && color ? `\x1b[${color}m${text}\x1b[39m` : text, width: text.length, height: 0 });
+  const scalar = (text, color) => ({
+    text: style.colors && color ? `\x1b[${color}m${text}\x1b[39m` : text,
+    width: text.length,
+    height: 0,
+  });
   if (typeof value === 'string') return scalar(quote(value), GREEN);
   if (typeof value === 'number') return scalar(numeral(value), YELLOW);
   if (typeof value === 'bigint') return scalar(`${value}n`, YELLOW);
@@ -68,12 +90,46 @@ function format(value, style, indent, parents) {
     const piece = format(part, style, indent + 2, inside);
     return { text: label + piece.text, width: label.length + piece.width, height: piece.height };
   };
-  if (Array.isArray(value)) return layout('[', Array.from(value, item => entry(item)), ']', style, indent);
-  if (value instanceof Uint8Array) return layout(`Uint8Array(${value.length}) [`, Array.from(value, item => entry(item)), ']', style, indent);
-  if (value instanceof Set) return layout(`Set(${value.size}) {`, [...value].map(item => entry(item)), '}', style, indent);
-  if (value instanceof Map) return layout(`Map(${value.size}) {`, [...value].map(([key, item]) => entry(item, `${inspect(key)} => `)), '}', style, indent);
+  if (Array.isArray(value))
+    return layout(
+      '[',
+      Array.from(value, item => entry(item)),
+      ']',
+      style,
+      indent,
+    );
+  if (value instanceof Uint8Array)
+    return layout(
+      `Uint8Array(${value.length}) [`,
+      Array.from(value, item => entry(item)),
+      ']',
+      style,
+      indent,
+    );
+  if (value instanceof Set)
+    return layout(
+      `Set(${value.size}) {`,
+      [...value].map(item => entry(item)),
+      '}',
+      style,
+      indent,
+    );
+  if (value instanceof Map)
+    return layout(
+      `Map(${value.size}) {`,
+      [...value].map(([key, item]) => entry(item, `${inspect(key)} => `)),
+      '}',
+      style,
+      indent,
+    );
   const fields = Object.entries(value instanceof DBRef ? value.toJSON() : value);
-  return layout('{', fields.map(([name, part]) => entry(part, `${/^[A-Za-z_]\w*$/.test(name) ? name : quote(name)}: `)), '}', style, indent);
+  return layout(
+    '{',
+    fields.map(([name, part]) => entry(part, `${/^[A-Za-z_]\w*$/.test(name) ? name : quote(name)}: `)),
+    '}',
+    style,
+    indent,
+  );
 }
 
 /** @type {(open: string, entries: Piece[], close: string, style: Style, indent: number) => Piece} */

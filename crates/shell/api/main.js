@@ -3,6 +3,7 @@
 import { FindCursor } from './cursor.js';
 import { Database } from './database.js';
 import { EJSON } from './ejson.js';
+import { recentNames } from './errors.js';
 import { SHOW, connect, memberNames, scope } from './globals.js';
 import { inspect } from './inspect.js';
 import { print, textOf } from './output.js';
@@ -33,15 +34,18 @@ scope.load = (/** @type {string} */ file) => {
 };
 
 /**
- * The innermost place in a script on an error's stack.
- * @type {(error: Error) => {place: string, line: string, column: number} | undefined}
+ * The innermost script on an error's stack. QuickJS's columns are too inexact to report.
+ * @type {(error: Error) => {name: string, line: string} | undefined}
  */
 function origin(error) {
-  for (const [, name, row, column] of String(error.stack).matchAll(/at (?:.*? \()?(.*):(\d+):(\d+)\)?$/gm)) {
-    const line = sources.get(name)?.split('\n', Number(row))[Number(row) - 1];
-    if (line !== undefined) return { place: `${name}:${row}:${column}`, line, column: Number(column) - 1 };
-  }
-  return undefined;
+  const frames = [...String(error.stack).matchAll(/at (?:.*? \()?(.*):(\d+):\d+\)?$/gm)];
+  return frames.map(([, name, line]) => ({ name, line })).find(frame => sources.has(frame.name));
+}
+
+/** @type {(error: Error, code?: string) => string} */
+function messageOf({ message }, code) {
+  const callee = message === 'not a function' && [...recentNames].findLast(name => code?.includes(`.${name}(`));
+  return callee ? `${callee} is ${message}` : message;
 }
 
 /**
@@ -52,11 +56,10 @@ function describe(error, showsCode) {
   if (!(error instanceof Error)) return `Error: ${textOf(error)}`;
   const { codeName, errInfo } = /** @type {Doc} */ (error);
   const at = origin(error);
-  // QuickJS does not name the callee.
-  const callee = error.message === 'not a function' && at?.line.slice(at.column).match(/^\.?([\w$]+)\s*\(/)?.[1];
-  const lines = [`${error.name}${showsCode && codeName ? `[${codeName}]` : ''}: ${callee ? `${callee} is ` : ''}${error.message}`];
+  const message = messageOf(error, at && sources.get(at.name));
+  const lines = [`${error.name}${showsCode && codeName ? `[${codeName}]` : ''}: ${message}`];
   if (errInfo) lines.push(`Additional information: ${inspect(errInfo)}`);
-  if (at && (!at.place.startsWith('<') || error instanceof SyntaxError)) lines.push(`    at ${at.place}`);
+  if (at && (!at.name.startsWith('<') || at.line !== '1')) lines.push(`    at ${at.name}:${at.line}`);
   return lines.join('\n');
 }
 
@@ -97,9 +100,10 @@ export const runFile = file => reporting(() => scope.load(file), LEGACY_FILE_FAI
 
 /**
  * Runs a statement of standard input. Only in the legacy shell does the last one decide the exit code.
- * @type {(source: string) => number}
+ * @type {(source: string, hasInvalidBytes?: boolean) => number}
  */
-export function runStatement(source) {
+export function runStatement(source, hasInvalidBytes) {
+  if (hasInvalidBytes) __host.invalidInput = 'standard input';
   try {
     printResult(evaluate(source, '<input>'));
     finishJobs();
@@ -139,7 +143,9 @@ export function prompt() {
   if (!(db instanceof Database)) return '> ';
   if (!db._mongo._isDirect) return `[${db._mongo.getReadPrefMode()}] ${db}> `;
   const { setName, isWritablePrimary, secondary } = db._mongo._send('admin', { hello: 1 }, {});
-  return setName ? `${setName} [direct: ${isWritablePrimary ? 'primary' : secondary ? 'secondary' : 'other'}] ${db}> ` : `${db}> `;
+  return setName
+    ? `${setName} [direct: ${isWritablePrimary ? 'primary' : secondary ? 'secondary' : 'other'}] ${db}> `
+    : `${db}> `;
 }
 
 /**
@@ -157,5 +163,7 @@ export function complete(head, word) {
     const object = names.reduce((it, name) => it?.[name], scope);
     return [...memberNames(object), ...(object instanceof Database ? object.getCollectionNames() : [])];
   }
-  return candidates().filter(name => name.startsWith(word)).sort();
+  return candidates()
+    .filter(name => name.startsWith(word))
+    .sort();
 }

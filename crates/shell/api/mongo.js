@@ -52,7 +52,10 @@ export class Mongo {
     if (link.option('readPreferenceTags')) throw unsupported('readPreferenceTags');
     this.#readPreference = link.option('readPreference') ?? 'primary';
     const [w, journal, wtimeout, level] = ['w', 'journal', 'wtimeoutMS', 'readConcernLevel'].map(name => link.option(name));
-    const concern = pick({ w: w && /^\d+$/.test(w) ? Number(w) : w, j: journal && journal === 'true', wtimeout: wtimeout && Number(wtimeout) }, ['w', 'j', 'wtimeout']);
+    const concern = pick(
+      { w: w && /^\d+$/.test(w) ? Number(w) : w, j: journal && journal === 'true', wtimeout: wtimeout && Number(wtimeout) },
+      ['w', 'j', 'wtimeout'],
+    );
     /** @type {Doc | undefined} */
     this._writeConcern = Object.keys(concern).length > 0 ? concern : undefined;
     /** @type {Doc | undefined} */
@@ -102,7 +105,13 @@ export class Mongo {
     for (const [name, value] of Object.entries(added)) if (!fields.has(name)) fields.set(name, value);
     const isEnd = fields.has('commitTransaction') || fields.has('abortTransaction');
     try {
-      const request = { database, command: fields, batch, readPreference, retryable: inTransaction ? isEnd : isNumbered || Boolean(isRead) };
+      const request = {
+        database,
+        command: fields,
+        batch,
+        readPreference,
+        retryable: inTransaction ? isEnd : isNumbered || Boolean(isRead),
+      };
       const reply = authenticating(() => this.#link.send(request));
       session?._observe(reply);
       return reply;
@@ -116,39 +125,79 @@ export class Mongo {
   }
 
   /** @param {string} name */
-  getDB(name) { return new Database(this, name); }
+  getDB(name) {
+    return new Database(this, name);
+  }
   /** @param {string} namespace */
   getCollection(namespace) {
     const [database, ...parts] = namespace.split('.');
     return this.getDB(database).getCollection(parts.join('.'));
   }
   /** @param {Doc} [options] */
-  getDBs(options) { return this.getDB('admin')._read({ listDatabases: 1, ...options }); }
+  getDBs(options) {
+    return this.getDB('admin')._read({ listDatabases: 1, ...options });
+  }
   /** @returns {string[]} */
-  getDBNames() { return this.getDBs({ nameOnly: true }).databases.map((/** @type {Doc} */ database) => database.name); }
+  getDBNames() {
+    return this.getDBs({ nameOnly: true }).databases.map((/** @type {Doc} */ database) => database.name);
+  }
   /** @type {(pipeline?: Doc[], options?: Doc) => ChangeStreamCursor} */
-  watch(pipeline, options) { return new ChangeStreamCursor(this.getDB('admin'), 1, pipeline, { ...options, allChangesForCluster: true }); }
+  watch(pipeline, options) {
+    return new ChangeStreamCursor(this.getDB('admin'), 1, pipeline, { ...options, allChangesForCluster: true });
+  }
   /** @param {Doc} [options] */
-  startSession(options) { return new Session(this, options); }
-  close() { this.#link.close(); }
-  getURI() { return this.#link.uri; }
-  toString() { return this.getURI(); }
-  [SHOWN]() { return this.getURI(); }
+  startSession(options) {
+    return new Session(this, options);
+  }
+  close() {
+    this.#link.close();
+  }
+  getURI() {
+    return this.#link.uri;
+  }
+  toString() {
+    return this.getURI();
+  }
+  [SHOWN]() {
+    return this.getURI();
+  }
 
-  getReadPrefMode() { return this.#readPreference; }
-  getReadPref() { return { mode: this.#readPreference }; }
+  getReadPrefMode() {
+    return this.#readPreference;
+  }
+  getReadPref() {
+    return { mode: this.#readPreference };
+  }
   /** @type {(mode: string, tags?: Doc[]) => void} */
-  setReadPref(mode, tags) { this.#readPreference = this._preference({ readPreference: { mode, tags } }); }
-  setSecondaryOk() { if (this.#readPreference === 'primary') this.setReadPref('primaryPreferred'); }
-  setSlaveOk() { this.setSecondaryOk(); }
-  getReadConcern() { return this._readConcern?.level; }
+  setReadPref(mode, tags) {
+    this.#readPreference = this._preference({ readPreference: { mode, tags } });
+  }
+  setSecondaryOk() {
+    if (this.#readPreference === 'primary') this.setReadPref('primaryPreferred');
+  }
+  setSlaveOk() {
+    this.setSecondaryOk();
+  }
+  getReadConcern() {
+    return this._readConcern?.level;
+  }
   /** @param {string} level */
-  setReadConcern(level) { this._readConcern = { level }; }
-  getWriteConcern() { return this._writeConcern; }
+  setReadConcern(level) {
+    this._readConcern = { level };
+  }
+  getWriteConcern() {
+    return this._writeConcern;
+  }
   /** @type {(w: any, wtimeout?: number, j?: boolean) => void} */
-  setWriteConcern(w, wtimeout, j) { this._writeConcern = this.getDB('admin')._writeConcern(typeof w === 'object' ? w : { w, wtimeout, j }); }
+  setWriteConcern(w, wtimeout, j) {
+    this._writeConcern = this.getDB('admin')._writeConcern(typeof w === 'object' ? w : { w, wtimeout, j });
+  }
 }
-lacks(Mongo.prototype, 'Mongo.', 'bulkWrite convertShardKeyToHashed getClientEncryption getKeyVault isCausalConsistency setCausalConsistency');
+lacks(
+  Mongo.prototype,
+  'Mongo.',
+  'bulkWrite convertShardKeyToHashed getClientEncryption getKeyVault isCausalConsistency setCausalConsistency',
+);
 
 export class Session {
   id = { id: new UUID() };
@@ -172,8 +221,14 @@ export class Session {
     this.#options = options;
   }
 
-  _inTransaction() { return this.#state === 'starting' || this.#state === 'open'; }
-  _causality() { return this.#options.causalConsistency === false ? {} : pick({ afterClusterTime: this.getOperationTime() }, ['afterClusterTime']); }
+  _inTransaction() {
+    return this.#state === 'starting' || this.#state === 'open';
+  }
+  _causality() {
+    return this.#options.causalConsistency === false
+      ? {}
+      : pick({ afterClusterTime: this.getOperationTime() }, ['afterClusterTime']);
+  }
   /** @param {Doc} reply */
   _observe(reply) {
     if (reply.operationTime) this.advanceOperationTime(reply.operationTime);
@@ -195,15 +250,29 @@ export class Session {
   }
 
   /** @param {string} name */
-  getDatabase(name) { return new Database(this.#mongo, name, this); }
-  getOptions() { return this.#options; }
-  getOperationTime() { return this.#times.operationTime; }
-  getClusterTime() { return this.#times.$clusterTime; }
+  getDatabase(name) {
+    return new Database(this.#mongo, name, this);
+  }
+  getOptions() {
+    return this.#options;
+  }
+  getOperationTime() {
+    return this.#times.operationTime;
+  }
+  getClusterTime() {
+    return this.#times.$clusterTime;
+  }
   /** @param {Long} time */
-  advanceOperationTime(time) { if (time.compare(this.getOperationTime() ?? 0) > 0) this.#times.operationTime = time; }
+  advanceOperationTime(time) {
+    if (time.compare(this.getOperationTime() ?? 0) > 0) this.#times.operationTime = time;
+  }
   /** @param {Doc} time */
-  advanceClusterTime(time) { if (time.clusterTime.compare(this.getClusterTime()?.clusterTime ?? 0) > 0) this.#times.$clusterTime = time; }
-  hasEnded() { return this.#state === 'ended'; }
+  advanceClusterTime(time) {
+    if (time.clusterTime.compare(this.getClusterTime()?.clusterTime ?? 0) > 0) this.#times.$clusterTime = time;
+  }
+  hasEnded() {
+    return this.#state === 'ended';
+  }
   endSession() {
     if (this._inTransaction()) this.abortTransaction();
     if (!this.hasEnded()) this.#mongo._send('admin', { endSessions: [this.id] }, {});
@@ -214,7 +283,11 @@ export class Session {
   startTransaction(options) {
     if (this._inTransaction()) throw named('MongoTransactionError', 'Transaction already in progress');
     if (this.hasEnded()) throw named('MongoExpiredSessionError', 'Use of expired sessions is not permitted');
-    this.#transaction = { ...pick(this.#options, ['readConcern', 'writeConcern']), ...this.#options.defaultTransactionOptions, ...options };
+    this.#transaction = {
+      ...pick(this.#options, ['readConcern', 'writeConcern']),
+      ...this.#options.defaultTransactionOptions,
+      ...options,
+    };
     this.#number++;
     this.#state = 'starting';
   }
@@ -234,7 +307,9 @@ export class Session {
     const concern = this.#state === 'committed' ? { w: 'majority' } : undefined;
     this.#state = 'open';
     try {
-      checked(this.#finish({ commitTransaction: 1, ...pick({ maxTimeMS: this.#transaction.maxCommitTimeMS }, ['maxTimeMS']) }, concern));
+      checked(
+        this.#finish({ commitTransaction: 1, ...pick({ maxTimeMS: this.#transaction.maxCommitTimeMS }, ['maxTimeMS']) }, concern),
+      );
     } finally {
       this.#state = 'committed';
     }
@@ -257,12 +332,13 @@ export class Session {
       this.startTransaction(options);
       try {
         const result = settled(body(this));
-        for (let isDone = !this._inTransaction(); !isDone; ) {
+        for (let isDone = !this._inTransaction(); !isDone;) {
           try {
             this.commitTransaction();
             isDone = true;
           } catch (/** @type {any} */ error) {
-            if (error.code === MAX_TIME_EXPIRED || !retries(error, 'UnknownTransactionCommitResult', 'RetryableWriteError')) throw error;
+            if (error.code === MAX_TIME_EXPIRED || !retries(error, 'UnknownTransactionCommitResult', 'RetryableWriteError'))
+              throw error;
           }
         }
         return result;
@@ -272,6 +348,8 @@ export class Session {
       }
     }
   }
-  [SHOWN]() { return this.id; }
+  [SHOWN]() {
+    return this.id;
+  }
 }
 lacks(Session.prototype, 'Session.', 'bulkWrite');

@@ -13,7 +13,8 @@ export function textOf(value, expand) {
   if (value?.[SHOWN]) value = value[SHOWN]();
   if (value === undefined) return __host.legacy ? 'undefined' : '';
   if (typeof value === 'string') return value;
-  if (value instanceof Error) return Object.keys(value).length > 0 && !__host.legacy ? `${value} ${inspect({ ...value })}` : String(value);
+  if (value instanceof Error)
+    return Object.keys(value).length > 0 && !__host.legacy ? `${value} ${inspect({ ...value })}` : String(value);
   return __host.legacy ? tojson(value) : inspect(value, { colors: __host.colors, expand });
 }
 

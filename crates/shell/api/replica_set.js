@@ -19,7 +19,11 @@ export function replicaSet(current) {
     required('rs.add', member);
     const config = conf();
     const _id = Math.max(...config.members.map((/** @type {Doc} */ it) => it._id)) + 1;
-    config.members.push({ _id, ...(typeof member === 'string' ? { host: member } : member), ...(arbiterOnly && { arbiterOnly }) });
+    config.members.push({
+      _id,
+      ...(typeof member === 'string' ? { host: member } : member),
+      ...(arbiterOnly && { arbiterOnly }),
+    });
     return reconfig(config);
   };
   /** @type {Record<string, (...values: any[]) => any>} */
@@ -37,7 +41,8 @@ export function replicaSet(current) {
       if (members.length === config.members.length) throw invalid(`${host} is not a member of the replica set`);
       return reconfig({ ...config, members });
     },
-    stepDown: (seconds = 60, catchUp) => admin({ replSetStepDown: seconds, ...(catchUp !== undefined && { secondaryCatchUpPeriodSecs: catchUp }) }),
+    stepDown: (seconds = 60, catchUp) =>
+      admin({ replSetStepDown: seconds, ...(catchUp !== undefined && { secondaryCatchUpPeriodSecs: catchUp }) }),
     freeze: seconds => admin({ replSetFreeze: seconds }),
     syncFrom: host => admin({ replSetSyncFrom: host }),
     hello: () => current().hello(),

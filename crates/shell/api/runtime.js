@@ -8,14 +8,17 @@ const timers = new Map();
 let timerCount = 0;
 /** @type {Map<Promise<any>, any>} Rejected promises without a handler, and their reasons. */
 const rejections = new Map();
-__host.trackRejection = (promise, reason, isHandled) => void (isHandled ? rejections.delete(promise) : rejections.set(promise, reason));
+__host.trackRejection = (promise, reason, isHandled) =>
+  void (isHandled ? rejections.delete(promise) : rejections.set(promise, reason));
 
 /** @type {(repeats: boolean) => (callback: Function, delay?: number, ...values: any[]) => number} */
-const scheduler = repeats => (callback, delay, ...values) => {
-  const wait = Number(delay) || 0;
-  timers.set(++timerCount, { due: Date.now() + wait, interval: repeats ? wait : undefined, run: () => callback(...values) });
-  return timerCount;
-};
+const scheduler =
+  repeats =>
+  (callback, delay, ...values) => {
+    const wait = Number(delay) || 0;
+    timers.set(++timerCount, { due: Date.now() + wait, interval: repeats ? wait : undefined, run: () => callback(...values) });
+    return timerCount;
+  };
 
 /** @type {(waits: boolean) => boolean} Runs the earliest timer. Returns whether there was one to run. */
 function runTimer(waits) {
@@ -37,7 +40,10 @@ export function settled(value) {
   if (!(value instanceof Promise)) return value;
   /** @type {{value?: any, error?: any} | undefined} */
   let outcome;
-  value.then(result => (outcome = { value: result }), error => (outcome = { error }));
+  value.then(
+    result => (outcome = { value: result }),
+    error => (outcome = { error }),
+  );
   __host.runJobs();
   while (!outcome) if (!runTimer(true)) throw invalid('the script waits for a promise that can never be settled');
   if ('error' in outcome) throw outcome.error;
@@ -47,7 +53,7 @@ export function settled(value) {
 /** Runs the callbacks that are due, and throws the first rejection that no handler has seen. */
 export function finishJobs() {
   __host.runJobs();
-  for (let count = timers.size; count > 0 && runTimer(false); ) count--;
+  for (let count = timers.size; count > 0 && runTimer(false);) count--;
   const reasons = [...rejections.values()];
   rejections.clear();
   if (reasons.length > 0) throw reasons[0];
@@ -67,7 +73,8 @@ export function sleep(milliseconds) {
 export const strict = (name, members) =>
   new Proxy(members, {
     get(target, member) {
-      if (typeof member === 'symbol' || member in target || ['then', 'toJSON', 'toBSON'].includes(member)) return Reflect.get(target, member);
+      if (typeof member === 'symbol' || member in target || ['then', 'toJSON', 'toBSON'].includes(member))
+        return Reflect.get(target, member);
       throw unsupported(`${name}.${member}`);
     },
   });
@@ -77,19 +84,30 @@ const ENCODINGS = {
   utf8: [text => __host.utf8Encode(text), bytes => __host.utf8Decode(bytes.toHex())],
   hex: [text => Uint8Array.fromHex(text), bytes => bytes.toHex()],
   base64: [text => Uint8Array.fromBase64(text), bytes => bytes.toBase64()],
-  latin1: [text => Uint8Array.from(text, it => it.charCodeAt(0)), bytes => Array.from(bytes, it => String.fromCharCode(it)).join('')],
+  latin1: [
+    text => Uint8Array.from(text, it => it.charCodeAt(0)),
+    bytes => Array.from(bytes, it => String.fromCharCode(it)).join(''),
+  ],
 };
 
 /** @param {string} [name] */
 function encoding(name = 'utf8') {
-  const found = ENCODINGS[name.toLowerCase().replace('-', '').replace(/^(ascii|binary)$/, 'latin1')];
+  const found =
+    ENCODINGS[
+      name
+        .toLowerCase()
+        .replace('-', '')
+        .replace(/^(ascii|binary)$/, 'latin1')
+    ];
   if (!found) throw unsupported(`the encoding ${name}`);
   return found;
 }
 
 class Bytes extends Uint8Array {
   /** @param {string} [name] */
-  toString(name) { return encoding(name)[1](this); }
+  toString(name) {
+    return encoding(name)[1](this);
+  }
 }
 
 /** @type {(data: any, name?: string) => Bytes} */
@@ -122,16 +140,21 @@ function normalize(path) {
 export const path = {
   normalize,
   join: (...parts) => normalize(parts.filter(Boolean).join('/')),
-  resolve: (...parts) => normalize(parts.reduce((whole, part) => (part.startsWith('/') ? part : `${whole}/${part}`), __host.cwd())),
+  resolve: (...parts) =>
+    normalize(parts.reduce((whole, part) => (part.startsWith('/') ? part : `${whole}/${part}`), __host.cwd())),
   dirname: file => normalize(`${file}/..`),
-  basename: (file, suffix) => (file = normalize(file).replace(/.*\//, '')).slice(0, suffix && file.endsWith(suffix) ? -suffix.length : undefined),
+  basename: (file, suffix) =>
+    (file = normalize(file).replace(/.*\//, '')).slice(0, suffix && file.endsWith(suffix) ? -suffix.length : undefined),
   extname: file => file.match(/[^/](\.[^./]*)$/)?.[1] ?? '',
 };
 
 /** @type {Record<string, (file: string, ...values: any[]) => any>} */
 const fs = {
   readFileSync(file, options) {
-    const [bytes, name] = [bytesOf(fileAccess(() => __host.readFile(file))), typeof options === 'string' ? options : options?.encoding];
+    const [bytes, name] = [
+      bytesOf(fileAccess(() => __host.readFile(file))),
+      typeof options === 'string' ? options : options?.encoding,
+    ];
     return name ? bytes.toString(name) : bytes;
   },
   writeFileSync: (file, data) => fileAccess(() => __host.writeFile(file, bytesOf(data).toHex(), false)),
@@ -170,7 +193,8 @@ function assert(condition, message = 'assertion failed') {
 }
 
 /** @type {(holds: (a: any, b: any) => boolean, relation: string) => (a: any, b: any, message?: string) => void} */
-const comparison = (holds, relation) => (a, b, message) => assert(holds(a, b), message ?? `expected ${inspect(a)} ${relation} ${inspect(b)}`);
+const comparison = (holds, relation) => (a, b, message) =>
+  assert(holds(a, b), message ?? `expected ${inspect(a)} ${relation} ${inspect(b)}`);
 const deepEqual = comparison((a, b) => a == b || inspect(a) === inspect(b), 'to equal');
 
 /** @type {Doc} */
@@ -196,11 +220,16 @@ export const NODE_GLOBALS = {
   ...MODULES,
   /** @param {string} name */
   require(name) {
-    if (name.endsWith('.json')) return JSON.parse(__host.readScript(path.resolve(Reflect.get(globalThis, '__dirname') ?? '.', name)));
+    if (name.endsWith('.json'))
+      return JSON.parse(__host.readScript(path.resolve(Reflect.get(globalThis, '__dirname') ?? '.', name)));
     if (!Object.hasOwn(MODULES, name.replace(/^node:/, ''))) throw unsupported(`the module ${name}`);
     return MODULES[name.replace(/^node:/, '')];
   },
-  Buffer: strict('Buffer', { from: bytesOf, alloc: (/** @type {number} */ size) => new Bytes(size), isBuffer: (/** @type {any} */ it) => it instanceof Bytes }),
+  Buffer: strict('Buffer', {
+    from: bytesOf,
+    alloc: (/** @type {number} */ size) => new Bytes(size),
+    isBuffer: (/** @type {any} */ it) => it instanceof Bytes,
+  }),
   setTimeout: scheduler(false),
   setInterval: scheduler(true),
   clearTimeout: (/** @type {number} */ id) => void timers.delete(id),

@@ -12,7 +12,8 @@ function scalar(value) {
   if (value instanceof ObjectId) return `ObjectId("${value.str}")`;
   if (value instanceof Date && !Number.isNaN(value.getTime())) return `ISODate("${value.toISOString().replace('.000Z', 'Z')}")`;
   if (value instanceof Timestamp) return `Timestamp(${value.t}, ${value.i})`;
-  if (value instanceof Long) return value.compare(value.low) === 0 ? `NumberLong(${value.low})` : `NumberLong("${value.toString()}")`;
+  if (value instanceof Long)
+    return value.compare(value.low) === 0 ? `NumberLong(${value.low})` : `NumberLong("${value.toString()}")`;
   if (value instanceof Decimal128) return `NumberDecimal("${value}")`;
   if (value instanceof UUID) return `UUID("${value}")`;
   if (value instanceof Binary) return `BinData(${value.sub_type},"${value.base64()}")`;
@@ -34,7 +35,9 @@ function format(value, indent) {
     ? value.map(item => format(item, inner))
     : Object.entries(value).map(([name, part]) => `${JSON.stringify(name)} : ${format(part, inner)}`);
   if (entries.length === 0) return `${open} ${close}`;
-  return inner === null ? `${open} ${entries.join(', ')} ${close}` : `${open}\n${inner}${entries.join(`,\n${inner}`)}\n${indent}${close}`;
+  return inner === null
+    ? `${open} ${entries.join(', ')} ${close}`
+    : `${open}\n${inner}${entries.join(`,\n${inner}`)}\n${indent}${close}`;
 }
 
 /** @type {(value: any) => string} */

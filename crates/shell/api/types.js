@@ -17,7 +17,8 @@ export class ObjectId {
     if (value == null) this.#hex = __host.objectId();
     else if (typeof value === 'number') this.#hex = (value >>> 0).toString(16).padStart(8, '0') + __host.objectId().slice(8);
     else this.#hex = (value instanceof Uint8Array ? value.toHex() : String(value)).toLowerCase();
-    if (!/^[0-9a-f]{24}$/.test(this.#hex)) throw bsonError('input must be a 24 character hex string, 12 byte Uint8Array, or an integer');
+    if (!/^[0-9a-f]{24}$/.test(this.#hex))
+      throw bsonError('input must be a 24 character hex string, 12 byte Uint8Array, or an integer');
   }
   /** @type {(value: any) => boolean} */
   static isValid = value => value instanceof ObjectId || typeof value === 'number' || /^[0-9a-f]{24}$/i.test(value);
@@ -27,15 +28,31 @@ export class ObjectId {
   static createFromTime = seconds => new ObjectId((seconds >>> 0).toString(16).padStart(8, '0').padEnd(24, '0'));
   /** @type {(date: Date) => ObjectId} */
   static fromDate = date => ObjectId.createFromTime(date.getTime() / 1000);
-  get str() { return this.#hex; }
+  get str() {
+    return this.#hex;
+  }
   /** @param {any} other */
-  equals(other) { return this.#hex === (other instanceof ObjectId ? other.#hex : String(other).toLowerCase()); }
-  getTimestamp() { return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000); }
-  toHexString() { return this.#hex; }
-  toString() { return __host.legacy ? `ObjectId("${this.#hex}")` : this.#hex; }
-  valueOf() { return __host.legacy ? this.#hex : this; }
-  toJSON() { return this.#hex; }
-  [PARTS]() { return [7, this.#hex]; }
+  equals(other) {
+    return this.#hex === (other instanceof ObjectId ? other.#hex : String(other).toLowerCase());
+  }
+  getTimestamp() {
+    return new Date(parseInt(this.#hex.slice(0, 8), 16) * 1000);
+  }
+  toHexString() {
+    return this.#hex;
+  }
+  toString() {
+    return __host.legacy ? `ObjectId("${this.#hex}")` : this.#hex;
+  }
+  valueOf() {
+    return __host.legacy ? this.#hex : this;
+  }
+  toJSON() {
+    return this.#hex;
+  }
+  [PARTS]() {
+    return [7, this.#hex];
+  }
 }
 
 /** @type {(value: any) => bigint} */
@@ -53,7 +70,8 @@ export class Long {
    * @param {any} [high]
    */
   constructor(value = 0, high) {
-    const whole = typeof high === 'number' && typeof value === 'number' ? (BigInt(high) << 32n) | BigInt(value >>> 0) : toBigInt(value);
+    const whole =
+      typeof high === 'number' && typeof value === 'number' ? (BigInt(high) << 32n) | BigInt(value >>> 0) : toBigInt(value);
     this.high = Number(BigInt.asIntN(32, whole >> 32n));
     this.low = Number(BigInt.asIntN(32, whole));
     this.unsigned = false;
@@ -71,22 +89,46 @@ export class Long {
   static fromBits = (low, high) => new Long(low, high);
   /** @type {(value: any) => boolean} */
   static isLong = value => value instanceof Long;
-  toBigInt() { return (BigInt(this.high) << 32n) | BigInt(this.low >>> 0); }
-  toNumber() { return Number(this.toBigInt()); }
-  toInt() { return this.low; }
-  getLowBits() { return this.low; }
-  getHighBits() { return this.high; }
+  toBigInt() {
+    return (BigInt(this.high) << 32n) | BigInt(this.low >>> 0);
+  }
+  toNumber() {
+    return Number(this.toBigInt());
+  }
+  toInt() {
+    return this.low;
+  }
+  getLowBits() {
+    return this.low;
+  }
+  getHighBits() {
+    return this.high;
+  }
   /** @param {number} [radix] */
-  toString(radix) { return this.toBigInt().toString(radix); }
+  toString(radix) {
+    return this.toBigInt().toString(radix);
+  }
   // In mongosh, `Long(5) + 1` concatenates.
-  valueOf() { return __host.legacy ? this.toNumber() : this; }
+  valueOf() {
+    return __host.legacy ? this.toNumber() : this;
+  }
   /** @param {any} other */
-  compare(other) { return Math.sign(Number(this.toBigInt() - toBigInt(other))); }
-  isZero() { return this.compare(0) === 0; }
-  isNegative() { return this.high < 0; }
-  negate() { return new Long(-this.toBigInt()); }
+  compare(other) {
+    return Math.sign(Number(this.toBigInt() - toBigInt(other)));
+  }
+  isZero() {
+    return this.compare(0) === 0;
+  }
+  isNegative() {
+    return this.high < 0;
+  }
+  negate() {
+    return new Long(-this.toBigInt());
+  }
   /** @returns {any[]} */
-  [PARTS]() { return [18, this.toString()]; }
+  [PARTS]() {
+    return [18, this.toString()];
+  }
 }
 
 /** @type {Record<string, (a: bigint, b: bigint) => bigint | boolean>} */
@@ -123,33 +165,67 @@ export class Timestamp extends Long {
    * @param {number} [increment]
    */
   constructor(time = 0, increment = 0) {
-    const { t, i } = time instanceof Long ? { t: time.high >>> 0, i: time.low >>> 0 } : typeof time === 'object' ? time : { t: time, i: increment };
-    if (![t, i].every(part => part >= 0 && part < 2 ** 32)) throw bsonError('the parts of a Timestamp must be unsigned 32-bit integers');
+    const { t, i } =
+      time instanceof Long
+        ? { t: time.high >>> 0, i: time.low >>> 0 }
+        : typeof time === 'object'
+          ? time
+          : { t: time, i: increment };
+    if (![t, i].every(part => part >= 0 && part < 2 ** 32))
+      throw bsonError('the parts of a Timestamp must be unsigned 32-bit integers');
     super(Number(i), Math.trunc(t));
   }
-  get t() { return this.high >>> 0; }
-  get i() { return this.low >>> 0; }
-  getTime() { return this.t; }
-  getInc() { return this.i; }
-  toBigInt() { return BigInt.asUintN(64, super.toBigInt()); }
-  toJSON() { return { $timestamp: this.toString() }; }
-  [PARTS]() { return [17, this.t, this.i]; }
+  get t() {
+    return this.high >>> 0;
+  }
+  get i() {
+    return this.low >>> 0;
+  }
+  getTime() {
+    return this.t;
+  }
+  getInc() {
+    return this.i;
+  }
+  toBigInt() {
+    return BigInt.asUintN(64, super.toBigInt());
+  }
+  toJSON() {
+    return { $timestamp: this.toString() };
+  }
+  [PARTS]() {
+    return [17, this.t, this.i];
+  }
 }
 
 export class Double {
   /** @param {any} [value] */
-  constructor(value = 0) { this.value = Number(value); }
-  valueOf() { return this.value; }
-  toJSON() { return this.value; }
+  constructor(value = 0) {
+    this.value = Number(value);
+  }
+  valueOf() {
+    return this.value;
+  }
+  toJSON() {
+    return this.value;
+  }
   /** @param {number} [radix] */
-  toString(radix) { return this.value.toString(radix); }
-  [PARTS]() { return [1, this.value]; }
+  toString(radix) {
+    return this.value.toString(radix);
+  }
+  [PARTS]() {
+    return [1, this.value];
+  }
 }
 
 export class Int32 extends Double {
   /** @param {any} [value] */
-  constructor(value = 0) { super(Number(value) | 0); }
-  [PARTS]() { return [0, this.value]; }
+  constructor(value = 0) {
+    super(Number(value) | 0);
+  }
+  [PARTS]() {
+    return [0, this.value];
+  }
 }
 
 export class Decimal128 {
@@ -162,9 +238,15 @@ export class Decimal128 {
   }
   /** @type {(text: string) => Decimal128} */
   static fromString = text => new Decimal128(text);
-  toString() { return this.#text; }
-  toJSON() { return { $numberDecimal: this.#text }; }
-  [PARTS]() { return [19, this.#text]; }
+  toString() {
+    return this.#text;
+  }
+  toJSON() {
+    return { $numberDecimal: this.#text };
+  }
+  [PARTS]() {
+    return [19, this.#text];
+  }
 }
 
 export class Binary {
@@ -181,16 +263,34 @@ export class Binary {
   static createFromBase64 = (text, subtype) => binary(Uint8Array.fromBase64(text), subtype);
   /** @type {(text: string, subtype?: number) => Binary} */
   static createFromHexString = (text, subtype) => binary(Uint8Array.fromHex(text), subtype);
-  length() { return this.buffer.length; }
-  value() { return this.buffer; }
-  subtype() { return this.sub_type; }
-  hex() { return this.buffer.toHex(); }
-  base64() { return this.buffer.toBase64(); }
-  toUUID() { return new UUID(this.hex()); }
-  toJSON() { return this.base64(); }
+  length() {
+    return this.buffer.length;
+  }
+  value() {
+    return this.buffer;
+  }
+  subtype() {
+    return this.sub_type;
+  }
+  hex() {
+    return this.buffer.toHex();
+  }
+  base64() {
+    return this.buffer.toBase64();
+  }
+  toUUID() {
+    return new UUID(this.hex());
+  }
+  toJSON() {
+    return this.base64();
+  }
   /** @param {string} [encoding] */
-  toString(encoding) { return encoding === 'hex' ? this.hex() : encoding === 'base64' ? this.base64() : __host.utf8Decode(this.hex()); }
-  [PARTS]() { return [5, this.hex(), this.sub_type]; }
+  toString(encoding) {
+    return encoding === 'hex' ? this.hex() : encoding === 'base64' ? this.base64() : __host.utf8Decode(this.hex());
+  }
+  [PARTS]() {
+    return [5, this.hex(), this.sub_type];
+  }
 }
 
 export class UUID extends Binary {
@@ -200,19 +300,35 @@ export class UUID extends Binary {
     if (!/^[0-9a-f]{32}$/i.test(hex)) throw bsonError(`${text} is not a UUID: expected 32 hexadecimal digits`);
     super(Uint8Array.fromHex(hex), 4);
   }
-  toHexString(dashes = true) { return dashes ? this.hex().replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-') : this.hex(); }
+  toHexString(dashes = true) {
+    return dashes ? this.hex().replace(/^(.{8})(.{4})(.{4})(.{4})/, '$1-$2-$3-$4-') : this.hex();
+  }
   /** @param {any} other */
-  equals(other) { return String(other) === this.toHexString(); }
-  toJSON() { return this.toHexString(); }
+  equals(other) {
+    return String(other) === this.toHexString();
+  }
+  toJSON() {
+    return this.toHexString();
+  }
   /** @param {string} [encoding] */
-  toString(encoding) { return encoding ? super.toString(encoding) : this.toHexString(); }
+  toString(encoding) {
+    return encoding ? super.toString(encoding) : this.toHexString();
+  }
 }
 
 /** @type {(bytes: Uint8Array, subtype?: number) => Binary} */
 const binary = (bytes, subtype) => (subtype === 4 && bytes.length === 16 ? new UUID(bytes.toHex()) : new Binary(bytes, subtype));
 
-export class MinKey { [PARTS]() { return [255]; } }
-export class MaxKey { [PARTS]() { return [127]; } }
+export class MinKey {
+  [PARTS]() {
+    return [255];
+  }
+}
+export class MaxKey {
+  [PARTS]() {
+    return [127];
+  }
+}
 
 export class Code {
   /**
@@ -223,7 +339,9 @@ export class Code {
     this.code = String(code);
     this.scope = scope;
   }
-  [PARTS]() { return [this.scope ? 15 : 13, this.code, this.scope]; }
+  [PARTS]() {
+    return [this.scope ? 15 : 13, this.code, this.scope];
+  }
 }
 
 export class BSONRegExp {
@@ -234,15 +352,25 @@ export class BSONRegExp {
     this.pattern = pattern;
     this.options = [...options].sort().join('');
   }
-  [PARTS]() { return [11, this.pattern, this.options]; }
+  [PARTS]() {
+    return [11, this.pattern, this.options];
+  }
 }
 
 export class BSONSymbol {
   /** @param {string} value */
-  constructor(value) { this.value = String(value); }
-  toString() { return this.value; }
-  toJSON() { return this.value; }
-  [PARTS]() { return [14, this.value]; }
+  constructor(value) {
+    this.value = String(value);
+  }
+  toString() {
+    return this.value;
+  }
+  toJSON() {
+    return this.value;
+  }
+  [PARTS]() {
+    return [14, this.value];
+  }
 }
 
 export class DBRef {
@@ -258,11 +386,21 @@ export class DBRef {
     this.db = db;
     this.fields = fields;
   }
-  get $ref() { return this.collection; }
-  get $id() { return this.oid; }
-  get $db() { return this.db; }
-  toJSON() { return { $ref: this.collection, $id: this.oid, ...(this.db != null && { $db: this.db }), ...this.fields }; }
-  [PARTS]() { return [0, this.toJSON()]; }
+  get $ref() {
+    return this.collection;
+  }
+  get $id() {
+    return this.oid;
+  }
+  get $db() {
+    return this.db;
+  }
+  toJSON() {
+    return { $ref: this.collection, $id: this.oid, ...(this.db != null && { $db: this.db }), ...this.fields };
+  }
+  [PARTS]() {
+    return [0, this.toJSON()];
+  }
 }
 
 /** The stored milliseconds of dates beyond JavaScript's range, so that writing one back keeps it. */
@@ -298,7 +436,8 @@ __host.describe = value => {
   if (value[PARTS]) return value[PARTS]();
   if (value[SHOWN]) throw bsonError(`cannot convert a ${value.constructor.name} to BSON; for a cursor, call toArray()`);
   // mongosh stores an invalid date as 1970.
-  if (value instanceof Date) return [9, Number.isNaN(value.getTime()) ? (DISTANT_DATES.get(value) ?? '0') : String(value.getTime())];
+  if (value instanceof Date)
+    return [9, Number.isNaN(value.getTime()) ? (DISTANT_DATES.get(value) ?? '0') : String(value.getTime())];
   if (value instanceof RegExp) return [11, value.source, value.flags.replace(/[^ims]/g, '')];
   if (value instanceof Uint8Array) return [5, value.toHex(), 0];
   if (Array.isArray(value)) return [0, [...value]];
@@ -352,10 +491,9 @@ function callable(type) {
 }
 
 const TYPES = Object.fromEntries(
-  [ObjectId, Long, Timestamp, Double, Int32, Decimal128, Binary, UUID, MinKey, MaxKey, Code, BSONRegExp, BSONSymbol, DBRef].map(type => [
-    type.name,
-    callable(type),
-  ]),
+  [ObjectId, Long, Timestamp, Double, Int32, Decimal128, Binary, UUID, MinKey, MaxKey, Code, BSONRegExp, BSONSymbol, DBRef].map(
+    type => [type.name, callable(type)],
+  ),
 );
 // `MinKey` and `MaxKey` are values even without a call.
 for (const type of [MinKey, MaxKey]) Object.defineProperty(type, 'toBSON', { value: () => new type() });
@@ -369,9 +507,15 @@ export const CONSTRUCTORS = {
   NumberDecimal: TYPES.Decimal128,
   ISODate,
   /** @type {(subtype: number, text: string) => Binary} */
-  BinData: function (subtype, text) { return Binary.createFromBase64(text, subtype); },
+  BinData: function (subtype, text) {
+    return Binary.createFromBase64(text, subtype);
+  },
   /** @type {(subtype: number, text: string) => Binary} */
-  HexData: function (subtype, text) { return Binary.createFromHexString(text, subtype); },
+  HexData: function (subtype, text) {
+    return Binary.createFromHexString(text, subtype);
+  },
   /** @type {(text: string) => Binary} */
-  MD5: function (text) { return Binary.createFromHexString(text, 5); },
+  MD5: function (text) {
+    return Binary.createFromHexString(text, 5);
+  },
 };

@@ -48,15 +48,23 @@ export const USER_METHODS = {
     const reply = change(this, { createUser: user, ...userFields(fields) }, writeConcern);
     return __host.legacy ? print(`Successfully added user: ${tojson({ user, roles: fields.roles })}`) : reply;
   },
-  updateUser(name, fields, writeConcern) { return change(this, { updateUser: name, ...userFields(fields) }, writeConcern); },
-  changeUserPassword(name, pwd, writeConcern) { return change(this, { updateUser: name, pwd }, writeConcern); },
+  updateUser(name, fields, writeConcern) {
+    return change(this, { updateUser: name, ...userFields(fields) }, writeConcern);
+  },
+  changeUserPassword(name, pwd, writeConcern) {
+    return change(this, { updateUser: name, pwd }, writeConcern);
+  },
   dropUser(name, writeConcern) {
     const USER_NOT_FOUND = 11;
     const reply = this._write({ dropUser: name }, { writeConcern });
     return __host.legacy ? reply.code !== USER_NOT_FOUND && Boolean(checked(reply)) : checked(reply);
   },
-  dropAllUsers(writeConcern) { return change(this, { dropAllUsersFromDatabase: 1 }, writeConcern); },
-  getUser(user, options) { return this._run({ usersInfo: { user, db: this.getName() }, ...options }).users[0] ?? null; },
+  dropAllUsers(writeConcern) {
+    return change(this, { dropAllUsersFromDatabase: 1 }, writeConcern);
+  },
+  getUser(user, options) {
+    return this._run({ usersInfo: { user, db: this.getName() }, ...options }).users[0] ?? null;
+  },
   getUsers(options) {
     const reply = this._run({ usersInfo: 1, ...options });
     return __host.legacy ? reply.users : reply;
@@ -66,10 +74,18 @@ export const USER_METHODS = {
     const { role, ...fields } = document;
     return change(this, { createRole: role, ...fields }, writeConcern);
   },
-  updateRole(name, fields, writeConcern) { return change(this, { updateRole: name, ...fields }, writeConcern); },
-  dropRole(name, writeConcern) { return change(this, { dropRole: name }, writeConcern); },
-  dropAllRoles(writeConcern) { return change(this, { dropAllRolesFromDatabase: 1 }, writeConcern); },
-  getRole(role, options) { return this._run({ rolesInfo: { role, db: this.getName() }, ...options }).roles[0] ?? null; },
+  updateRole(name, fields, writeConcern) {
+    return change(this, { updateRole: name, ...fields }, writeConcern);
+  },
+  dropRole(name, writeConcern) {
+    return change(this, { dropRole: name }, writeConcern);
+  },
+  dropAllRoles(writeConcern) {
+    return change(this, { dropAllRolesFromDatabase: 1 }, writeConcern);
+  },
+  getRole(role, options) {
+    return this._run({ rolesInfo: { role, db: this.getName() }, ...options }).roles[0] ?? null;
+  },
   getRoles(options) {
     const reply = this._run({ rolesInfo: 1, ...options });
     return __host.legacy ? reply.roles : reply;
@@ -81,6 +97,8 @@ for (const [field, commands] of Object.entries({
   privileges: ['grantPrivilegesToRole', 'revokePrivilegesFromRole'],
 })) {
   for (const command of commands) {
-    USER_METHODS[command] = function (name, list, writeConcern) { return change(this, { [command]: name, [field]: list }, writeConcern); };
+    USER_METHODS[command] = function (name, list, writeConcern) {
+      return change(this, { [command]: name, [field]: list }, writeConcern);
+    };
   }
 }

@@ -14,11 +14,13 @@ const invalidArgument = message => named('MongoInvalidArgumentError', message);
 
 /** @type {(value: any, what: string) => void} */
 function requireDocument(value, what) {
-  if (value === null || typeof value !== 'object' || Array.isArray(value) || value[PARTS]) throw invalidArgument(`${what} must be a document`);
+  if (value === null || typeof value !== 'object' || Array.isArray(value) || value[PARTS])
+    throw invalidArgument(`${what} must be a document`);
 }
 
 /** @type {(update: any) => boolean} */
-export const hasOperators = update => Array.isArray(update) || String([...(update instanceof Map ? update.keys() : Object.keys(update))][0]).startsWith('$');
+export const hasOperators = update =>
+  Array.isArray(update) || String([...(update instanceof Map ? update.keys() : Object.keys(update))][0]).startsWith('$');
 
 /** @type {(update: any, isReplacement: boolean) => void} */
 export function checkUpdate(update, isReplacement) {
@@ -44,7 +46,10 @@ export function insertion(document) {
 export function modification(filter, update, options, mode) {
   requireDocument(filter, 'The filter');
   checkUpdate(update, mode === 'replace');
-  const fields = { ...pick(options, ['upsert', 'arrayFilters', 'collation', 'hint']), ...(options?.sort && { sort: sortOf(options.sort) }) };
+  const fields = {
+    ...pick(options, ['upsert', 'arrayFilters', 'collation', 'hint']),
+    ...(options?.sort && { sort: sortOf(options.sort) }),
+  };
   return { kind: 'update', item: { q: filter, u: update, multi: mode === 'many', ...fields } };
 }
 
@@ -61,13 +66,20 @@ export function deletion(filter, options, mode) {
 export function operationOf(model) {
   const [[name, it] = []] = Object.entries(model);
   switch (name) {
-    case 'insertOne': return insertion(it.document ?? it);
-    case 'updateOne': return modification(it.filter, it.update, it, 'one');
-    case 'updateMany': return modification(it.filter, it.update, it, 'many');
-    case 'replaceOne': return modification(it.filter, it.replacement, it, 'replace');
-    case 'deleteOne': return deletion(it.filter, it, 'one');
-    case 'deleteMany': return deletion(it.filter, it, 'many');
-    default: throw invalidArgument(`bulkWrite does not support the operation ${name}`);
+    case 'insertOne':
+      return insertion(it.document ?? it);
+    case 'updateOne':
+      return modification(it.filter, it.update, it, 'one');
+    case 'updateMany':
+      return modification(it.filter, it.update, it, 'many');
+    case 'replaceOne':
+      return modification(it.filter, it.replacement, it, 'replace');
+    case 'deleteOne':
+      return deletion(it.filter, it, 'one');
+    case 'deleteMany':
+      return deletion(it.filter, it, 'many');
+    default:
+      throw invalidArgument(`bulkWrite does not support the operation ${name}`);
   }
 }
 
@@ -90,7 +102,16 @@ function groups(operations, ordered) {
 /** The sum of the replies to a list of operations. */
 export class Outcome {
   /** @type {Doc} */
-  result = { acknowledged: true, insertedCount: 0, insertedIds: {}, matchedCount: 0, modifiedCount: 0, deletedCount: 0, upsertedCount: 0, upsertedIds: {} };
+  result = {
+    acknowledged: true,
+    insertedCount: 0,
+    insertedIds: {},
+    matchedCount: 0,
+    modifiedCount: 0,
+    deletedCount: 0,
+    upsertedCount: 0,
+    upsertedIds: {},
+  };
   /** @type {Doc[]} */
   writeErrors = [];
   /** @type {Doc | undefined} A reply with a write concern error. */
@@ -138,12 +159,21 @@ export class Outcome {
   legacy() {
     const { insertedCount, matchedCount, upsertedCount, modifiedCount, deletedCount } = this.result;
     const [writeError, writeConcernError] = [this.writeErrors[0], this.unconfirmed?.writeConcernError];
-    const counts = { nInserted: insertedCount, nMatched: matchedCount, nUpserted: upsertedCount, nModified: modifiedCount, nRemoved: deletedCount };
-    return Object.defineProperties({ ...counts, ...pick({ writeError, writeConcernError }, ['writeError', 'writeConcernError']) }, {
-      hasWriteError: { value: () => Boolean(writeError) },
-      getWriteError: { value: () => writeError },
-      hasWriteConcernError: { value: () => Boolean(writeConcernError) },
-    });
+    const counts = {
+      nInserted: insertedCount,
+      nMatched: matchedCount,
+      nUpserted: upsertedCount,
+      nModified: modifiedCount,
+      nRemoved: deletedCount,
+    };
+    return Object.defineProperties(
+      { ...counts, ...pick({ writeError, writeConcernError }, ['writeError', 'writeConcernError']) },
+      {
+        hasWriteError: { value: () => Boolean(writeError) },
+        getWriteError: { value: () => writeError },
+        hasWriteConcernError: { value: () => Boolean(writeConcernError) },
+      },
+    );
   }
 }
 
@@ -158,7 +188,12 @@ export function execute(collection, operations, options) {
     const { kind } = operations[positions[0]];
     const items = positions.map(position => operations[position].item);
     const retryable = kind === 'insert' || items.every(item => !item.multi && item.limit !== 0);
-    const fields = pick(options, ['comment', 'maxTimeMS', ...(kind === 'delete' ? [] : ['bypassDocumentValidation']), ...(kind === 'insert' ? [] : ['let'])]);
+    const fields = pick(options, [
+      'comment',
+      'maxTimeMS',
+      ...(kind === 'delete' ? [] : ['bypassDocumentValidation']),
+      ...(kind === 'insert' ? [] : ['let']),
+    ]);
     /** @type {Batch} */
     const batch = { field: BATCH_FIELDS[kind], items, start: 0 };
     for (; batch.start < items.length; batch.start = batch.end ?? items.length) {
@@ -193,7 +228,9 @@ export class Bulk {
     return this;
   }
   /** @param {Doc} document */
-  insert(document) { return this.#add(insertion(document)); }
+  insert(document) {
+    return this.#add(insertion(document));
+  }
   /** @param {Doc} filter */
   find(filter) {
     required('Bulk.find', filter);
@@ -220,8 +257,12 @@ export class Bulk {
     return __host.legacy ? outcome.bulk() && outcome.legacy() : outcome.bulk();
   }
   toJSON() {
-    const [nInsertOps, nUpdateOps, nRemoveOps] = Object.keys(BATCH_FIELDS).map(kind => this.#operations.filter(it => it.kind === kind).length);
+    const [nInsertOps, nUpdateOps, nRemoveOps] = Object.keys(BATCH_FIELDS).map(
+      kind => this.#operations.filter(it => it.kind === kind).length,
+    );
     return { nInsertOps, nUpdateOps, nRemoveOps, nBatches: groups(this.#operations, this.#ordered).length };
   }
-  [SHOWN]() { return this.toJSON(); }
+  [SHOWN]() {
+    return this.toJSON();
+  }
 }

@@ -20,6 +20,8 @@ pub(crate) struct Codec<'js> {
     describe: Function<'js>,
     revive: Function<'js>,
     plain_prototype: Option<Object<'js>>,
+    /// The name of a script that had invalid bytes.
+    invalid_input: Option<String>,
 }
 
 impl<'js> Codec<'js> {
@@ -29,6 +31,7 @@ impl<'js> Codec<'js> {
             describe: host.get("describe")?,
             revive: host.get("revive")?,
             plain_prototype: host.get_prototype(),
+            invalid_input: host.get("invalidInput")?,
         })
     }
 
@@ -57,7 +60,7 @@ impl<'js> Codec<'js> {
             Type::Symbol => return Ok(None),
             Type::Bool => RawBson::Boolean(value.get()?),
             Type::Int | Type::Float => number(value.get()?),
-            Type::String => RawBson::String(text(&value)?),
+            Type::String => RawBson::String(self.intact(text(&value)?)?),
             Type::Array => {
                 let mut array = RawArrayBuf::new();
                 for item in value.get::<Array>()?.iter() {
@@ -215,8 +218,18 @@ impl<'js> Codec<'js> {
         text(value)?.parse().map_err(|error| self.error(error))
     }
 
+    /// Rejects a text in which decoding the script has replaced characters.
+    fn intact(&self, text: String) -> Result<String> {
+        match &self.invalid_input {
+            Some(input) if text.contains(char::REPLACEMENT_CHARACTER) => Err(self.error(format!(
+                "a string has invalid characters, because {input} is not UTF-8; convert it to UTF-8"
+            ))),
+            _ => Ok(text),
+        }
+    }
+
     fn name(&self, text: String) -> Result<CString> {
-        CString::try_from(text)
+        CString::try_from(self.intact(text)?)
             .map_err(|_| self.error("a field name or pattern contains a null byte"))
     }
 

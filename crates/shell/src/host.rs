@@ -135,10 +135,17 @@ fn add_files<'js>(host: &Object<'js>) -> Result<()> {
     define(host, "readFile", move |ctx: Ctx<'js>, path: String| {
         TypedArray::<u8>::new(ctx.clone(), read(&ctx, &path)?)
     })?;
-    define(host, "readScript", move |ctx: Ctx<'js>, path: String| {
-        let script = source::decode(&read(&ctx, &path)?);
-        script.map_err(|reason| throw(&ctx, "Error", format!("{path}: {reason}")))
-    })?;
+    define(
+        host,
+        "readScript",
+        move |host: This<Object<'js>>, path: String| {
+            let (script, has_invalid_bytes) = source::decode(&read(host.ctx(), &path)?);
+            if has_invalid_bytes {
+                host.set("invalidInput", path)?;
+            }
+            Ok::<_, rquickjs::Error>(script)
+        },
+    )?;
     define(
         host,
         "writeFile",

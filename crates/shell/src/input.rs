@@ -48,21 +48,21 @@ impl Pending {
 /// Runs the statements of standard input. An error does not stop the rest, as in mongosh.
 pub(crate) fn read_pipe(engine: &Engine) -> Result<u8, ShellError> {
     let mut input = std::io::stdin().lock();
-    let unreadable = |reason: String| ShellError::Input(std::io::Error::other(reason));
     if encoding_rs::Encoding::for_bom(input.fill_buf()?).is_some() {
         let mut bytes = Vec::new();
         std::io::Read::read_to_end(&mut input, &mut bytes)?;
-        return read_lines(
-            engine,
-            source::decode(&bytes).map_err(unreadable)?.as_bytes(),
-        );
+        let (text, has_invalid_bytes) = source::decode(&bytes);
+        return read_lines(engine, text.as_bytes(), has_invalid_bytes);
     }
-    read_lines(engine, input)
+    read_lines(engine, input, false)
 }
 
-fn read_lines(engine: &Engine, mut input: impl BufRead) -> Result<u8, ShellError> {
+fn read_lines(
+    engine: &Engine,
+    mut input: impl BufRead,
+    mut has_invalid_bytes: bool,
+) -> Result<u8, ShellError> {
     let (mut pending, mut line, mut status) = (Pending::default(), Vec::new(), 0);
-    let mut has_invalid_bytes = false;
     loop {
         line.clear();
         let is_end = input.read_until(b'\n', &mut line)? == 0;
@@ -73,13 +73,7 @@ fn read_lines(engine: &Engine, mut input: impl BufRead) -> Result<u8, ShellError
             pending.push(&String::from_utf8_lossy(&line), engine)?
         };
         if let Some(statement) = statement.filter(|it| !it.trim().is_empty()) {
-            if std::mem::take(&mut has_invalid_bytes)
-                && source::first_invalid_line(&statement).is_some()
-            {
-                let reason = "it is not valid UTF-8; convert the script to UTF-8";
-                return Err(ShellError::Input(std::io::Error::other(reason)));
-            }
-            status = engine.call("runStatement", (statement,))?;
+            status = engine.call("runStatement", (statement, has_invalid_bytes))?;
         }
         if is_end {
             return Ok(status);

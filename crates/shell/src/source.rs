@@ -1,34 +1,13 @@
 //! Turns shell input into JavaScript. Line numbers do not change.
 
-use encoding_rs::{Encoding, UTF_8};
-
 use crate::scanner::{Kind, Scanner};
 
-/// Decodes a script: UTF-8, or UTF-16 with a byte order mark. Invalid bytes are an error outside
-/// comments, where they would change the data that the script writes.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
-    let (text, has_errors) = encoding.decode_without_bom_handling(&bytes[mark..]);
-    if has_errors && let Some(line) = first_invalid_line(&text) {
-        let name = encoding.name();
-        return Err(format!(
-            "line {line} is not valid {name}; convert the script to UTF-8"
-        ));
-    }
-    Ok(text.into_owned())
-}
-
-/// The first line with a replacement character outside a comment.
-pub(crate) fn first_invalid_line(text: &str) -> Option<usize> {
-    let (mut scanner, mut at) = (Scanner::default(), 0);
-    while let Some((kind, range)) = scanner.next(text, at) {
-        let invalid = text[range.clone()].find(char::REPLACEMENT_CHARACTER);
-        if let Some(offset) = invalid.filter(|_| kind != Kind::Comment) {
-            return Some(text[..at + offset].matches('\n').count() + 1);
-        }
-        at = range.end;
-    }
-    None
+/// Decodes a script: UTF-8, or UTF-16 with a byte order mark. Also returns whether it had invalid
+/// bytes, which become U+FFFD. They are harmless in comments and messages, so only `codec` rejects
+/// them.
+pub(crate) fn decode(bytes: &[u8]) -> (String, bool) {
+    let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
+    (text.into_owned(), has_invalid_bytes)
 }
 
 /// Rewrites top-level statements. `use NAME`, `show WHAT`, `exit` and the like become calls. `const`
@@ -120,11 +99,9 @@ mod tests {
     }
 
     #[test]
-    fn scripts_are_decoded_without_changing_their_data() {
-        assert_eq!(decode(b"\xEF\xBB\xBF'\xC3\xA9'").as_deref(), Ok("'é'"));
-        assert_eq!(decode(b"\xFF\xFE'\0\xE9\0'\0").as_deref(), Ok("'é'"));
-        assert_eq!(decode(b"1 // \xE9").as_deref(), Ok("1 // \u{FFFD}"));
-        let error = decode(b"// \xE9\n'\xE9'").expect_err("Latin-1 in a string");
-        assert!(error.starts_with("line 2 is not valid UTF-8"), "{error}");
+    fn a_byte_order_mark_selects_the_encoding() {
+        assert_eq!(decode(b"\xEF\xBB\xBF\xC3\xA9"), ("é".to_owned(), false));
+        assert_eq!(decode(b"\xFF\xFE\xE9\0"), ("é".to_owned(), false));
+        assert_eq!(decode(b"\xE9"), ("\u{FFFD}".to_owned(), true));
     }
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# mongosh initiates and reconfigures a replica set of `cstore mongod` processes, without and with a key file.
+# The shells initiate and reconfigure a replica set of `cstore mongod` processes, without and with a key file.
 # run.sh, which installs mongosh, calls it. Usage: bash replica_set.sh
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -33,14 +33,17 @@ check() {
       sleep 0.1
     done
   done
-  HOSTS=$(IFS=,; echo "${hosts[*]}") timeout 300 "$work/node_modules/.bin/mongosh" --port "$base" --quiet \
-    --file "$here/mongosh_replica_set.js"
+  HOSTS=$(IFS=,; echo "${hosts[*]}") timeout 300 "${shell[@]}" --port "$base" --quiet --file "$here/mongosh_replica_set.js"
   stop_members
 }
 
 mkdir -p "$data"
 (umask 077 && head -c 48 /dev/urandom | base64 >"$data/key")
-echo "--- mongosh administers a replica set"
+echo "--- cstore shell administers a replica set"
+shell=("$cstore" shell)
+check
+echo "--- mongosh does"
+shell=("$work/node_modules/.bin/mongosh")
 check
 echo "--- and one with a key file"
 check --keyFile "$data/key"

@@ -36,6 +36,9 @@ cp "$here/node_daily.mjs" "$work/node_daily.mjs"
 node "$work/node_daily.mjs" "$uri"
 echo "--- mongosh"
 "$work/node_modules/.bin/mongosh" "$uri" --quiet --file "$here/mongosh_daily.js"
+echo "--- cstore shell"
+"$cstore" shell "$uri" --file "$here/mongosh_daily.js"
+"$work/venv/bin/python" "$here/shell_terminal.py" "$cstore" "$uri"
 
 echo "--- pymongo while leaders are killed"
 "$work/venv/bin/python" "$here/pymongo_failover.py" "$uri" 10

@@ -35,7 +35,7 @@ def variables(text: str) -> dict[str, str]:
     """A plausible value for each environment variable that the input reads."""
     names = set(re.findall(r"\$\{?([A-Za-z_]\w+)", text) + re.findall(r"(?:env\.|env\[['\"]|_getEnv\(['\"])(\w+)", text))
     kinds = {"port": "27017", "options": "", "host|nodes|service|^m\\d$": "localhost"}
-    return {name: next((it for kind, it in kinds.items() if re.search(kind, name, re.I)), VALUE) for name in names - {"PATH", "HOME"}}
+    return {name: next((it for kind, it in kinds.items() if re.search(kind, name, re.I)), VALUE) for name in names}
 
 
 def logins(text: str) -> set[tuple[str, str]]:
@@ -95,8 +95,8 @@ def run(command: str, text: str, shells: Path, work: Path) -> tuple[int | str, d
             for database in {"admin", "test"} if re.search(r"\bmongo\b", command) else {"admin"}:
                 client[database].command("createUser", user, pwd=password, roles=[{"role": "root", "db": "admin"}])
         environment = {**variables(text), "PATH": f"{shells}:/usr/local/bin:/usr/bin:/bin", "HOME": str(work / "home")}
-        shell = subprocess.Popen(["bash", "-c", command], env=environment, cwd=work, user=NOBODY, start_new_session=True, text=True,
-                                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        shell = subprocess.Popen(["bash", "-c", command], env=environment, cwd=work, user=NOBODY, start_new_session=True,
+                                 stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace")
         try:
             output = shell.communicate(timeout=TIME_LIMIT_SECONDS)[0]
             status: int | str = shell.returncode
@@ -128,7 +128,7 @@ def prepare(work: Path, texts: list[str]) -> None:
 
 
 def main(corpus: Path, reference: Path, names: list[str]) -> int:
-    inputs = {path.name: (f"mongosh --quiet {VALUE} {path}", path.read_text()) for path in sorted(corpus.glob("scripts/*.js"))}
+    inputs = {path.name: (f"mongosh --quiet {VALUE} {path}", path.read_text(errors="replace")) for path in sorted(corpus.glob("scripts/*.js"))}
     for number, it in enumerate(json.loads((corpus / "commands.json").read_text())):
         inputs[f"command-{number}"] = (it["command"], it["command"])
     inputs = {name: it for name, it in inputs.items() if name in names or not names}

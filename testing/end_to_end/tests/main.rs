@@ -41,6 +41,7 @@ mod replica_set;
 mod rules;
 mod security;
 mod serial_replay;
+mod shell;
 mod small_memory;
 mod space;
 mod users;

@@ -1,0 +1,222 @@
+//! `cstore shell` under its three names. `drivers/run.sh` also runs the scripts for mongosh in it, and
+//! an interactive session.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use end_to_end::{Cluster, cstore};
+
+const SEPARATOR: &str = "----";
+
+fn shell(name: &str, address: &str) -> Command {
+    let mut command = Command::new(cstore());
+    command
+        .arg0(name)
+        .args((name == "cstore").then_some("shell"));
+    command.arg(address).env_remove("CSTORE_PASSWORD");
+    command
+}
+
+/// The exit code, and standard output followed by standard error.
+fn run(command: &mut Command, input: &[u8]) -> (i32, String) {
+    let mut file = tempfile::NamedTempFile::new().expect("a file");
+    file.write_all(input).expect("written");
+    let output = command.stdin(file.reopen().expect("readable")).output();
+    let output = output.expect("the shell runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat());
+    let code = output.status.code().expect("no signal");
+    (code, text.expect("UTF-8"))
+}
+
+/// Runs the lines of a transcript that start with `> `, and compares the other lines with their
+/// output. `CSTORE_ACCEPT=1` rewrites it.
+async fn check_transcript(name: &str) {
+    let cluster = Cluster::start(1).await;
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/shell/{name}.txt"));
+    let expected = std::fs::read_to_string(&path).expect("readable");
+    let is_input = |line: &&str| line.starts_with("> ");
+    let inputs: Vec<&str> = expected.lines().filter(is_input).collect();
+    let statements = inputs
+        .iter()
+        .map(|line| format!("{}\nprint('{SEPARATOR}')\n", &line[2..]));
+    let (_, output) = run(
+        &mut shell(name, &cluster.uri()),
+        statements.collect::<String>().as_bytes(),
+    );
+    let separator = format!("{SEPARATOR}\n");
+    let pairs = inputs.iter().zip(output.split(&separator));
+    let actual: String = pairs
+        .map(|(input, output)| format!("{input}\n{output}"))
+        .collect();
+    if std::env::var_os("CSTORE_ACCEPT").is_some() {
+        return std::fs::write(&path, actual).expect("written");
+    }
+    for (actual, expected) in actual.split("\n> ").zip(expected.split("\n> ")) {
+        assert_eq!(actual, expected);
+    }
+    assert_eq!(actual, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_give_the_results_of_mongosh() {
+    check_transcript("mongosh").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn under_the_name_mongo_statements_give_the_results_of_the_legacy_shell() {
+    check_transcript("mongo").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exit_codes_follow_the_dialect_and_the_kind_of_input() {
+    let cluster = Cluster::start(1).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    for (name, text) in [
+        (
+            "a.js",
+            &b"\xEF\xBB\xBFuse shop\r\nconst db = db.getSiblingDB(db + '2')\r\nload('b.js')"[..],
+        ),
+        ("b.js", b"// caf\xE9\nprint(db, path.basename(__filename))"),
+        (
+            "fails.js",
+            b"print(1)\ndb.c.insertOnce({a: db.d.findOne()})\nprint(2)",
+        ),
+        ("latin.js", b"print(1)\ndb.c.insertOne({a: 'caf\xE9'})"),
+    ] {
+        std::fs::write(directory.path().join(name), text).expect("written");
+    }
+    let failing = "db.runCommand({unknown: 1}).code";
+    for (name, arguments, input, code, expected) in [
+        ("cstore", &["--eval", "1", "--eval", "2"][..], "3", 0, "2\n"),
+        (
+            "mongosh",
+            &["--eval", "a = 1", "--shell"],
+            "a + 1",
+            0,
+            "1\n2\n",
+        ),
+        ("mongosh", &["--eval", "quit(3)"], "", 3, ""),
+        (
+            "mongosh",
+            &["--json", "--eval", "[1]"],
+            "",
+            0,
+            "[\n  {\n    \"$numberInt\": \"1\"\n  }\n]\n",
+        ),
+        (
+            "mongosh",
+            &["--eval", "throw 'a'", "b.js"],
+            "",
+            1,
+            "Error: a\n",
+        ),
+        (
+            "mongosh",
+            &["--eval", "Promise.reject(Error('a')); 1"],
+            "",
+            1,
+            "1\nError: a\n",
+        ),
+        (
+            "mongosh",
+            &["--eval", "new Promise(it => setTimeout(it, 1, 5))"],
+            "",
+            0,
+            "5\n",
+        ),
+        ("mongosh", &["a.js"], "", 0, "shop2 b.js\n"),
+        (
+            "mongosh",
+            &["fails.js"],
+            "",
+            1,
+            "1\nTypeError: insertOnce is not a function\n    at fails.js:2\n",
+        ),
+        (
+            "mongosh",
+            &["latin.js"],
+            "",
+            1,
+            "1\nBSONError: a string has invalid characters, because latin.js is not UTF-8; convert it to UTF-8\n    at latin.js:2\n",
+        ),
+        (
+            "mongosh",
+            &["--oidcFlows"],
+            "",
+            1,
+            "cstore shell: the option --oidcFlows is not supported; see --help\n",
+        ),
+        (
+            "mongosh",
+            &[],
+            "a\nif (1)\n  print([\n2]) // (\nb",
+            0,
+            "Uncaught ReferenceError: a is not defined\n[ 2 ]\nUncaught ReferenceError: b is not defined\n",
+        ),
+        (
+            "mongosh",
+            &["--eval", failing],
+            "",
+            1,
+            "MongoServerError: no such command: 'unknown'\n",
+        ),
+        ("mongo", &["--eval", failing], "", 0, "59\n"),
+        (
+            "mongo",
+            &["--eval", "throw Error('a')"],
+            "",
+            252,
+            "Error: a\n",
+        ),
+        (
+            "mongo",
+            &[],
+            "1\nthrow Error('a')",
+            1,
+            "1\nUncaught Error: a\n",
+        ),
+    ] {
+        let mut command = shell(name, cluster.listen(0));
+        command.args(arguments).current_dir(directory.path());
+        let outcome = run(&mut command, input.as_bytes());
+        assert_eq!(
+            outcome,
+            (code, expected.to_owned()),
+            "{name} {arguments:?} {input}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_transactions_and_streams_continue_across_a_failover() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.wait_for_voters(3).await;
+    let script = "
+        db.counter.insertOne({_id: 1, n: 0});
+        const stream = db.counter.watch(), session = db.getMongo().startSession();
+        const add = db => db.counter.updateOne({_id: 1}, {$inc: {n: 1}});
+        const term = () => db.getSiblingDB('admin')._read({hello: 1}).electionId.toString(), first = term();
+        let count = 0;
+        for (let rest = 20; rest > 0; rest -= term() !== first) {
+            add(db);
+            session.withTransaction(() => add(session.getDatabase('test')));
+            if ((count += 2) === 20) print('running');
+        }
+        for (let n = 1; n <= count; n++) assert.eq(stream.next().updateDescription.updatedFields, {n});
+        db.counter.findOne().n === count";
+    let mut command = shell("mongosh", &cluster.uri());
+    let child = command
+        .args(["--eval", script])
+        .stdout(Stdio::piped())
+        .spawn();
+    let mut child = child.expect("the shell runs");
+    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+    let mut line = || lines.next().expect("a line").expect("readable");
+    assert_eq!(line(), "running");
+    let leader = cluster.leader().await;
+    cluster.kill(leader);
+    assert_eq!(line(), "true");
+    assert!(child.wait().expect("it ends").success());
+}

@@ -83,7 +83,7 @@ pub use monitoring::notices::{Detail, Notice, Notices, Part, Severity};
 pub use monitoring::status::{Indices, NodeStatus, Observer};
 pub use monitoring::transfers::{TransferMetrics, TransferStatus};
 pub use peer_transport::{
-    Compression as PeerCompression, KeyFile, KeyFileError, NothingTellsMembers, Security,
+    Compression as PeerCompression, KeyFile, KeyFileError, NothingTellsMembers, Security, Sources,
 };
 pub use startup::embedded::EmbeddedNode;
 pub use startup::founding::{Founding, found};

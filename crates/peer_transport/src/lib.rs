@@ -53,6 +53,7 @@ mod outbound;
 mod request;
 mod security;
 mod snapshot_stream;
+mod sources;
 mod transport;
 mod wire;
 
@@ -71,6 +72,7 @@ pub use health::{PeerHealth, PeerState};
 pub use key_file::{KeyFile, KeyFileError};
 pub use request::{peer_request, request_join};
 pub use security::{NothingTellsMembers, Security};
+pub use sources::{PublicSource, Sources};
 pub use transport::Transport;
 
 /// A cluster's permanent id, chosen at random when it is initialized.

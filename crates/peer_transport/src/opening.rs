@@ -234,6 +234,7 @@ pub fn accept(
     timeout: Duration,
 ) -> Result<(Opened, Frame), ConnectionError> {
     let deadline = Instant::now() + timeout;
+    let source = stream.peer_addr()?.ip();
     let mut opened = match security.encryption() {
         None => plain(stream),
         Some(encryption) => match encrypt_from(encryption, stream, deadline) {
@@ -243,6 +244,10 @@ pub fn accept(
         },
     };
     let mut opening = opened.reader.next_before(deadline)?;
+    // Not earlier: the dialer can read the cause only after the TLS handshake.
+    if let Err(rejected) = security.sources().check(source) {
+        return Err(turn_away(&opened.channel, &rejected.to_string()));
+    }
     if opening.kind == Kind::Challenge {
         answer_challenge(security, &mut opened, opening, deadline)?;
         opening = opened.reader.next_before(deadline)?;

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tls::Encryption;
 
 use crate::key_file::KeyFile;
+use crate::sources::Sources;
 
 /// How members authenticate each other. Clones share their state; the default is no authentication.
 #[derive(Clone, Debug, Default)]
-pub struct Security(Arc<Inner>);
+pub struct Security(Arc<Inner>, Sources);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -43,11 +44,24 @@ impl Security {
                 });
             }
         }
-        Ok(Security(Arc::new(Inner {
+        let inner = Inner {
             encryption,
             key_file,
             is_lenient: AtomicBool::new(false),
-        })))
+        };
+        Ok(Security(Arc::new(inner), Sources::Any))
+    }
+
+    /// Accepts inbound connections only from `sources`.
+    #[must_use]
+    pub fn accepting(self, sources: Sources) -> Security {
+        Security(self.0, sources)
+    }
+
+    /// The accepted sources of inbound connections.
+    #[must_use]
+    pub fn sources(&self) -> Sources {
+        self.1
     }
 
     /// Whether this member has a key file.

@@ -16,7 +16,7 @@ use std::process::{Command, ExitCode};
 
 use account::USER;
 
-use crate::mongod::Summary;
+use crate::mongod::{MONGO_IMAGE_VARIABLE, Summary};
 use crate::serve::initdb::SCRIPTS_VARIABLE;
 
 const SCRIPT_NAME: &str = "docker-entrypoint.sh";
@@ -54,7 +54,7 @@ enum EntryError {
     #[error(
         "the server would accept remote connections without authentication. Set \
          MONGO_INITDB_ROOT_USERNAME and MONGO_INITDB_ROOT_PASSWORD, pass --auth, or accept the \
-         risk with the environment variable CSTORE_INSECURE=1"
+         risk with --noauth or the environment variable CSTORE_INSECURE=1"
     )]
     Unprotected,
     #[error(
@@ -156,6 +156,10 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
             command.args(rest);
         }
     }
+    // Also for a shell, which may start mongod itself.
+    if image == Image::Mongo {
+        command.env(MONGO_IMAGE_VARIABLE, "1");
+    }
     Ok(Launch {
         command,
         drops_root,
@@ -168,7 +172,8 @@ fn add_mongod_defaults(
     summary: &Summary,
 ) -> Result<(), EntryError> {
     if !summary.has_bind_address {
-        if !summary.may_listen_remotely {
+        // In the `mongo` image, the server restricts the source addresses instead.
+        if image == Image::Default && !summary.may_listen_remotely {
             return Err(EntryError::Unprotected);
         }
         command.arg("--bind_ip_all");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::Error;
 use super::given::Given;
-use super::{command_line, config_file, merge, own_options};
+use super::{command_line, config_file, exposure, merge, own_options};
 use crate::serve::initdb::{USERNAME, has_root_user};
 
 const AUTHORIZATION: &str = "security.authorization";
@@ -45,6 +45,7 @@ impl Summary {
                 .iter()
                 .any(|key| given.entry(key).is_some()),
             may_listen_remotely: options.insecure
+                || exposure::is_authorization_disabled(&given)
                 || given.text(AUTHORIZATION) == Some("enabled")
                 || given.text("security.clusterAuthMode").is_some()
                 || key_file.is_some(),

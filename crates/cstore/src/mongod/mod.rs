@@ -13,6 +13,7 @@ mod container;
 mod daemon;
 mod data_directory;
 mod error;
+mod exposure;
 mod given;
 mod help;
 mod network;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 pub(crate) use container::Summary;
 use data_directory::DataDirectory;
 use error::Error;
+pub(crate) use exposure::MONGO_IMAGE_VARIABLE;
 use given::Given;
 use node::{Notice, Part, Severity};
 use server::{Levels, LogFormat, ProgramLog};
@@ -106,6 +108,8 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     if given.is_on("outputConfig") {
         return Ok(print(&help::yaml(&given.document(), 0)));
     }
+    let is_mongo_image = exposure::is_mongo_image(variable);
+    exposure::decide(&given, is_mongo_image, &mut translation.options);
     let plan = network::Plan::resolve(&given, &translation.options)?;
     if given.is_on("processManagement.fork") && variable(NO_FORK).as_deref() != Some("1") {
         let Some(log_file) = &translation.options.log_file else {

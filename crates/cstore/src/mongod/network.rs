@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use super::data_directory::DataDirectory;
 use super::error::Error;
+use super::exposure;
 use super::given::Given;
 use crate::serve::{PEER_PORT_OFFSET, ServeOptions, Sockets, Topology, bind_tcp};
 
@@ -96,15 +97,20 @@ impl Plan {
         };
         plan.addresses
             .retain(|(ip, _)| !all.iter().any(|by| covers(ip, by)));
-        if let Some(ip) = all.iter().find(|ip| !ip.is_loopback())
+        let remote = all.iter().find(|ip| !ip.is_loopback());
+        if let Some(ip) = remote
             && !options.auth
-            && !options.insecure
+            && !options.allows_open_ports()
         {
             return Err(Error::Usage(format!(
                 "{name} would accept remote connections on {ip} without authentication; set --auth \
                  (with --keyFile in a replica set), listen on localhost only, or accept the risk \
-                 with --insecure or CSTORE_INSECURE=1"
+                 with --noauth, --insecure or CSTORE_INSECURE=1"
             )));
+        }
+        if remote.is_some() {
+            plan.warnings
+                .extend(exposure::warning(options).map(str::to_owned));
         }
         let is_local = all.iter().any(|ip| ip.is_loopback() || ip.is_unspecified());
         if is_local && given.switch("net.unixDomainSocket.enabled") != Some(false) {

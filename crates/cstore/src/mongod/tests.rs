@@ -1,5 +1,7 @@
 //! Tests the translation of flags, file and environment into server options. No socket is opened.
 
+mod exposure_rules;
+
 use bson::doc;
 
 use super::table::{Argument, Class, ROWS, Type};
@@ -19,7 +21,8 @@ fn given_with(line: &str, file: &str, variables: &[(&str, &str)]) -> Result<Give
 
 fn start(line: &str, file: &str) -> Result<(Translation, network::Plan), Error> {
     let given = given_with(line, file, &[])?;
-    let translation = translate::translate(&given, Vec::new())?;
+    let mut translation = translate::translate(&given, Vec::new())?;
+    exposure::decide(&given, false, &mut translation.options);
     let plan = network::Plan::resolve(&given, &translation.options)?;
     Ok((translation, plan))
 }

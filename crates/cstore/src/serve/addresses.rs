@@ -1,8 +1,8 @@
 //! A node's listen and advertised addresses.
 //!
 //! Ports that are not given derive from the client port (peer +10000, admin +1000). A non-loopback
-//! address without authentication is rejected unless `insecure` is set. In mongod mode no port is
-//! derived: only those that are given are opened.
+//! address without authentication is rejected unless the options allow open ports. In mongod mode
+//! no port is derived: only those that are given are opened.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
@@ -35,7 +35,7 @@ impl NodeAddresses {
         let peer_listen = derived("peer-listen", &options.peer_listen, PEER_PORT_OFFSET)?;
         let peer_listen = peer_listen.filter(|_| options.topology != Topology::Standalone);
         let admin_listen = derived("admin-listen", &options.admin_listen, ADMIN_PORT_OFFSET)?;
-        if !options.insecure {
+        if !options.allows_open_ports() {
             if !options.auth {
                 require_loopback("listen", listen, "--auth")?;
             }

@@ -232,6 +232,10 @@ pub(crate) struct ServeOptions {
     #[arg(skip)]
     #[serde(skip)]
     pub topology: Topology,
+    /// The source addresses that all ports accept; set by `cstore mongod`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub sources: node::Sources,
     /// Format of the server log.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatOption::Text)]
     #[arg(help_heading = "Server log")]
@@ -359,6 +363,11 @@ pub(crate) enum ConfigError {
 }
 
 impl ServeOptions {
+    /// Whether a port without authentication may listen beyond loopback.
+    pub(crate) fn allows_open_ports(&self) -> bool {
+        self.insecure || self.sources == node::Sources::Private
+    }
+
     fn load(path: &Path, flags: &ArgMatches) -> Result<Self, ConfigError> {
         let text = std::fs::read_to_string(path).map_err(|source| ConfigError::Unreadable {
             path: path.to_owned(),

@@ -51,7 +51,7 @@ impl Protection {
             .clone()
             .filter(|_| options.topology != Topology::Standalone);
         Ok(Protection {
-            members: Security::new(for_members, key_file)?,
+            members: Security::new(for_members, key_file)?.accepting(options.sources),
             encryption,
         })
     }

@@ -42,7 +42,7 @@ pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) 
             // Its socket is open until the task has been dropped.
             drop(evicted.await);
         }
-        let serving = serve_connection(diagnostics.clone(), renderers.clone(), stream);
+        let serving = serve_connection(diagnostics.clone(), renderers.clone(), stream, peer.ip());
         // A client that disconnects or is too slow gets no response.
         let task = tokio::spawn(async { drop(timeout(CONNECTION_TIMEOUT, serving).await) });
         open.push((peer.ip(), task));
@@ -65,10 +65,12 @@ async fn serve_connection(
     diagnostics: Arc<Diagnostics>,
     renderers: Arc<Semaphore>,
     stream: TcpStream,
+    source: IpAddr,
 ) -> io::Result<()> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     let connection = Connection {
+        source,
         is_encrypted: first[0] == tls::FIRST_BYTE,
         is_loopback: stream.local_addr()?.ip().is_loopback(),
         renderers,

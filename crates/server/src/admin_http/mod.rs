@@ -12,6 +12,7 @@ mod storage_metrics;
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -36,6 +37,7 @@ const SAFETY_HEADERS: &str = "Content-Security-Policy: default-src 'none'; scrip
 
 /// The context of one request.
 struct Connection {
+    source: IpAddr,
     is_encrypted: bool,
     /// The client connected to a loopback address.
     is_loopback: bool,
@@ -74,6 +76,10 @@ async fn answer(
         words.next().unwrap_or_default(),
     );
     let with_body = method != "HEAD";
+    if let Err(rejected) = diagnostics.settings.sources.check(connection.source) {
+        let response = Response::text(403, format!("{rejected}\n"));
+        return write(&mut stream, &response, with_body).await;
+    }
     if let Some(response) = health(diagnostics, method, path).await {
         return write(&mut stream, &response, with_body).await;
     }

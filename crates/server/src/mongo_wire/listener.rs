@@ -10,9 +10,11 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::connection;
+use super::rejection::Rejections;
 use super::server::Server;
 use crate::client_listeners::ClientListeners;
 use crate::diagnostics::Counters;
+use crate::failure::{Code, Failure};
 use crate::limits::DISCONNECT_CHECK_PERIOD;
 
 /// Accepts clients, and interrupts the reads of those that disconnect, until the task is
@@ -43,13 +45,27 @@ async fn watch_disconnects(server: &Server) {
 }
 
 async fn accept_connections(server: &Arc<Server>, mut listener: ClientListeners) {
+    let rejections = Rejections::new();
     loop {
         match listener.accept().await {
-            Ok((stream, peer)) => admit(server.clone(), stream, peer),
+            Ok((stream, peer)) => match server.settings.sources.check(peer.ip()) {
+                Ok(()) => admit(server.clone(), stream, peer),
+                Err(rejected) => {
+                    let reason = rejected.to_string();
+                    record_refusal(server, peer, &reason);
+                    rejections.answer(stream, Failure::new(Code::Unauthorized, reason));
+                }
+            },
             // Out of file descriptors or memory: let connections close before retrying.
             Err(_) => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
         }
     }
+}
+
+fn record_refusal(server: &Server, peer: SocketAddr, reason: &str) {
+    let diagnostics = &server.diagnostics;
+    server.refusals.tell(&diagnostics.notices, peer, reason);
+    Counters::add(&diagnostics.counters.connections_refused, 1);
 }
 
 fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
@@ -57,10 +73,7 @@ fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
     if descriptor.is_none() || !server.connection_limit.lock().admits(peer.ip()) {
         let reason = "too many open connections; close unused ones, or raise --connections-max \
                       and the open-files limit";
-        server
-            .refusals
-            .tell(&server.diagnostics.notices, peer, reason);
-        Counters::add(&server.diagnostics.counters.connections_refused, 1);
+        record_refusal(&server, peer, reason);
         return;
     }
     let connections_max = server.settings.connections_max;

@@ -22,6 +22,7 @@ mod message_io;
 mod oplog;
 mod query_options;
 mod read_point;
+mod rejection;
 pub(crate) mod replica_set;
 mod server;
 mod session;

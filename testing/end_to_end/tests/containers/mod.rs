@@ -133,16 +133,20 @@ fn members_started_as_mongod_are_healthy_before_and_after_initiation() {
 }
 
 #[test]
-fn listening_without_authentication_takes_an_opt_in() {
+fn only_the_mongo_image_starts_without_authentication_or_an_opt_in() {
     let Some(engine) = Engine::new(&["db"]) else {
         return;
     };
-    let refusal = engine.run(&Run::new("db", ""), 2);
+    let refusal = engine.run(&Run::new("db", "mongod").default_image(), 2);
     assert_contains(&refusal, "MONGO_INITDB_ROOT_USERNAME");
     assert_contains(&refusal, "CSTORE_INSECURE=1");
 
-    let mut db = engine.start_healthy(&Run::new("db", "--quiet").env("CSTORE_INSECURE", "1"));
     let uri = format!("mongodb://{}", engine.address("db"));
+    let db = engine.start_healthy(&Run::new("db", "--noauth"));
+    assert_eq!(count(engine.ask_as_neighbor(&uri, insert())), 1);
+    assert_contains(&db.stop(), "any client that can reach this server");
+
+    let mut db = engine.start_healthy(&Run::new("db", "--quiet"));
     assert_eq!(count(engine.ask_as_neighbor(&uri, insert())), 1);
     let shutdown = doc! { "shutdown": 1, "force": true };
     let remote = engine.ask_as_neighbor(&uri, shutdown.clone());
@@ -150,7 +154,7 @@ fn listening_without_authentication_takes_an_opt_in() {
     let published = engine.ask_on_host(("db", 27017), "mongodb://localhost", shutdown);
     assert_contains(&published.expect_err("refused"), "must run from localhost");
     assert!(db.is_running() && db.is_healthy());
-    db.stop();
+    assert_contains(&db.stop(), "any client with a loopback or private address");
 
     let file = engine.file("mongod.conf", "net:\n  bindIp: 127.0.0.1\n", 0, 0o644);
     let configured = Run::new("db", "/usr/bin/mongod -f /etc/mongod.conf");

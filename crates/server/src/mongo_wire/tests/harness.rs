@@ -76,6 +76,7 @@ impl TestServer {
             memory: MemoryBudget::default(),
             slow_ms: 100,
             auth: false,
+            sources: node::Sources::Any,
             audit_log: None,
             admin_token: None,
             admin_require_tls: false,

@@ -36,6 +36,7 @@ mod diagnostics;
 mod failure;
 mod horizon;
 mod limits;
+mod mechanisms;
 mod mongo_wire;
 mod mongod;
 mod program_log;
@@ -50,6 +51,7 @@ pub use client_listeners::ClientListeners;
 pub use database::time_series::buckets::unpack as unpack_bucket;
 pub use horizon::{BadHorizon, Horizon};
 pub use limits::MONGODB_VERSION;
+pub use mechanisms::{Mechanisms, UnknownMechanism};
 pub use mongo_wire::{
     DryRunCollection, DryRunError, RefusedOption, dry_run_account, refused_options,
 };

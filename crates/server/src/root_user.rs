@@ -9,9 +9,11 @@ use node::{Node, Notices};
 use platform::{Entropy, OsEntropy};
 
 use crate::failure::Failure;
+use crate::mechanisms::Mechanisms;
+use crate::security::restrictions::Restrictions;
 use crate::security::roles::RoleName;
 use crate::security::store::Change;
-use crate::security::users::{self, Credentials, Mechanism, User, UserName};
+use crate::security::users::{self, Credentials, User, UserName};
 use crate::security::{DATABASE, Security, USERS};
 use crate::settings::Settings;
 
@@ -27,25 +29,36 @@ pub enum RootUserError {
     /// SASLprep rejects the password.
     #[error("the password has characters that SCRAM-SHA-256 does not allow (RFC 4013)")]
     Password,
+    /// The user could never log in.
+    #[error("authenticationMechanisms enables no SCRAM mechanism")]
+    NoMechanism,
     /// The node did not commit the user.
     #[error("{0}")]
     Write(String),
 }
 
 impl RootUser {
-    /// Derives the keys for all SCRAM mechanisms.
-    pub fn new(name: &str, password: &str) -> Result<RootUser, RootUserError> {
+    /// Derives the keys for the enabled SCRAM mechanisms.
+    pub fn new(
+        name: &str,
+        password: &str,
+        mechanisms: &Mechanisms,
+    ) -> Result<RootUser, RootUserError> {
+        if mechanisms.scram().is_empty() {
+            return Err(RootUserError::NoMechanism);
+        }
         if name.is_empty() || name.contains('\0') {
             return Err(RootUserError::Name);
         }
         let random = |bytes: &mut [u8]| OsEntropy.fill(bytes);
         let derive = |mechanism| Credentials::of_password(mechanism, name, password, &random);
-        let credentials: Option<_> = Mechanism::ALL.into_iter().map(derive).collect();
+        let credentials: Option<_> = mechanisms.scram().iter().copied().map(derive).collect();
         Ok(RootUser(User {
             name: UserName::new(name, DATABASE),
             id: users::new_id(),
             credentials: credentials.ok_or(RootUserError::Password)?,
             roles: vec![RoleName::new("root", DATABASE)],
+            restrictions: Restrictions::default(),
             custom_data: None,
         }))
     }

@@ -42,6 +42,8 @@ pub struct Settings {
     pub strict_transactions: bool,
     /// Whether authentication and authorization are enforced.
     pub auth: bool,
+    /// The enabled authentication mechanisms.
+    pub mechanisms: crate::Mechanisms,
     /// The source addresses that the client and admin ports accept.
     pub sources: node::Sources,
     /// The audit log of logins, denied commands, and changes of users, roles and members.

@@ -1,9 +1,10 @@
-//! The subject and validity period of a certificate.
+//! The subject, validity period and key type of a certificate.
 
 use std::collections::BTreeSet;
 
 use rustls::pki_types::CertificateDer;
 use x509_cert::der::Decode;
+use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::{Certificate, der};
 
 use crate::distinguished_name;
@@ -77,4 +78,25 @@ pub(crate) fn valid_from_s(certificate: &CertificateDer<'_>) -> Result<u64, der:
     let certificate = Certificate::from_der(certificate)?;
     let validity = certificate.tbs_certificate().validity();
     Ok(validity.not_before.to_unix_duration().as_secs())
+}
+
+/// Names the certificate's key, if it is of a common type.
+pub(crate) fn key_type(certificate: &CertificateDer<'_>) -> Option<String> {
+    let certificate = Certificate::from_der(certificate).ok()?;
+    let key = certificate.tbs_certificate().subject_public_key_info();
+    // An elliptic curve is named by the algorithm's parameter.
+    let curve = key.algorithm.parameters.as_ref();
+    let curve = curve.and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
+    let name = match &*curve.unwrap_or(key.algorithm.oid).to_string() {
+        "1.2.840.113549.1.1.1" => {
+            let numbers = Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes()).ok()?;
+            let modulus_bits = numbers.first()?.as_bytes().len() * 8;
+            return Some(format!("RSA with {modulus_bits} bits"));
+        }
+        "1.3.132.0.35" => "ECDSA with P-521",
+        "1.3.132.0.10" => "ECDSA with secp256k1",
+        "1.3.101.113" => "Ed448",
+        _ => return None,
+    };
+    Some(name.to_owned())
 }

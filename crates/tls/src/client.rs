@@ -8,16 +8,16 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::SingleCertAndKey;
 use rustls::{
-    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
+    CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error,
     SignatureScheme, StreamOwned,
 };
 
-use crate::TlsError;
-use crate::credentials::{authorities, provider, unusable};
+use crate::credentials::provider;
 use crate::explain::explain;
-use crate::pem::{self, KeyedChain};
 use crate::session::server_name;
+use crate::{TlsError, Trust, presented};
 
 /// The TLS options of a connection string.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,16 +47,17 @@ impl ClientTls {
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .expect("the provider knows the default versions");
+        let mut intermediates = Vec::new();
         let verifier: Arc<dyn ServerCertVerifier> = if options.allow_invalid_certificates {
             Arc::new(Lenient {
                 provider,
                 checked: None,
             })
         } else {
-            let roots = match &options.ca_file {
-                Some(path) => authorities(path)?,
-                None => system_roots(),
-            };
+            let trust = options.ca_file.clone().map_or(Trust::System, Trust::File);
+            let authorities = trust.load()?;
+            let roots = authorities.roots;
+            intermediates = authorities.certificates;
             // Without revocation lists, this fails only if there are no roots.
             let strict = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
                 .build()
@@ -76,11 +77,8 @@ impl ClientTls {
         let config = match &options.certificate_key_file {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let KeyedChain { chain, key } = pem::read_keyed_chain(path)?;
-                let own = chain[0].clone();
-                builder
-                    .with_client_auth_cert(chain, key)
-                    .map_err(|error| unusable(path, &own, &error))?
+                let presented = SingleCertAndKey::from(presented::load(path, &intermediates)?);
+                builder.with_client_cert_resolver(Arc::new(presented))
             }
         };
         Ok(ClientTls(Arc::new(config)))
@@ -115,14 +113,6 @@ impl ClientTls {
         }
         Ok(StreamOwned::new(connection, socket))
     }
-}
-
-/// The system trust store, which `SSL_CERT_FILE` and `SSL_CERT_DIR` override. Unreadable entries
-/// are skipped.
-fn system_roots() -> Arc<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    Arc::new(roots)
 }
 
 /// Accepts invalid certificates, but still verifies the handshake signature.

@@ -7,16 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::UnixTime;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{
-    CertificateError, ClientConfig, Error, InconsistentKeys, RootCertStore, ServerConfig,
-};
+use rustls::sign::SingleCertAndKey;
+use rustls::{CertificateError, ClientConfig, Error, ServerConfig};
 
 use crate::certificate::{Subject, valid_from_s, valid_until_s};
-use crate::explain::certificate_fault;
-use crate::pem::{self, KeyedChain};
-use crate::{Tell, TlsError, Watched};
+use crate::explain::unusable;
+use crate::{Tell, TlsError, Trust, Watched, presented};
 
 /// A server's certificate, key and CAs, reloaded when their files change.
 pub struct Credentials(Watched<Loaded>);
@@ -41,49 +39,47 @@ pub struct Loaded {
     pub to_members: Arc<ClientConfig>,
     /// The certificate's subject.
     pub subject: Subject,
-    /// The earliest expiry in the certificate file's chain, in seconds since 1970.
+    /// The earliest expiry in the presented chain, in seconds since 1970.
     pub valid_until_s: u64,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-enum Peers {
+/// Whom a server connects to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Peers {
+    /// Other members. Its certificate is verified when it is loaded, as they will verify it.
     Members,
+    /// No other server. Its certificate need not be valid as a client certificate.
     None,
 }
 
 impl Credentials {
-    /// Loads the files and verifies the certificate against the CA file, as other members will.
-    /// Problems with later reloads are reported to `tell`.
+    /// [`Credentials::load_for`] a member with a CA file.
     pub fn load(
         certificate_key_file: &Path,
         ca_file: &Path,
         tell: Tell,
     ) -> Result<Credentials, TlsError> {
-        Self::load_for(Peers::Members, certificate_key_file, ca_file, tell)
+        let trust = Trust::File(ca_file.to_owned());
+        Self::load_for(Peers::Members, certificate_key_file, trust, tell)
     }
 
-    /// Like [`Credentials::load`], for a server that never connects to members: its certificate
-    /// need not be valid as a client certificate of that CA.
-    pub fn load_standalone(
-        certificate_key_file: &Path,
-        ca_file: &Path,
-        tell: Tell,
-    ) -> Result<Credentials, TlsError> {
-        Self::load_for(Peers::None, certificate_key_file, ca_file, tell)
-    }
-
-    fn load_for(
+    /// Loads the files. Problems with later reloads are reported to `tell`. The system trust store
+    /// is not watched, but is read again with the certificate.
+    pub fn load_for(
         peers: Peers,
         certificate_key_file: &Path,
-        ca_file: &Path,
+        trust: Trust,
         tell: Tell,
     ) -> Result<Credentials, TlsError> {
-        let paths = vec![certificate_key_file.to_owned(), ca_file.to_owned()];
-        let (certificate, authorities) = (certificate_key_file.to_owned(), ca_file.to_owned());
+        let certificate = certificate_key_file.to_owned();
+        let mut paths = vec![certificate.clone()];
+        if let Trust::File(ca_file) = &trust {
+            paths.push(ca_file.clone());
+        }
         let has_loaded = AtomicBool::new(false);
         let make = move || {
             let is_renewal = has_loaded.swap(true, Ordering::Relaxed);
-            load(peers, is_renewal, &certificate, &authorities)
+            load(peers, is_renewal, &certificate, &trust)
         };
         Watched::load(paths, make, tell).map(Credentials)
     }
@@ -109,58 +105,33 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Loads the CA certificates of a file.
-pub(crate) fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut store = RootCertStore::empty();
-    for certificate in pem::read_certificates(path)? {
-        let added = store.add(certificate.clone());
-        added.map_err(|error| unusable(path, &certificate, &error))?;
-    }
-    Ok(Arc::new(store))
-}
-
-/// Converts a rustls error about a certificate or its key.
-pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Error) -> TlsError {
-    let path = path.to_owned();
-    let subject = match Subject::of(certificate) {
-        Ok(subject) => subject.as_str().to_owned(),
-        Err(_) => "without a readable subject".to_owned(),
-    };
-    match error {
-        Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
-            TlsError::ForeignKey { path, subject }
-        }
-        Error::InvalidCertificate(error) => TlsError::BadCertificate {
-            path,
-            subject,
-            reason: format!("it {}", certificate_fault(error)),
-        },
-        other => TlsError::BadKey {
-            path,
-            reason: other.to_string(),
-        },
-    }
-}
-
 fn load(
     peers: Peers,
     is_renewal: bool,
     certificate_key_file: &Path,
-    ca_file: &Path,
+    trust: &Trust,
 ) -> Result<Loaded, TlsError> {
-    let KeyedChain { chain, key } = pem::read_keyed_chain(certificate_key_file)?;
+    let authorities = trust.load()?;
+    let presented = presented::load(certificate_key_file, &authorities.certificates)?;
+    let chain = presented.cert.clone();
+    let presented = Arc::new(SingleCertAndKey::from(presented));
     let own = chain[0].clone();
     let unusable = |error: Error| unusable(certificate_key_file, &own, &error);
     // Clients would reject it, while they still accept its predecessor.
     if is_renewal && valid_from_s(&own).is_ok_and(|from| from > UnixTime::now().as_secs()) {
         return Err(unusable(CertificateError::NotValidYet.into()));
     }
-    let roots = authorities(ca_file)?;
-    let verifier = || WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
-    let no_authority = |error: rustls::server::VerifierBuilderError| TlsError::NotPem {
-        path: ca_file.to_owned(),
-        reason: error.to_string(),
+    let roots = authorities.roots;
+    let verifier = || {
+        let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
+        match trust {
+            Trust::File(_) => builder,
+            // The names of all public CAs would add about 16 KB to every handshake.
+            Trust::System => builder.clear_root_hint_subjects(),
+        }
     };
+    // Without revocation lists, building a verifier fails only if there are no roots.
+    let no_authority = |_| TlsError::NoAuthority;
     let of_clients = verifier()
         .allow_unauthenticated()
         .build()
@@ -172,8 +143,7 @@ fn load(
         .with_safe_default_protocol_versions()
         .map_err(unusable)?
         .with_client_cert_verifier(of_clients)
-        .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(unusable)?;
+        .with_cert_resolver(presented.clone());
     // Other members would reject it too, but this reports the error in the local log.
     if peers == Peers::Members {
         of_members
@@ -184,8 +154,7 @@ fn load(
         .with_protocol_versions(tls13)
         .map_err(unusable)?
         .with_client_cert_verifier(of_members)
-        .with_single_cert(chain.clone(), key.clone_key())
-        .map_err(unusable)?;
+        .with_cert_resolver(presented.clone());
     members.session_storage = Arc::new(NoServerSessionStorage {});
     members.send_tls13_tickets = 0;
     let ends = valid_until_s(&chain);
@@ -193,8 +162,7 @@ fn load(
         .with_protocol_versions(tls13)
         .map_err(unusable)?
         .with_root_certificates(roots)
-        .with_client_auth_cert(chain, key)
-        .map_err(unusable)?;
+        .with_client_cert_resolver(presented);
     to_members.resumption = Resumption::disabled();
 
     let unreadable = |error: x509_cert::der::Error| TlsError::BadCertificate {

@@ -1,8 +1,16 @@
 //! Translates rustls errors into messages that say whose certificate failed and what to check.
 
 use std::io;
+use std::path::Path;
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::pki_types::CertificateDer;
+use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys};
+
+use crate::TlsError;
+use crate::certificate::{Subject, key_type};
+
+/// The keys that the crypto provider can sign with.
+const KEYS: &str = "RSA (2,048 to 4,096 bits), ECDSA (P-256 or P-384) or Ed25519";
 
 /// Describes a TLS failure; other I/O errors are printed unchanged.
 #[must_use]
@@ -32,6 +40,8 @@ pub(crate) fn explain_tls(error: &Error) -> String {
                 | AlertDescription::CertificateUnknown
                 | AlertDescription::UnsupportedCertificate =>
                     format!("our certificate was not accepted ({alert:?})"),
+                AlertDescription::HandshakeFailure =>
+                    format!("no TLS version or algorithm in common; check that its key is {KEYS}"),
                 other => format!("{other:?}"),
             }
         ),
@@ -40,8 +50,48 @@ pub(crate) fn explain_tls(error: &Error) -> String {
     }
 }
 
+/// Converts a rustls error about a certificate or its key.
+pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Error) -> TlsError {
+    let path = path.to_owned();
+    let subject = match Subject::of(certificate) {
+        Ok(subject) => subject.as_str().to_owned(),
+        Err(_) => "without a readable subject".to_owned(),
+    };
+    match error {
+        Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => {
+            TlsError::ForeignKey { path, subject }
+        }
+        Error::InvalidCertificate(error) => TlsError::BadCertificate {
+            path,
+            subject,
+            reason: format!("it {}", certificate_fault(error)),
+        },
+        other => TlsError::BadKey {
+            path,
+            reason: other.to_string(),
+        },
+    }
+}
+
+/// The error for a private key that the crypto provider rejects. Its own error names no cause.
+pub(crate) fn unsupported_key(path: &Path, certificate: &CertificateDer<'_>) -> TlsError {
+    let cause = match key_type(certificate) {
+        Some(name) => {
+            format!("it is corrupt or of an unsupported type (the certificate is for {name})")
+        }
+        None => "it is corrupt or of an unsupported type".to_owned(),
+    };
+    TlsError::BadKey {
+        path: path.to_owned(),
+        reason: format!(
+            "{cause}; issue a certificate for a key that is {KEYS}, such as one from `openssl \
+             genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384`"
+        ),
+    }
+}
+
 /// Completes "the certificate …".
-pub(crate) fn certificate_fault(error: &CertificateError) -> String {
+fn certificate_fault(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             "has expired".to_owned()
@@ -66,6 +116,25 @@ pub(crate) fn certificate_fault(error: &CertificateError) -> String {
             "has the wrong key usage; member certificates need both serverAuth and clientAuth, or no extendedKeyUsage"
                 .to_owned()
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
+            "is signed with an unsupported algorithm, such as SHA-1 or ECDSA with P-521; have it \
+             signed with SHA-256 or SHA-384, by a CA whose key is {KEYS}"
+        ),
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "is X.509 version 1, which cannot be verified; sign it again with an extension, \
+                 which makes it version 3: `openssl x509 -req ... -extfile <(echo \
+                 subjectAltName=DNS:HOST)`"
+                    .to_owned()
+            }
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "is a CA certificate; use one that this CA has signed, or create it with `-addext \
+                 basicConstraints=CA:FALSE`"
+                    .to_owned()
+            }
+            _ => format!("is not valid: {other}"),
+        },
         other => format!("is not valid: {other}"),
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Changed files are reloaded for new connections. Invalid files are reported, and the last valid
 //! ones stay in use. Every member, and every client that presents a certificate, is verified
-//! against the CA file.
+//! against the CA file, or else the system trust store.
 //!
 //! Private keys are assumed to stay secret; revocation is not checked.
 //!
@@ -17,7 +17,9 @@ mod credentials;
 mod distinguished_name;
 mod explain;
 mod pem;
+mod presented;
 mod session;
+mod trust;
 mod watched;
 
 #[cfg(test)]
@@ -27,9 +29,10 @@ use std::path::PathBuf;
 
 pub use certificate::Subject;
 pub use client::{ClientOptions, ClientStream, ClientTls};
-pub use credentials::{Credentials, Encryption, Loaded};
+pub use credentials::{Credentials, Encryption, Loaded, Peers};
 pub use explain::explain;
 pub use session::Session;
+pub use trust::Trust;
 pub use watched::{Tell, Watched};
 
 /// First byte of a TLS connection: the type of the record that opens its handshake (RFC 8446,
@@ -85,7 +88,7 @@ pub enum TlsError {
     BadKey {
         /// The file.
         path: PathBuf,
-        /// The error from rustls.
+        /// What is wrong with it.
         reason: String,
     },
     /// The key belongs to another certificate.

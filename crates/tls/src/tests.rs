@@ -1,5 +1,7 @@
 //! Tests of loading PEM files, and of connections in memory and over loopback.
 
+mod setups;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
@@ -261,8 +263,12 @@ fn a_renewed_certificate_is_used_once_it_becomes_valid() {
     let (files, ca) = (Files::new(), Authority::new("ca"));
     let member = files.load(&ca.issue("CN=old,O=members", HOSTS), &ca.pem());
     let path = |name| files.directory.path().join(name);
-    let standalone =
-        Credentials::load_standalone(&path("own.pem"), &path("ca.pem"), Arc::new(|_| {}));
+    let standalone = Credentials::load_for(
+        Peers::None,
+        &path("own.pem"),
+        Trust::File(path("ca.pem")),
+        Arc::new(|_| {}),
+    );
     let mut waiting = vec![member.expect("valid"), standalone.expect("valid")];
 
     // Certificates count whole seconds.

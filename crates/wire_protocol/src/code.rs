@@ -102,6 +102,7 @@ codes! {
     ReadConcernMajorityNotAvailableYet = 134,
     CappedPositionLost = 136,
     ExceededMemoryLimit = 146,
+    CollectionIsEmpty = 162,
     ViewDepthLimitExceeded = 165,
     CommandNotSupportedOnView = 166,
     OptionNotSupportedOnView = 167,

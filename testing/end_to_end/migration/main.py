@@ -235,6 +235,8 @@ class Scenario:
         with self.target.client(username="reader", password=PASSWORD) as reader:
             roles = reader.admin.command("connectionStatus")["authInfo"]["authenticatedUserRoles"]
         assert {it["role"] for it in roles} == {"readAnyDatabase", "readAccounts"}
+        pinned = self.new.admin.command("usersInfo", "pinned", showAuthenticationRestrictions=True)["users"]
+        assert [it["authenticationRestrictions"] for it in pinned] == [workload.RESTRICTIONS]
         assert "legacy" not in self.new.list_database_names()
         self.say(f"independent check: {count} documents, options, indexes and logins are equal")
 

@@ -23,7 +23,8 @@ _IDS: list[Any] = [
     datetime.datetime(2020, 1, 1), Timestamp(5, 5), MinKey(), MaxKey(), {"b": 1, "a": 2}, {"a": 2, "b": 1}, {},
 ]  # fmt: skip
 # What the report must name. All of it is in the database `legacy`.
-UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.expiring", "legacy.system.js", "legacy.french", "legacy.pinned"]
+RESTRICTIONS = [{"clientSource": ["10.0.0.0/8"]}]
+UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.expiring", "legacy.system.js", "legacy.french"]
 
 
 def _now() -> datetime.datetime:
@@ -100,7 +101,7 @@ def fill(client: Client, documents: int) -> None:
     kinds.references.insert_one({"_id": DBRef("c", 1)})
     legacy["system.js"].insert_one({"_id": "f", "value": Code("function() {}")})
     legacy.french.create_index("a", collation={"locale": "fr", "backwards": True})
-    legacy.command("createUser", "pinned", pwd=PASSWORD, roles=[], authenticationRestrictions=[{"clientSource": ["127.0.0.1"]}])
+    client.admin.command("createUser", "pinned", pwd=PASSWORD, roles=[], authenticationRestrictions=RESTRICTIONS)
 
 
 def rewrite_largest(client: Client) -> None:

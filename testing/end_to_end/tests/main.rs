@@ -38,6 +38,7 @@ mod recovery;
 mod regions;
 mod released;
 mod replica_set;
+mod restrictions;
 mod rules;
 mod security;
 mod serial_replay;

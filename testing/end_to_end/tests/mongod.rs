@@ -399,6 +399,75 @@ async fn tls_clients_need_a_certificate_unless_that_is_waived() {
 }
 
 #[tokio::test]
+async fn a_file_with_one_mechanism_and_the_system_trust_store_is_enforced() {
+    let (machine, root) = (Machine::new(), Authority::new("root"));
+    let intermediate = root.intermediate("intermediate");
+    machine.write("root.pem", &root.pem());
+    machine.write("system.pem", &(root.pem() + &intermediate.pem()));
+    machine.write(
+        "server.pem",
+        &intermediate.issue("CN=server", &["127.0.0.1"]),
+    );
+    machine.write("client.pem", &root.issue("CN=client", &[]));
+    machine.write(
+        "foreign.pem",
+        &Authority::new("foreign").issue("CN=client", &[]),
+    );
+    machine.write(
+        "mongod.conf",
+        "net.tls: {mode: requireTLS, certificateKeyFile: server.pem}\nreplication:\n  replSetName:\n\
+         setParameter: {tlsUseSystemCA: true, authenticationMechanisms: SCRAM-SHA-256}\n",
+    );
+    let mut command = machine.command("--dbpath db --port 0 -f mongod.conf");
+    let server = machine.start_command(command.env_remove("SSL_CERT_DIR").envs([
+        ("SSL_CERT_FILE", "system.pem"),
+        ("MONGO_INITDB_ROOT_USERNAME", "admin"),
+        ("MONGO_INITDB_ROOT_PASSWORD", "secret"),
+    ]));
+    let users = async |certificate: &str, options: &str| {
+        let (ca, own) = (machine.path("root.pem"), machine.path(certificate));
+        let (ca, own) = (ca.display(), own.display());
+        let options = format!("&tls=true&tlsCAFile={ca}&tlsCertificateKeyFile={own}{options}");
+        let client = connect(&format!("admin:secret@127.0.0.1:{}", server.port), &options).await;
+        let command = doc! { "usersInfo": 1, "filter": { "mechanisms": ["SCRAM-SHA-256"] } };
+        client.database("admin").run_command(command).await
+    };
+    let reply = users("client.pem", "").await.expect("accepted");
+    assert_eq!(reply.get_array("users").expect("a list").len(), 1);
+    let disabled = users("client.pem", "&authMechanism=SCRAM-SHA-1").await;
+    disabled.expect_err("not enabled");
+    let deadline = Instant::now() + PATIENCE;
+    while !machine
+        .read("stdout")
+        .contains("not signed by a trusted CA")
+    {
+        let foreign = users("foreign.pem", "&serverSelectionTimeoutMS=200").await;
+        foreign.expect_err("rejected");
+        assert!(Instant::now() < deadline);
+    }
+}
+
+#[tokio::test]
+async fn a_restricted_user_cannot_log_in_through_the_unix_socket() {
+    let machine = Machine::new();
+    let server = machine.start("--port 0");
+    let list = [doc! { "clientSource": ["127.0.0.1"] }].to_vec();
+    let create =
+        doc! { "createUser": "a", "pwd": "p", "roles": [], "authenticationRestrictions": list };
+    admin(server.port, "", create).await.expect("created");
+    let socket = machine.path(&format!("mongodb-{}.sock", server.port));
+    let socket = socket.display().to_string().replace('/', "%2F");
+    for (host, expected) in [
+        (format!("127.0.0.1:{}", server.port), true),
+        (socket, false),
+    ] {
+        let admin = connect(&format!("a:p@{host}"), "").await.database("admin");
+        let reply = admin.run_command(doc! { "ping": 1 }).await;
+        assert_eq!(reply.is_ok(), expected, "{reply:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_key_file_enables_authentication() {
     let machine = Machine::new();
     machine.write("key", "0123456789");

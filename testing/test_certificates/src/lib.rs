@@ -18,12 +18,16 @@ impl Authority {
     /// A new one, whom nobody trusts yet.
     #[must_use]
     pub fn new(name: &str) -> Authority {
-        let mut params = CertificateParams::new(Vec::new()).expect(MADE_HERE);
-        params.distinguished_name = distinguished_name(&format!("CN={name}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect(MADE_HERE);
-        Authority(CertifiedIssuer::self_signed(params, key).expect(MADE_HERE))
+        Authority(CertifiedIssuer::self_signed(authority_params(name), key).expect(MADE_HERE))
+    }
+
+    /// An intermediate CA that this one has signed.
+    #[must_use]
+    pub fn intermediate(&self, name: &str) -> Authority {
+        let key = KeyPair::generate().expect(MADE_HERE);
+        let signed = CertifiedIssuer::signed_by(authority_params(name), key, &self.0);
+        Authority(signed.expect(MADE_HERE))
     }
 
     /// The text of a CA file.
@@ -63,10 +67,18 @@ impl Authority {
     }
 }
 
+fn authority_params(name: &str) -> CertificateParams {
+    let mut params = params(&format!("CN={name}"), &[]);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    params
+}
+
 fn params(owner: &str, hosts: &[&str]) -> CertificateParams {
     let hosts: Vec<String> = hosts.iter().map(|&host| host.to_owned()).collect();
     let mut params = CertificateParams::new(hosts).expect(MADE_HERE);
     params.distinguished_name = distinguished_name(owner);
+    params.use_authority_key_identifier_extension = true;
     params
 }
 

@@ -73,13 +73,13 @@ impl Given {
         }
     }
 
-    /// Sets an option from its text.
+    /// Sets an option from its text, which may be empty only for the name of the replica set.
     pub fn set(&mut self, row: &Row, name: &str, text: &str) -> Result<(), Error> {
-        self.insert(
-            row.key().to_owned(),
-            name,
-            parse(row.value_type, name, text)?,
-        )
+        let value = match row.key() {
+            "replication.replSet" | "replication.replSetName" => text.into(),
+            _ => parse(row.value_type, name, text)?,
+        };
+        self.insert(row.key().to_owned(), name, value)
     }
 
     pub fn insert(&mut self, key: String, name: &str, value: Bson) -> Result<(), Error> {

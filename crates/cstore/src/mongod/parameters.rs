@@ -16,6 +16,7 @@ const MAPPED: &[&str] = &[
     "enableTestCommands",
     "logComponentVerbosity",
     "logLevel",
+    "tlsUseSystemCA",
     "transactionLifetimeLimitSeconds",
     "ttlMonitorEnabled",
     "ttlMonitorSleepSecs",
@@ -32,7 +33,6 @@ const FIXED: &[(&str, &str)] = &[
     ("recoverFromOplogAsStandalone", "false"),
     ("redactClientLogData", "false"),
     ("requireApiVersion", "false"),
-    ("tlsUseSystemCA", "false"),
 ];
 
 /// Tuning and diagnostics; `*` stands for any text.

@@ -3,6 +3,8 @@
 
 use std::path::PathBuf;
 
+use server::{Mechanisms, UnknownMechanism};
+
 use super::error::Error;
 use super::given::Given;
 use super::{parameters, yaml};
@@ -25,7 +27,7 @@ const SECRET_CHARACTERS_SAFE: usize = 32;
 pub(super) fn translate(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
     tls(given, options)?;
     authentication(given, options)?;
-    check_mechanisms(given, options)?;
+    options.mechanisms = mechanisms(given)?;
     options.audit_log = given.text("auditLog.path").map(PathBuf::from);
     if given.text("auditLog.destination").is_some() && options.audit_log.is_none() {
         return Err(Error::usage(
@@ -135,27 +137,15 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
     Ok(())
 }
 
-/// The offered mechanisms cannot be changed, so the list must name exactly those that can be used.
-fn check_mechanisms(given: &Given, options: &ServeOptions) -> Result<(), Error> {
+fn mechanisms(given: &Given) -> Result<Mechanisms, Error> {
     let list = parameters::text(given, "authenticationMechanisms");
     let Some(list) = list.or(given.text("security.authenticationMechanisms")) else {
-        return Ok(());
+        return Ok(Mechanisms::default());
     };
-    let listed: Vec<&str> = list.split(',').map(str::trim).collect();
-    let offered = ["SCRAM-SHA-1", "SCRAM-SHA-256", "MONGODB-X509"];
-    let usable = &offered[..if options.tls_mode == TlsMode::Disabled {
-        2
-    } else {
-        3
-    }];
-    if listed.iter().all(|it| offered.contains(it)) && usable.iter().all(|it| listed.contains(it)) {
-        return Ok(());
-    }
-    let reason = format!("the mechanisms are always {}", usable.join(","));
-    Err(Error::unsupported(
-        &format!("authenticationMechanisms={list}"),
-        &reason,
-    ))
+    list.parse().map_err(|error: UnknownMechanism| {
+        let name = format!("authenticationMechanisms={list}");
+        Error::unsupported(&name, &error.to_string())
+    })
 }
 
 fn tls(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
@@ -170,6 +160,13 @@ fn tls(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
             ));
         }
     };
+    options.tls_use_system_ca = parameters::switch(given, "tlsUseSystemCA")?.unwrap_or(false);
+    if options.tls_use_system_ca && given.text(CA).is_some() {
+        return Err(Error::usage(
+            given.name(CA),
+            "conflicts with tlsUseSystemCA",
+        ));
+    }
     for (key, flag, for_members) in [
         (
             CERTIFICATE,
@@ -182,10 +179,16 @@ fn tls(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
             (TlsMode::Disabled, Some(_)) => {
                 return Err(Error::usage(given.name(key), "requires --tlsMode"));
             }
+            (_, None) if key == CA && options.tls_use_system_ca => {}
             (TlsMode::Allow | TlsMode::Require, None) => {
+                let or = if key == CA {
+                    " or --setParameter tlsUseSystemCA=true"
+                } else {
+                    ""
+                };
                 return Err(Error::usage(
                     given.name(MODE),
-                    format!("requires {flag} ({key})"),
+                    format!("requires {flag} ({key}){or}"),
                 ));
             }
             _ => {}

@@ -325,8 +325,12 @@ fn security_is_never_weaker_than_in_mongod() {
             "--tlsDisabledProtocols is not supported",
         ),
         (
-            "--setParameter authenticationMechanisms=SCRAM-SHA-256",
-            "is not supported",
+            "--setParameter authenticationMechanisms=SCRAM-SHA-256,PLAIN",
+            "\"PLAIN\" is not one of",
+        ),
+        (
+            &format!("--tlsMode requireTLS {TLS} --setParameter tlsUseSystemCA=true"),
+            "--tlsCAFile conflicts with tlsUseSystemCA",
         ),
         (
             "--setParameter scramSHA256IterationCount=90000",
@@ -353,6 +357,30 @@ fn security_is_never_weaker_than_in_mongod() {
         ("--bind_ip :: --ipv6", "without authentication"),
     ] {
         assert_rejected(line, "", expected);
+    }
+}
+
+#[test]
+fn a_blank_set_name_means_a_standalone() {
+    for (line, file, expected) in [
+        ("", "replication:\n  replSetName:\n", Topology::Standalone),
+        ("", "replSet =", Topology::Standalone),
+        (
+            "--replSet=",
+            "replication.replSetName: a",
+            Topology::Standalone,
+        ),
+        (
+            "--replSet a",
+            "replication.replSetName: ''",
+            Topology::ReplicaSet,
+        ),
+    ] {
+        assert_eq!(
+            translated(line, file).options.topology,
+            expected,
+            "{line} {file}"
+        );
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn translate(given: &Given, argv: Vec<String>) -> Result<Translation,
         readiness: Readiness {
             addresses: Vec::new(),
             port: 0,
-            has_tls: options.tls_ca_file.is_some(),
+            has_tls: options.tls_certificate_key_file.is_some(),
             then: || {},
             once: std::sync::Once::new(),
         },
@@ -113,7 +113,9 @@ fn classify(given: &Given) -> Result<Vec<String>, Error> {
 fn replication(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
     let (with_seeds, plain) = ("replication.replSet", "replication.replSetName");
     options.topology = Topology::Standalone;
-    if let Some(value) = given.text(with_seeds).or(given.text(plain)) {
+    // Templates leave the name blank for a standalone.
+    let text = |key| given.text(key).filter(|value| !value.is_empty());
+    if let Some(value) = text(with_seeds).or(text(plain)) {
         let name = value.split('/').next().unwrap_or_default();
         if name.is_empty() {
             return Err(Error::usage(
@@ -121,7 +123,7 @@ fn replication(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
                 "must begin with the name of the set",
             ));
         }
-        if given.text(plain).is_some_and(|other| other != value) {
+        if text(plain).is_some_and(|other| other != value) {
             return Err(Error::usage(
                 given.name(plain),
                 format!("conflicts with {}", given.name(with_seeds)),

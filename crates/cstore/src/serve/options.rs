@@ -236,6 +236,14 @@ pub(crate) struct ServeOptions {
     #[arg(skip)]
     #[serde(skip)]
     pub sources: node::Sources,
+    /// Set by `cstore mongod`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub mechanisms: server::Mechanisms,
+    /// Trust the system's CAs instead of `tls_ca_file`; set by `cstore mongod`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub tls_use_system_ca: bool,
     /// Format of the server log.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormatOption::Text)]
     #[arg(help_heading = "Server log")]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use node::{KeyFile, KeyFileError, NothingTellsMembers, Notices, Part, Security};
-use tls::{Credentials, Encryption, Tell, TlsError};
+use tls::{Credentials, Encryption, Peers, Tell, TlsError, Trust};
 
 use super::options::{ServeOptions, TlsMode, Topology};
 
@@ -91,17 +91,19 @@ fn encryption(
         "tls-certificate-key-file",
         "this node's certificate and private key",
     )?;
-    let authorities = needed(
-        authorities,
-        "tls-ca-file",
-        "the CA certificates that verify other members",
-    )?;
-    let load = match options.topology {
-        Topology::Standalone => Credentials::load_standalone,
-        Topology::Automatic | Topology::ReplicaSet => Credentials::load,
+    let trust = if options.tls_use_system_ca {
+        Trust::System
+    } else {
+        let what = "the CA certificates that verify other members";
+        Trust::File(needed(authorities, "tls-ca-file", what)?)
     };
+    let peers = match options.topology {
+        Topology::Standalone => Peers::None,
+        Topology::Automatic | Topology::ReplicaSet => Peers::Members,
+    };
+    let credentials = Credentials::load_for(peers, &certificate, trust, tell(notices))?;
     Ok(Some(Encryption {
-        credentials: Arc::new(load(&certificate, &authorities, tell(notices))?),
+        credentials: Arc::new(credentials),
         is_required: options.tls_mode == TlsMode::Require,
     }))
 }

@@ -146,6 +146,7 @@ impl Settings {
                 heartbeat_ms: options.heartbeat_ms,
                 memory: memory(options),
                 auth: options.auth,
+                mechanisms: options.mechanisms.clone(),
                 sources: options.sources,
                 audit_log: log_output::audit_log(options)?,
                 admin_token: options

@@ -52,7 +52,9 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         address: peer.ip(),
         user: None,
     });
-    let identity = Identity::new(peer, server.settings.auth);
+    // This fails for a Unix domain socket.
+    let local = stream.local_addr().ok().map(|address| address.ip());
+    let identity = Identity::new(peer, local, server.settings.auth);
     let mut connection = Connection {
         server,
         io: MessageIo::new(server, stream, client),

@@ -71,8 +71,8 @@ pub(crate) async fn agree(
     let is_anonymous = |agreed: &Agreed| agreed.client.certificate_subject.is_none();
     if requires_certificate && agreed.as_ref().is_some_and(is_anonymous) {
         return Err(
-            "the client presented no certificate; give it one, or start the server with \
-                    --tlsAllowConnectionsWithoutCertificates"
+            "the client presented no certificate, or has one with an unsupported key such as P-521; \
+             give it one, or start the server with --tlsAllowConnectionsWithoutCertificates"
                 .to_owned(),
         );
     }

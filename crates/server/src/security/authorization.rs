@@ -113,7 +113,8 @@ impl Subject<'_> {
         }
     }
 
-    /// The user's current privileges; `None` if unauthenticated, or if the user was dropped.
+    /// The user's current privileges; `None` if unauthenticated. Logs the connection out if its
+    /// user was dropped, or may no longer connect between its addresses.
     pub(crate) fn grants(self) -> Result<Option<Arc<Grants>>, Failure> {
         let Some(login) = self.identity.login() else {
             return Ok(None);
@@ -130,9 +131,12 @@ impl Subject<'_> {
             .name
             .find(&snapshot)?
             .filter(|user| user.id == login.id);
-        let Some(user) = user else {
-            self.identity.log_out();
-            return Ok(None);
+        let user = match user {
+            Some(user) if user.may_connect(&snapshot, self.identity.endpoints)? => user,
+            _ => {
+                self.identity.log_out();
+                return Ok(None);
+            }
         };
         let grants = Arc::new(resolve(&snapshot, &user.roles)?.0);
         *self.identity.grants.lock() = Some((since, grants.clone()));

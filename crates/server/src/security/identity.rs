@@ -1,6 +1,6 @@
 //! The identity and authentication state of one connection.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -8,6 +8,7 @@ use database::{ClientId, Principal};
 use parking_lot::Mutex;
 
 use super::privileges::Grants;
+use super::restrictions::Endpoints;
 use super::scram::Exchange;
 use super::users::UserName;
 
@@ -15,6 +16,8 @@ use super::users::UserName;
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub peer: SocketAddr,
+    /// `None` for a Unix domain socket.
+    pub(super) endpoints: Option<Endpoints>,
     login: Mutex<Option<Arc<Login>>>,
     /// It is counted among the unauthenticated connections.
     pub(super) is_stranger: AtomicBool,
@@ -56,9 +59,12 @@ pub(super) enum Stage {
 }
 
 impl Identity {
-    pub(crate) fn new(peer: SocketAddr, is_stranger: bool) -> Self {
+    /// `local` is the IP address that the client connected to, if it used one.
+    pub(crate) fn new(peer: SocketAddr, local: Option<IpAddr>, is_stranger: bool) -> Self {
+        let client = peer.ip();
         Identity {
             peer,
+            endpoints: local.map(|server| Endpoints { client, server }),
             login: Mutex::default(),
             is_stranger: AtomicBool::new(is_stranger),
             login_state: Mutex::default(),

@@ -13,7 +13,7 @@ use platform::{Entropy, OsEntropy};
 use super::Subject;
 use super::audit::Event;
 use super::identity::{Login, PendingExchange, Stage};
-use super::scram::{self, Exchange, Mechanism, ScramError};
+use super::scram::{self, Exchange, ScramError};
 use super::users::{EXTERNAL, User, UserName};
 use crate::failure::{Code, Failure};
 use crate::request::check_database;
@@ -197,7 +197,9 @@ pub(crate) async fn by_certificate(
     }
     for spelling in claimed.into_iter().chain(spellings) {
         let name = UserName::new(spelling, EXTERNAL);
-        if let Some(user) = name.find(&subject.security.database.node.reader().snapshot())? {
+        let found = name.find(&subject.security.database.node.reader().snapshot())?;
+        if let Some(user) = found {
+            check_restrictions(subject, &user).await?;
             succeed(subject, Arc::new(Login { name, id: user.id }));
             return Ok(spelling.to_owned());
         }
@@ -214,7 +216,8 @@ pub(crate) fn start(
     payload: &[u8],
     skips_empty: bool,
 ) -> Result<Step, Failure> {
-    let Some(mechanism) = Mechanism::of_name(mechanism) else {
+    let mut enabled = subject.security.mechanisms.scram().iter().copied();
+    let Some(mechanism) = enabled.find(|it| it.name() == mechanism) else {
         return Err(not_enabled(mechanism));
     };
     // A handshake names the database in a field of its own.
@@ -297,6 +300,8 @@ pub(crate) async fn go_on(
             });
         }
     };
+    // Before the server's proof is sent, which would confirm the password.
+    check_restrictions(subject, &user).await?;
     let login = Arc::new(Login { name, id: user.id });
     match pending.skips_empty {
         true => succeed(subject, login),
@@ -314,6 +319,17 @@ pub(crate) async fn go_on(
         payload: answer.into_bytes(),
         done: pending.skips_empty,
     })
+}
+
+/// To the client, an unmet restriction looks like a wrong password.
+async fn check_restrictions(subject: Subject<'_>, user: &User) -> Result<(), Failure> {
+    let reader = subject.security.database.node.reader();
+    if user.may_connect(&reader.snapshot(), subject.identity.endpoints)? {
+        return Ok(());
+    }
+    let why = "the connection does not meet the authenticationRestrictions";
+    fail(subject, &user.name, why).await;
+    Err(refused())
 }
 
 /// Stops counting the connection as unauthenticated, after a login or when it closes.

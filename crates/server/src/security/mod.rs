@@ -17,6 +17,7 @@ mod identity;
 pub(crate) mod login;
 pub(crate) mod needs;
 pub(crate) mod privileges;
+pub(crate) mod restrictions;
 pub(crate) mod roles;
 mod scram;
 pub(crate) mod store;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 
 use database::Database;
 
+use crate::mechanisms::Mechanisms;
 use crate::settings::Settings;
 
 pub(crate) use actions::action_set as actions;
@@ -40,6 +42,7 @@ pub(crate) struct Security {
     /// Whether the server runs with `--auth`.
     is_enforced: bool,
     has_localhost_exception: bool,
+    mechanisms: Mechanisms,
     pub logins: login::Logins,
     audit: audit::AuditLog,
 }
@@ -50,6 +53,7 @@ impl Security {
             is_enforced: settings.auth,
             has_localhost_exception: (settings.mongod.as_ref())
                 .is_none_or(|it| it.has_localhost_exception),
+            mechanisms: settings.mechanisms.clone(),
             logins: login::Logins::new(),
             audit: audit::AuditLog::new(settings.audit_log.clone(), database.notices.clone()),
             database,

@@ -10,6 +10,7 @@ use state_machine::{Namespace, Snapshot};
 
 use super::builtin_roles::{self, OF_ADMIN, OF_DATABASES};
 use super::privileges::{Grants, Privilege};
+use super::restrictions::Restrictions;
 use super::{DATABASE, ROLES};
 use crate::failure::{Code, Failure};
 
@@ -25,6 +26,7 @@ pub(crate) struct RoleName {
 pub(crate) struct RoleRecord {
     pub privileges: Vec<Privilege>,
     pub roles: Vec<RoleName>,
+    pub restrictions: Restrictions,
 }
 
 impl std::fmt::Display for RoleName {
@@ -150,7 +152,10 @@ pub(crate) fn record(snapshot: &Snapshot, name: &RoleName) -> Result<Option<Role
 
 impl RoleRecord {
     pub(crate) fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
-        let mut record = RoleRecord::default();
+        let mut record = RoleRecord {
+            restrictions: Restrictions::of_stored(document)?,
+            ..RoleRecord::default()
+        };
         if let Some(privileges) = document.get("privileges")? {
             record.privileges = Privilege::parse_all(privileges)?;
         }
@@ -203,4 +208,16 @@ pub(crate) fn resolve(
         seen.push(name);
     }
     Ok((grants, seen))
+}
+
+/// The restrictions of each user-defined role among `roles` and those that they inherit.
+pub(crate) fn restrictions(
+    snapshot: &Snapshot,
+    roles: &[RoleName],
+) -> Result<Vec<Restrictions>, Failure> {
+    let mut lists = Vec::new();
+    for name in resolve(snapshot, roles)?.1 {
+        lists.extend(record(snapshot, &name)?.map(|record| record.restrictions));
+    }
+    Ok(lists)
 }

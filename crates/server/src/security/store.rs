@@ -1,13 +1,16 @@
 //! Changes of users and roles: serialized read-modify-write operations on the primary, one document
 //! at a time.
 
-use bson::{RawDocumentBuf, rawdoc};
-use database::{OperationContext, read_point, write_path};
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
+use database::{ErrorKind, OperationContext, read_point, write_path};
 use state_machine::{Image, Namespace, Operation, Snapshot};
 use tokio::sync::MutexGuard;
 
-use super::{DATABASE, Security};
+use super::{DATABASE, Security, restrictions};
 use crate::failure::Failure;
+
+/// Below this level a member may run a version that ignores `authenticationRestrictions`.
+const FEATURE_LEVEL_RESTRICTIONS: u32 = 9;
 
 /// Holds the lock on users and roles until it is dropped, with a snapshot taken under that lock.
 pub(crate) struct Change<'a> {
@@ -33,6 +36,15 @@ impl<'a> Change<'a> {
         })
     }
 
+    /// Fails unless every member would enforce this user or role.
+    pub(crate) fn check_enforceable(&self, document: &RawDocument) -> Result<(), Failure> {
+        let (needed, present) = (FEATURE_LEVEL_RESTRICTIONS, self.feature_level());
+        if present < needed && document.get(restrictions::FIELD)?.is_some() {
+            return Err(ErrorKind::FeatureLevel { needed, present }.into());
+        }
+        Ok(())
+    }
+
     /// Upserts the document with this `_id`.
     pub(crate) async fn put(
         &self,
@@ -40,6 +52,7 @@ impl<'a> Change<'a> {
         id: &str,
         document: RawDocumentBuf,
     ) -> Result<(), Failure> {
+        self.check_enforceable(&document)?;
         self.write(collection, write_path::replacement(id, document))
             .await
     }

@@ -8,6 +8,7 @@ use document::raw::DocumentWriter;
 use platform::{Entropy, OsEntropy};
 use state_machine::{Namespace, Snapshot};
 
+use super::restrictions::{self, Endpoints, Restrictions};
 use super::roles::{self, RoleName, all_stored, stored};
 use super::{DATABASE, USERS};
 use crate::failure::{Code, Failure};
@@ -32,6 +33,7 @@ pub(crate) struct User {
     pub id: [u8; 16],
     pub credentials: Vec<Credentials>,
     pub roles: Vec<RoleName>,
+    pub restrictions: Restrictions,
     pub custom_data: Option<RawDocumentBuf>,
 }
 
@@ -119,11 +121,22 @@ impl User {
                 Some(roles) => RoleName::parse_all(roles, database)?,
                 None => Vec::new(),
             },
+            restrictions: Restrictions::of_stored(document)?,
             custom_data: document
                 .get_document("customData")
                 .ok()
                 .map(ToOwned::to_owned),
         })
+    }
+
+    /// Whether a connection meets the restrictions of the user and of all its roles.
+    pub(crate) fn may_connect(
+        &self,
+        snapshot: &Snapshot,
+        endpoints: Option<Endpoints>,
+    ) -> Result<bool, Failure> {
+        let inherited = roles::restrictions(snapshot, &self.roles)?;
+        Ok(self.restrictions.allow(endpoints) && inherited.iter().all(|it| it.allow(endpoints)))
     }
 
     /// The stored document.
@@ -149,6 +162,7 @@ impl User {
             fields.bool("external", true);
         }
         fields.close();
+        self.restrictions.write_stored(&mut fields);
         if let Some(data) = &self.custom_data {
             fields.document("customData", data);
         }
@@ -156,12 +170,12 @@ impl User {
         Ok(fields.finish())
     }
 
-    /// The user as `usersInfo` shows it, without credentials unless they are requested.
+    /// The user as `usersInfo` shows it: without restrictions, and with credentials on request.
     pub(crate) fn shown(&self, with_credentials: bool) -> Result<RawDocumentBuf, Failure> {
         let mut shown = RawDocumentBuf::new();
         for field in &self.document()? {
             let (name, value) = field?;
-            if name != "credentials" || with_credentials {
+            if name != restrictions::FIELD && (name != "credentials" || with_credentials) {
                 shown.append(CString::from(name), value);
             }
         }

@@ -77,7 +77,11 @@ impl Initialization {
             return Ok(plan);
         }
         if let Some(credentials) = credentials {
-            let user = RootUser::new(&credentials.name, credentials.password.reveal())?;
+            let user = RootUser::new(
+                &credentials.name,
+                credentials.password.reveal(),
+                &options.mechanisms,
+            )?;
             plan.root = Some((credentials, user));
         }
         if let Some(directory) = std::env::var_os(SCRIPTS_VARIABLE) {

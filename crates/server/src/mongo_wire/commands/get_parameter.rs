@@ -7,11 +7,11 @@ use document::raw::DocumentWriter;
 use super::set_parameter::{self, seconds};
 use super::{Command, CommandFuture, log_verbosity};
 use crate::failure::{Code, Failure};
+use crate::mechanisms::X509;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::system_version::{self, CompatibilityVersion};
 use crate::request::{Request, unknown_field};
-use crate::security::users::Mechanism;
 use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
@@ -144,8 +144,12 @@ fn write(
         }
         "authenticationMechanisms" => {
             fields.open_array(key);
-            let mechanisms = Mechanism::ALL.into_iter();
-            mechanisms.for_each(|mechanism| fields.push_string(mechanism.name()));
+            let settings = &server.settings;
+            if settings.mechanisms.has_x509() && settings.encryption.is_some() {
+                fields.push_string(X509);
+            }
+            let scram = settings.mechanisms.scram().iter();
+            scram.for_each(|mechanism| fields.push_string(mechanism.name()));
             fields.close();
         }
         log_verbosity::LEVEL => fields.i32(key, server.diagnostics.log.levels().all().verbosity()),

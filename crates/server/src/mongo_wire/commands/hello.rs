@@ -200,8 +200,8 @@ async fn wait_for_change(server: &Server, seen: i64, await_time: Duration) {
     let _ = tokio::time::timeout_at(Instant::now() + await_time, changed).await;
 }
 
-/// The mechanisms of the user that `saslSupportedMechs` names. An unknown user gets all mechanisms,
-/// to prevent user enumeration.
+/// The mechanisms of the user that `saslSupportedMechs` names. An unknown user gets all enabled
+/// mechanisms, to prevent user enumeration.
 fn write_mechanisms(
     invocation: &Invocation<'_>,
     fields: &mut DocumentWriter,
@@ -221,7 +221,8 @@ fn write_mechanisms(
         None => true,
     };
     fields.open_array("saslSupportedMechs");
-    let offered = Mechanism::ALL.into_iter().filter(is_offered);
+    let enabled = invocation.server.settings.mechanisms.scram();
+    let offered = enabled.iter().copied().filter(is_offered);
     offered.for_each(|mechanism| fields.push_string(mechanism.name()));
     fields.close();
     Ok(())

@@ -5,7 +5,6 @@
 //! dump are removed. All documents are validated before anything changes.
 
 use bson::RawDocument;
-use bson::raw::RawBsonRef;
 use document::raw::DocumentWriter;
 use state_machine::Namespace;
 
@@ -55,22 +54,25 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         for document in stored(&change, with_roles)? {
             let (name, record) = role(&document).map_err(|error| named(error, &document))?;
             if is_meant(&name.database) {
-                new_roles.push((name, record));
+                let merged = roles::document(&change, &name, &record)?;
+                let checked = change.check_enforceable(&merged);
+                checked.map_err(|error| named(error, &document))?;
+                new_roles.push((name, merged));
             }
         }
         let mut new_users = Vec::new();
         for document in stored(&change, with_users)? {
             let user = user(&document).map_err(|error| named(error, &document))?;
             if is_meant(&user.name.database) {
+                let checked = change.check_enforceable(&user.document()?);
+                checked.map_err(|error| named(error, &document))?;
                 new_users.push(user);
             }
         }
         let old_roles = made_in(&change.snapshot, None)?;
-        for (name, record) in &new_roles {
+        for (name, document) in &new_roles {
             if replaces || !old_roles.contains(name) {
-                change
-                    .put(ROLES, &name.id(), roles::document(&change, name, record)?)
-                    .await?;
+                change.put(ROLES, &name.id(), document.clone()).await?;
             }
         }
         let old_users = users::all(&change.snapshot)?;
@@ -139,14 +141,12 @@ pub(super) fn held_roles(document: &RawDocument) -> Result<Vec<RoleName>, Failur
 }
 
 fn role(document: &RawDocument) -> Result<(RoleName, RoleRecord), Failure> {
-    refuse_restrictions(document)?;
     let name = RoleName::new(document.get_str("role")?, document.get_str("db")?);
     let record = RoleRecord::parse(document, &name.database)?;
     Ok((name, record))
 }
 
 fn user(document: &RawDocument) -> Result<User, Failure> {
-    refuse_restrictions(document)?;
     let user = User::parse(document)?;
     Ok(User {
         // Users from old MongoDB versions have no id.
@@ -156,16 +156,6 @@ fn user(document: &RawDocument) -> Result<User, Failure> {
         },
         ..user
     })
-}
-
-/// Restrictions cannot be enforced, and dropping them would let the user log in from anywhere.
-fn refuse_restrictions(document: &RawDocument) -> Result<(), Failure> {
-    match document.get("authenticationRestrictions")? {
-        Some(RawBsonRef::Array(some)) if !some.is_empty() => {
-            Err(Failure::not_supported("'authenticationRestrictions'"))
-        }
-        _ => Ok(()),
-    }
 }
 
 fn named(error: Failure, document: &RawDocument) -> Failure {

@@ -6,7 +6,9 @@ use database::values;
 use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
-use super::users::{listed_roles, on_roles, optional_roles};
+use super::users::{
+    listed_roles, on_restrictions, on_roles, optional_restrictions, optional_roles,
+};
 use super::{Command, CommandFuture, Prepared};
 use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
@@ -16,6 +18,7 @@ use crate::request::{Fields, Request};
 use crate::security::actions;
 use crate::security::actions::Actions;
 use crate::security::privileges::{Grants, Privilege, Resource, Target, write_privileges};
+use crate::security::restrictions::{self, write_lists};
 use crate::security::roles::{
     RoleName, RoleRecord, built_in, made_in, record, resolve, write_names,
 };
@@ -26,7 +29,7 @@ const fn change(known: &'static [&'static str], command: Command) -> Command {
     Command {
         fields: Some(Fields {
             known,
-            refused: &["authenticationRestrictions"],
+            refused: &[restrictions::FIELD],
         }),
         access: Access::Write,
         is_audited: true,
@@ -34,14 +37,21 @@ const fn change(known: &'static [&'static str], command: Command) -> Command {
     }
 }
 
-pub(super) static CREATE: Command = change(
-    &["privileges", "roles"],
-    Command::parsed("createRole", "create a role", create),
-);
-pub(super) static UPDATE: Command = change(
-    &["privileges", "roles"],
-    Command::parsed("updateRole", "update a role", update),
-);
+/// A command that takes the whole definition of a role.
+const fn definition(command: Command) -> Command {
+    Command {
+        fields: Some(Fields {
+            known: &["privileges", "roles", restrictions::FIELD],
+            refused: &[],
+        }),
+        ..change(&[], command)
+    }
+}
+
+pub(super) static CREATE: Command =
+    definition(Command::parsed("createRole", "create a role", create));
+pub(super) static UPDATE: Command =
+    definition(Command::parsed("updateRole", "update a role", update));
 pub(super) static DROP: Command = change(
     &[],
     Command::new(
@@ -211,13 +221,17 @@ pub(super) fn document(
     fields.string("db", &name.database);
     write_privileges(&mut fields, "privileges", &privileges);
     write_names(&mut fields, "roles", &record.roles);
+    record.restrictions.write_stored(&mut fields);
     Ok(fields.finish())
 }
 
 fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let name = named(request)?;
+    let restrictions = optional_restrictions(request)?.filter(|it| !it.is_empty());
+    let may_restrict = on_restrictions(&name.database, restrictions.as_ref());
     let made = RoleRecord {
+        restrictions: restrictions.unwrap_or_default(),
         privileges: privileges(request)?.ok_or_else(|| request.missing("privileges"))?,
         roles: optional_roles(request)?.ok_or_else(|| request.missing("roles"))?,
     };
@@ -225,6 +239,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         Need::database(&name.database, actions!("createRole")),
         on_roles(&made.roles, actions!("grantRole")),
         on_privileges(&made.privileges, actions!("grantRole")),
+        may_restrict,
     ]);
     Ok(Prepared::new(need, async move {
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
@@ -244,7 +259,8 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let name = named(request)?;
     let (privileges, roles) = (privileges(request)?, optional_roles(request)?);
-    if privileges.is_none() && roles.is_none() {
+    let restrictions = optional_restrictions(request)?;
+    if privileges.is_none() && roles.is_none() && restrictions.is_none() {
         return Err(Failure::bad_value(
             "Must specify at least one field to update in updateRole",
         ));
@@ -252,6 +268,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let need = Need::all([
         // The replaced roles and privileges can belong to any database.
         Need::any_database(actions!("revokeRole")),
+        on_restrictions(&name.database, restrictions.as_ref()),
         on_roles(roles.as_deref().unwrap_or_default(), actions!("grantRole")),
         on_privileges(
             privileges.as_deref().unwrap_or_default(),
@@ -263,6 +280,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         let mut role = existing(&change, &name)?;
         role.privileges = privileges.unwrap_or(role.privileges);
         role.roles = roles.unwrap_or(role.roles);
+        role.restrictions = restrictions.unwrap_or(role.restrictions);
         put(&change, &name, &role).await
     }))
 }
@@ -400,12 +418,15 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 names
             }
         };
-        let shows_privileges = request.boolean("showPrivileges")?;
+        let shown = Shown {
+            privileges: request.boolean("showPrivileges")?,
+            restrictions: request.boolean("showAuthenticationRestrictions")?,
+        };
         let mut fields = DocumentWriter::new();
         fields.open_array("roles");
         for name in names {
             if name.check(&snapshot).is_ok() {
-                push_role(&snapshot, &name, shows_privileges, &mut fields)?;
+                push_role(&snapshot, &name, shown, &mut fields)?;
             }
         }
         fields.close();
@@ -438,30 +459,43 @@ fn check_visible(
     Ok(())
 }
 
+/// The optional parts of a reply to `rolesInfo`.
+#[derive(Clone, Copy)]
+struct Shown {
+    privileges: bool,
+    restrictions: bool,
+}
+
 fn push_role(
     snapshot: &Snapshot,
     name: &RoleName,
-    shows_privileges: bool,
+    shown: Shown,
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
     let own = record(snapshot, name)?;
     let (grants, _) = resolve(snapshot, std::slice::from_ref(name))?;
-    let (privileges, roles) = match own {
-        Some(own) => (own.privileges, own.roles),
-        None => (grants.0.clone(), Vec::new()),
-    };
-    let (_, above) = resolve(snapshot, &roles)?;
+    let own = own.unwrap_or_else(|| RoleRecord {
+        privileges: grants.0.clone(),
+        ..RoleRecord::default()
+    });
+    let (_, above) = resolve(snapshot, &own.roles)?;
     fields.push_open_document();
     fields.string("_id", &name.id());
     fields.string("role", &name.role);
     fields.string("db", &name.database);
-    if shows_privileges {
-        write_privileges(fields, "privileges", &privileges);
+    if shown.privileges {
+        write_privileges(fields, "privileges", &own.privileges);
     }
-    write_names(fields, "roles", &roles);
+    write_names(fields, "roles", &own.roles);
     write_names(fields, "inheritedRoles", &above);
-    if shows_privileges {
+    if shown.privileges {
         write_privileges(fields, "inheritedPrivileges", &grants.0);
+    }
+    if shown.restrictions {
+        // Unlike a user's, a role's own list is nested, and is among its inherited ones.
+        write_lists(fields, restrictions::FIELD, &[own.restrictions]);
+        let lists = security::roles::restrictions(snapshot, std::slice::from_ref(name))?;
+        write_lists(fields, "inheritedAuthenticationRestrictions", &lists);
     }
     fields.bool("isBuiltin", name.is_built_in());
     fields.close();

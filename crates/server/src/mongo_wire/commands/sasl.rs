@@ -7,6 +7,7 @@ use document::raw::DocumentWriter;
 use super::{Command, CommandFuture};
 use crate::command_entry::Threads;
 use crate::failure::Failure;
+use crate::mechanisms::X509;
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::Needs;
 use crate::security::login::{self, Step};
@@ -129,7 +130,7 @@ pub(super) async fn by_certificate(
     fields: &mut DocumentWriter,
 ) -> Result<(), Failure> {
     let mechanism = options.get_str("mechanism").unwrap_or_default();
-    if mechanism != "MONGODB-X509" {
+    if mechanism != X509 || !invocation.server.settings.mechanisms.has_x509() {
         return Err(login::not_enabled(mechanism));
     }
     let user = options.get_str("user").ok();

@@ -10,11 +10,12 @@ use crate::command_entry::Access;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::mongo_wire::read_point;
-use crate::request::{Fields, Request};
+use crate::request::{Fields, Request, says_nothing};
 use crate::security::actions;
 use crate::security::actions::Actions;
 use crate::security::privileges::write_privileges;
-use crate::security::roles::{RoleName, resolve, write_names};
+use crate::security::restrictions::{self, Restrictions};
+use crate::security::roles::{self, RoleName, resolve, write_names};
 use crate::security::store::Change;
 use crate::security::users::{self, Credentials, EXTERNAL, Mechanism, User, UserName};
 use crate::security::{Need, Needs, USERS, unauthorized};
@@ -29,8 +30,15 @@ const fn change(fields: Fields, command: Command) -> Command {
 }
 
 const WHOLE: Fields = Fields {
-    known: &["pwd", "customData", "roles", "mechanisms", "digestPassword"],
-    refused: &["authenticationRestrictions"],
+    known: &[
+        "pwd",
+        "customData",
+        "roles",
+        "mechanisms",
+        "digestPassword",
+        restrictions::FIELD,
+    ],
+    refused: &[],
 };
 const ROLES: Fields = Fields {
     known: &["roles"],
@@ -121,11 +129,13 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         .ok_or_else(|| request.missing("roles"))?;
     let roles = RoleName::parse_all(roles, request.database)?;
     let password = request.string("pwd")?;
+    let restrictions = optional_restrictions(request)?.filter(|it| !it.is_empty());
     let need = Need::database(&name.database, actions!("createUser"))
-        .and(on_roles(&roles, actions!("grantRole")));
+        .and(on_roles(&roles, actions!("grantRole")))
+        .and(on_restrictions(&name.database, restrictions.as_ref()));
     Ok(Prepared::new(need, async move {
         let credentials = match (
-            credentials(request, &name, password).await?,
+            credentials(invocation, &name, password).await?,
             name.database == EXTERNAL,
         ) {
             (None, true) => Vec::new(),
@@ -157,6 +167,7 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             id: users::new_id(),
             credentials,
             roles,
+            restrictions: restrictions.unwrap_or_default(),
             custom_data: request.document("customData")?.map(ToOwned::to_owned),
         };
         put(&change, &user).await
@@ -175,10 +186,11 @@ fn check_roles(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> {
 
 /// Derives the credentials for the request's password, on a blocking thread.
 async fn credentials(
-    request: &Request<'_>,
+    invocation: &Invocation<'_>,
     name: &UserName,
     password: Option<&str>,
 ) -> Result<Option<Vec<Credentials>>, Failure> {
+    let request = &invocation.request;
     let digested = request.field("digestPassword")?;
     if digested
         .map(|value| values::boolean("digestPassword", value))
@@ -189,25 +201,17 @@ async fn credentials(
             "'digestPassword: false' (a password that the client has hashed)",
         ));
     }
-    let mut mechanisms = Vec::new();
-    if let Some(listed) = request.field("mechanisms")? {
-        for mechanism in values::array("mechanisms", listed)? {
-            let mechanism = values::string("mechanisms", mechanism?)?;
-            mechanisms.push(Mechanism::of_name(mechanism).ok_or_else(|| {
-                Failure::bad_value(format!("Unknown auth mechanism '{mechanism}'"))
-            })?);
-        }
-        if mechanisms.is_empty() {
-            return Err(Failure::bad_value("mechanisms field must not be empty"));
-        }
-    } else {
-        mechanisms.extend(Mechanism::ALL);
-    }
+    let mechanisms = mechanisms(request, invocation.server.settings.mechanisms.scram())?;
     let Some(password) = password else {
         return Ok(None);
     };
     if password.is_empty() {
         return Err(Failure::bad_value("Password cannot be empty"));
+    }
+    if mechanisms.is_empty() {
+        return Err(Failure::bad_value(
+            "Cannot set a password: authenticationMechanisms enables no SCRAM mechanism",
+        ));
     }
     let (user, password) = (name.user.clone(), password.to_owned());
     let derive = move || {
@@ -225,6 +229,28 @@ async fn credentials(
     Ok(Some(derived.ok_or_else(unfit)?))
 }
 
+/// The mechanisms that the request lists, or else all enabled ones.
+fn mechanisms(request: &Request<'_>, enabled: &[Mechanism]) -> Result<Vec<Mechanism>, Failure> {
+    let Some(listed) = request.field("mechanisms")? else {
+        return Ok(enabled.to_vec());
+    };
+    let mut mechanisms = Vec::new();
+    for name in values::array("mechanisms", listed)? {
+        let name = values::string("mechanisms", name?)?;
+        let unknown = || Failure::bad_value(format!("Unknown auth mechanism '{name}'"));
+        let mechanism = Mechanism::of_name(name).ok_or_else(unknown)?;
+        if !enabled.contains(&mechanism) {
+            let text = format!("{name} not supported in authMechanisms");
+            return Err(Failure::bad_value(text));
+        }
+        mechanisms.push(mechanism);
+    }
+    if mechanisms.is_empty() {
+        return Err(Failure::bad_value("mechanisms field must not be empty"));
+    }
+    Ok(mechanisms)
+}
+
 fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let name = named(request)?;
@@ -232,7 +258,9 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let roles = optional_roles(request)?;
     let custom_data = request.document("customData")?;
     let mechanisms = request.field("mechanisms")?;
-    if password.is_none() && roles.is_none() && custom_data.is_none() && mechanisms.is_none() {
+    let restrictions = optional_restrictions(request)?;
+    let changes_login = password.is_some() || mechanisms.is_some();
+    if !changes_login && roles.is_none() && custom_data.is_none() && restrictions.is_none() {
         return Err(Failure::bad_value(
             "Must specify at least one field to update in updateUser",
         ));
@@ -245,8 +273,8 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             any
         }
     };
-    let mut needs = Vec::new();
-    if password.is_some() || mechanisms.is_some() {
+    let mut needs = vec![on_restrictions(&name.database, restrictions.as_ref())];
+    if changes_login {
         needs.push(any_or_own(
             actions!("changePassword"),
             actions!("changeOwnPassword"),
@@ -265,7 +293,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     }
     let need = Need::all(needs);
     Ok(Prepared::new(need, async move {
-        let credentials = credentials(request, &name, password).await?;
+        let credentials = credentials(invocation, &name, password).await?;
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
         let mut user = existing(&change, &name)?;
         match (credentials, mechanisms) {
@@ -280,6 +308,7 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
         if let Some(data) = custom_data {
             user.custom_data = Some(data.to_owned());
         }
+        user.restrictions = restrictions.unwrap_or(user.restrictions);
         put(&change, &user).await
     }))
 }
@@ -380,6 +409,23 @@ pub(super) fn on_roles(roles: &[RoleName], actions: Actions) -> Need {
             .iter()
             .map(|role| Need::database(&role.database, actions)),
     )
+}
+
+/// Setting or removing restrictions is an action on the database of the user or role.
+pub(super) fn on_restrictions(database: &str, restrictions: Option<&Restrictions>) -> Need {
+    let set = actions!("setAuthenticationRestriction");
+    Need::all(restrictions.map(|_| Need::database(database, set)))
+}
+
+/// The `authenticationRestrictions` field, if present.
+pub(super) fn optional_restrictions(
+    request: &Request<'_>,
+) -> Result<Option<Restrictions>, Failure> {
+    let path = format!("{}.{}", request.name, restrictions::FIELD);
+    // Released versions ignore an empty value of any type.
+    let is_given = |value: &RawBsonRef<'_>| value.as_array().is_some() || !says_nothing(*value);
+    let value = request.field(restrictions::FIELD)?.filter(is_given);
+    value.map(|it| Restrictions::parse(&path, it)).transpose()
 }
 
 /// The `roles` field, if present.
@@ -489,6 +535,7 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
                 "Can only get privilege details on exact-match usersInfo queries.",
             ));
         }
+        let shows_restrictions = request.boolean("showAuthenticationRestrictions")?;
         let shows_data = request.field("showCustomData")?;
         let shows_data = shows_data
             .map(|it| values::boolean("showCustomData", it))
@@ -509,11 +556,16 @@ fn info<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             {
                 continue;
             }
-            if privileges {
+            if privileges || shows_restrictions {
                 let (grants, inherited) = resolve(&snapshot, &user.roles)?;
                 let mut more = DocumentWriter::new();
+                if shows_restrictions {
+                    user.restrictions.write(&mut more);
+                }
                 write_names(&mut more, "inheritedRoles", &inherited);
                 write_privileges(&mut more, "inheritedPrivileges", &grants.0);
+                let lists = roles::restrictions(&snapshot, &user.roles)?;
+                restrictions::write_lists(&mut more, "inheritedAuthenticationRestrictions", &lists);
                 let more = more.finish();
                 for field in &more {
                     let (name, value) = field?;

@@ -203,6 +203,8 @@ async fn who_shows_a_certificate_is_the_user_of_its_name() {
         log_in("CN=bob"),
         log_in(subject),
         status,
+        doc! {"updateUser": subject, "authenticationRestrictions": [{"clientSource": ["10.0.0.1"]}], "$db": "$external"},
+        log_in(subject),
     ];
     let client = files.client(Some(&certificate));
     let replies = converse(&server.address, client, commands)
@@ -210,7 +212,7 @@ async fn who_shows_a_certificate_is_the_user_of_its_name() {
         .expect("served");
     let code = |reply: &Document| reply.get_i32("code").unwrap_or(0);
     let codes: Vec<i32> = replies.iter().map(code).collect();
-    assert_eq!(codes, [18, 0, 18, 0, 0], "{replies:?}");
+    assert_eq!(codes, [18, 0, 18, 0, 0, 0, 18], "{replies:?}");
     assert!(replies[4].to_string().contains("CN=ann"), "{}", replies[4]);
     let without = converse(&server.address, files.client(None), vec![log_in(subject)]).await;
     assert_eq!(code(&without.expect("served")[0]), 18);

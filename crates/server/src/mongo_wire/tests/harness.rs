@@ -76,6 +76,7 @@ impl TestServer {
             memory: MemoryBudget::default(),
             slow_ms: 100,
             auth: false,
+            mechanisms: crate::Mechanisms::default(),
             sources: node::Sources::Any,
             audit_log: None,
             admin_token: None,

@@ -4,7 +4,7 @@ use bson::{Document, doc};
 
 use super::harness::{TestClient, TestServer};
 
-async fn start() -> (TestServer, TestClient) {
+pub(super) async fn start() -> (TestServer, TestClient) {
     let server = TestServer::start_with(|settings| settings.auth = true).await;
     let mut root = server.connect().await;
     let create = doc! {"createUser": "root", "pwd": "secret", "roles": ["root"], "$db": "admin"};
@@ -13,11 +13,11 @@ async fn start() -> (TestServer, TestClient) {
     (server, root)
 }
 
-fn code(reply: &Document) -> i32 {
+pub(super) fn code(reply: &Document) -> i32 {
     reply.get_i32("code").unwrap_or(0)
 }
 
-async fn succeed(client: &mut TestClient, command: &Document) -> Document {
+pub(super) async fn succeed(client: &mut TestClient, command: &Document) -> Document {
     let reply = client.command(command).await;
     assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{command}: {reply}");
     reply
@@ -222,5 +222,39 @@ async fn a_handshake_begins_only_a_login_that_the_user_can_end() {
         let has_begun = reply.contains_key("speculativeAuthenticate");
         assert_eq!(has_begun, begins, "{user} {mechanism}: {reply}");
     }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_disabled_mechanism_is_not_offered_stored_or_accepted() {
+    let only = |settings: &mut crate::Settings| {
+        settings.mechanisms = "SCRAM-SHA-1".parse().expect("known");
+    };
+    let server = TestServer::start_with(only).await;
+    let mut client = server.connect().await;
+    let mut create = doc! {"createUser": "ann", "pwd": "p", "roles": [], "$db": "admin"};
+    succeed(&mut client, &create).await;
+    let sha_1 = bson::bson!(["SCRAM-SHA-1"]);
+    let stored = doc! {"usersInfo": 1, "filter": {"mechanisms": &sha_1}, "$db": "admin"};
+    let stored = succeed(&mut client, &stored).await;
+    assert_eq!(stored.get_array("users").expect("a list").len(), 1);
+    create.extend(doc! {"createUser": "bob", "mechanisms": ["SCRAM-SHA-256"]});
+    assert_eq!(code(&client.command(&create).await), 2);
+
+    let payload = bson::Binary {
+        subtype: bson::spec::BinarySubtype::Generic,
+        bytes: b"n,,n=bob,r=x".to_vec(),
+    };
+    let start =
+        doc! {"saslStart": 1, "mechanism": "SCRAM-SHA-256", "payload": payload, "$db": "admin"};
+    assert_eq!(code(&client.command(&start).await), 334);
+    let hello = doc! {
+        "hello": 1, "saslSupportedMechs": "admin.bob", "speculativeAuthenticate": start, "$db": "admin",
+    };
+    let hello = succeed(&mut client, &hello).await;
+    assert_eq!(hello.get("saslSupportedMechs"), Some(&sha_1));
+    assert!(!hello.contains_key("speculativeAuthenticate"));
+    let x509 = doc! {"authenticate": 1, "mechanism": "MONGODB-X509", "$db": "$external"};
+    assert_eq!(code(&client.command(&x509).await), 334);
     server.stop().await;
 }

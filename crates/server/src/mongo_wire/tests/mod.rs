@@ -24,6 +24,7 @@ mod logins;
 mod monitoring;
 mod operations;
 mod query_memory;
+mod restrictions;
 mod sessions;
 mod slow_clients;
 mod slow_operations;

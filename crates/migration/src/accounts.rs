@@ -23,7 +23,7 @@ pub(crate) struct Accounts {
 }
 
 impl Accounts {
-    pub fn read(source: &Deployment) -> Result<Accounts> {
+    pub fn read(source: &Deployment<'_>) -> Result<Accounts> {
         let mut accounts = Accounts::default();
         let (mut users, mut roles) = (
             accounts.load(source, "users")?,
@@ -67,7 +67,7 @@ impl Accounts {
         Ok(notes)
     }
 
-    fn load(&mut self, source: &Deployment, kind: &str) -> Result<Option<Vec<RawDocumentBuf>>> {
+    fn load(&mut self, source: &Deployment<'_>, kind: &str) -> Result<Option<Vec<RawDocumentBuf>>> {
         let collection = format!("system.{kind}");
         if !source.selection.has(&format!("admin.{collection}")) {
             self.notes.push(format!(

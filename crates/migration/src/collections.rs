@@ -19,7 +19,7 @@ use crate::{Error, Result, parallel};
 /// How many documents a copy inserts, or checks when it resumes, at once.
 const CHUNK_DOCUMENTS_MAX: usize = 5_000;
 /// A scan restarts when its cursor is lost, for example to a rename or a capped eviction.
-const SCAN_ATTEMPTS_MAX: usize = 10;
+pub(crate) const SCAN_ATTEMPTS_MAX: usize = 10;
 
 /// The dependencies shared by all steps of a migration.
 #[derive(Clone, Copy)]

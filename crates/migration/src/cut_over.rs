@@ -70,7 +70,7 @@ pub struct Compared {
 
 pub(crate) struct CutOver<'a> {
     pub context: Context<'a>,
-    pub source: &'a Deployment,
+    pub source: &'a Deployment<'a>,
     pub target: &'a Cluster<'a>,
     pub options: &'a MigrateOptions,
 }
@@ -81,6 +81,8 @@ struct Comparison<'d> {
     /// Excludes the documents that are about to expire.
     filter: Option<bson::RawDocumentBuf>,
     differences: Vec<String>,
+    /// Measurements of the source whose meta fields the target has in another order.
+    unsorted_metas: u64,
 }
 
 impl CutOver<'_> {
@@ -128,6 +130,7 @@ impl CutOver<'_> {
             compared,
             filter,
             differences: found,
+            unsorted_metas,
             ..
         } in comparisons
         {
@@ -139,6 +142,13 @@ impl CutOver<'_> {
             if filter.is_some() {
                 outcome.notes.push(format!(
                     "{}: documents that are about to expire were not compared",
+                    compared.namespace
+                ));
+            }
+            if unsorted_metas > 0 {
+                outcome.notes.push(format!(
+                    "{}: the copy sorted the meta fields of {unsorted_metas} measurements by name, as \
+                     an insert does; a filter on a whole meta value must use that order",
                     compared.namespace
                 ));
             }
@@ -213,7 +223,8 @@ impl CutOver<'_> {
     fn compare<'d>(&self, definition: &'d Definition) -> Result<Comparison<'d>> {
         let (namespace, shape) = (&definition.namespace, definition.identity.shape);
         let digests = |filter: Option<&RawDocument>| {
-            self.scan_both(namespace, filter, || Digest::new(shape), Digest::add)
+            let new = || Digest::new(shape, definition.meta_field());
+            self.scan_both(namespace, filter, new, Digest::add)
         };
         let started = Instant::now();
         let (mut source, mut target) = digests(None)?;
@@ -256,6 +267,7 @@ impl CutOver<'_> {
             compared,
             filter,
             differences,
+            unsorted_metas: source.unsorted_metas,
         })
     }
 
@@ -312,7 +324,7 @@ impl CutOver<'_> {
                 .filter
                 .as_deref()
                 .map_or(Scan::Documents, Scan::Matching);
-            let mut digest = Digest::new(identity.shape);
+            let mut digest = Digest::new(identity.shape, comparison.definition.meta_field());
             self.context.source.scan(namespace, scan, &mut |batch| {
                 batch.iter().for_each(|it| digest.add(it));
                 Ok(())

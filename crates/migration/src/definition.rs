@@ -139,6 +139,12 @@ impl Definition {
         !matches!(self.identity.shape, Shape::View | Shape::Unsupported)
     }
 
+    /// The field that identifies the series of a measurement.
+    pub fn meta_field(&self) -> Option<&str> {
+        let series = self.options.get_document("timeseries").ok()?;
+        series.get_str("metaField").ok()
+    }
+
     pub fn options_at(&self, stage: Stage) -> Document {
         let mut options = self.options.clone();
         if stage != Stage::Final {

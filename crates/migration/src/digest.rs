@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bson::RawDocument;
+use bson::{RawBsonRef, RawDocument};
+use document::raw::{self, DocumentWriter};
 use sha2::{Digest as _, Sha256};
 
 use crate::change::Id;
@@ -16,10 +17,13 @@ const BUCKETS: u64 = 16_384;
 /// How many differing documents are named.
 const NAMED_MAX: usize = 10;
 
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Digest {
+#[derive(Clone, Debug)]
+pub(crate) struct Digest<'a> {
     shape: Shape,
+    meta_field: Option<&'a str>,
     pub documents: u64,
+    /// Measurements whose meta fields are not sorted by name. The hash ignores that.
+    pub unsorted_metas: u64,
     buckets: BTreeMap<u64, u128>,
     /// Depends on the order; only for capped collections, which guarantee it.
     chain: u128,
@@ -31,11 +35,13 @@ pub(crate) struct Sample<'a> {
     documents: BTreeMap<Id, u128>,
 }
 
-impl Digest {
-    pub fn new(shape: Shape) -> Digest {
+impl<'a> Digest<'a> {
+    pub fn new(shape: Shape, meta_field: Option<&'a str>) -> Self {
         Digest {
             shape,
+            meta_field,
             documents: 0,
+            unsorted_metas: 0,
             buckets: BTreeMap::new(),
             chain: 0,
         }
@@ -43,7 +49,7 @@ impl Digest {
 
     pub fn add(&mut self, document: &RawDocument) {
         let hash = match self.shape {
-            Shape::TimeSeries => measurement_hash(document),
+            Shape::TimeSeries => self.measurement_hash(document),
             _ => hash(document.as_bytes()),
         };
         let sum = self
@@ -66,9 +72,32 @@ impl Digest {
     }
 
     /// Some of the buckets that differ.
-    pub fn differing(&self, other: &Digest) -> BTreeSet<u64> {
+    pub fn differing(&self, other: &Digest<'_>) -> BTreeSet<u64> {
         let differs = |it: &u64| self.buckets.get(it) != other.buckets.get(it);
         (0..BUCKETS).filter(differs).take(NAMED_MAX).collect()
+    }
+
+    /// MongoDB does not keep the order of a measurement's top-level fields. Both servers sort the
+    /// fields of the meta value on an insert, such as the copy's, but not on an update.
+    fn measurement_hash(&mut self, measurement: &RawDocument) -> u128 {
+        let mut fields: Vec<_> = raw::elements(measurement).collect();
+        fields.sort_by_key(|field| field.name);
+        let mut sorted = DocumentWriter::with_capacity(measurement.as_bytes().len());
+        for field in &fields {
+            if Some(field.name) == self.meta_field {
+                self.unsorted_metas += u64::from(!copy_sorted(field, &mut sorted));
+            } else {
+                sorted.copy(field);
+            }
+        }
+        hash(sorted.finish().as_bytes())
+    }
+}
+
+impl PartialEq for Digest<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        (self.documents, self.chain, &self.buckets)
+            == (other.documents, other.chain, &other.buckets)
     }
 }
 
@@ -112,15 +141,24 @@ fn hash(bytes: &[u8]) -> u128 {
     u128::from_be_bytes(*full.first_chunk().expect("32 bytes"))
 }
 
-/// MongoDB does not keep the order of a measurement's top-level fields.
-fn measurement_hash(measurement: &RawDocument) -> u128 {
-    let mut fields: Vec<_> = measurement.iter().flatten().collect();
-    fields.sort_by_key(|(name, _)| name.as_str());
-    let mut sorted = bson::RawDocumentBuf::new();
-    for (name, value) in fields {
-        sorted.append(name, value);
+/// Sorts the fields of documents at every level. Returns whether they were sorted already. The
+/// servers' nesting limits bound the recursion.
+fn copy_sorted(element: &raw::Element<'_>, output: &mut DocumentWriter) -> bool {
+    let Some(container) = raw::as_container(element.value()) else {
+        output.copy(element);
+        return true;
+    };
+    let (mut members, mut was_sorted) = (raw::elements(container).collect::<Vec<_>>(), true);
+    if let RawBsonRef::Document(_) = element.value() {
+        was_sorted = members.is_sorted_by_key(|member| member.name);
+        members.sort_by_key(|member| member.name);
     }
-    hash(sorted.as_bytes())
+    let start = output.begin(element.kind(), element.name);
+    for member in &members {
+        was_sorted &= copy_sorted(member, output);
+    }
+    output.end(start);
+    was_sorted
 }
 
 fn bucket(id: &Id) -> u64 {
@@ -135,8 +173,8 @@ mod tests {
 
     use super::*;
 
-    fn digest(shape: Shape, documents: &[&RawDocumentBuf]) -> Digest {
-        let mut digest = Digest::new(shape);
+    fn digest(shape: Shape, documents: &[&RawDocumentBuf]) -> Digest<'static> {
+        let mut digest = Digest::new(shape, Some("m"));
         documents.iter().for_each(|it| digest.add(it));
         digest
     }
@@ -158,5 +196,26 @@ mod tests {
             assert_eq!(hex(&[&one]) != hex(&[&swapped]), keeps_fields);
             assert_ne!(hex(&[&one, &one, &other]), hex(&[&other]));
         }
+    }
+
+    #[test]
+    fn only_the_field_order_within_the_meta_value_is_ignored() {
+        let of = |measurement: RawDocumentBuf| digest(Shape::TimeSeries, &[&measurement]);
+        let inserted = of(rawdoc! { "m": { "a": [{ "x": 1, "y": 2 }, 3], "b": 1 } });
+        let updated = of(rawdoc! { "m": { "b": 1, "a": [{ "y": 2, "x": 1 }, 3] } });
+        assert_eq!(inserted, updated);
+        assert_eq!((inserted.unsorted_metas, updated.unsorted_metas), (0, 1));
+        assert_ne!(
+            inserted,
+            of(rawdoc! { "m": { "a": [3, { "x": 1, "y": 2 }], "b": 1 } })
+        );
+        assert_ne!(
+            inserted,
+            of(rawdoc! { "m": { "a": [{ "x": 2, "y": 1 }, 3], "b": 1 } })
+        );
+        assert_ne!(
+            of(rawdoc! { "v": { "a": 1, "b": 1 } }),
+            of(rawdoc! { "v": { "b": 1, "a": 1 } })
+        );
     }
 }

@@ -40,6 +40,7 @@ mod options;
 mod parallel;
 mod progress;
 mod refresh;
+mod rejections;
 mod report;
 mod run;
 mod source;
@@ -51,6 +52,7 @@ mod tests;
 pub use cut_over::{Compared, Outcome, Verdict};
 pub use options::MigrateOptions;
 pub use progress::{Notice, Phase, Status};
+pub use rejections::Rejection;
 pub use report::Report;
 pub use run::{Environment, run};
 
@@ -72,6 +74,12 @@ pub enum Error {
     /// The target rejected a document.
     #[error("the target rejected {0}; fix the document on the source, or use --ns-exclude")]
     Rejected(String),
+    /// The target would reject this many documents, which have been reported.
+    #[error(
+        "the target cannot accept {0} of the source's documents; fix them on the source, or use \
+         --ns-exclude"
+    )]
+    Rejections(usize),
     /// A batch exceeds a memory or transaction limit and must be split.
     #[error("a batch of changes is too large for one transaction")]
     TooLarge,

@@ -1,5 +1,7 @@
 //! The options of a migration, and the namespaces that they select.
 
+use std::time::Duration;
+
 use data_transfer::{Pattern, Selection};
 use serde::{Deserialize, Serialize};
 
@@ -8,9 +10,12 @@ use crate::{Error, Result};
 /// What to migrate, and how far.
 #[derive(clap::Args, Debug)]
 pub struct MigrateOptions {
-    /// Only report what the source uses that is unsupported; needs no target
+    /// Only report the source's unsupported features and documents; needs no target
     #[arg(long, conflicts_with_all = ["cut_over", "recopy"])]
     pub(crate) dry_run: bool,
+    /// With --dry-run: do not read the documents
+    #[arg(long, requires = "dry_run")]
+    pub(crate) catalog_only: bool,
     /// Finish the migration and verify it; stop the application's writes first
     #[arg(long)]
     pub(crate) cut_over: bool,
@@ -32,9 +37,9 @@ pub struct MigrateOptions {
     /// Minimum time without writes on the source for a cut-over to succeed
     #[arg(long, value_name = "SECONDS", default_value_t = 2)]
     pub(crate) quiet_period: u32,
-    /// Exit if the source or the target stays unavailable for this long
+    /// Exit if the source or the target stays unavailable, or without a majority, for this long
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    pub(crate) retry_for: u32,
+    retry_for: u32,
 }
 
 /// The selection as typed, which is stored with the checkpoint.
@@ -45,6 +50,10 @@ pub(crate) struct Patterns {
 }
 
 impl MigrateOptions {
+    pub(crate) fn retry_for(&self) -> Duration {
+        Duration::from_secs(self.retry_for.into())
+    }
+
     /// The selection of a new migration, or of one that began with `stored`. Exclusions can be
     /// added later. Other inclusions would mean another migration.
     pub(crate) fn patterns(&self, stored: Option<&Patterns>) -> Result<Patterns> {

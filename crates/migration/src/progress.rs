@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::Report;
+use crate::{Rejection, Report};
 
 /// One message to the user.
 #[derive(Debug, Serialize)]
@@ -13,6 +13,8 @@ use crate::Report;
 pub enum Notice<'a> {
     /// The findings about the source, before anything is copied.
     Report(&'a Report),
+    /// A document that the target cannot accept.
+    Rejected(&'a Rejection),
     /// Sent every second, and when the phase changes.
     Progress(Status),
     /// Something was skipped, repeated or is being waited for.
@@ -29,6 +31,8 @@ pub enum Phase {
     /// Reading the checkpoint and creating collections.
     #[default]
     Starting,
+    /// Searching for documents that the target would reject.
+    Checking,
     /// Copying documents.
     Copying,
     /// Applying changes, before the indexes are built.
@@ -51,7 +55,7 @@ pub enum Phase {
 pub struct Status {
     /// The current phase.
     pub phase: Phase,
-    /// Documents that the latest copy or comparison has passed.
+    /// Documents that the latest check, copy or comparison has passed.
     pub documents: u64,
     /// An estimate of their total.
     pub documents_total: u64,
@@ -122,6 +126,10 @@ impl<'a> Progress<'a> {
             self.is_new(&format!("unsupported: {finding}"));
         }
         (self.notify)(Notice::Report(report));
+    }
+
+    pub fn reject(&self, rejection: &Rejection) {
+        (self.notify)(Notice::Rejected(rejection));
     }
 
     fn is_new(&self, message: &str) -> bool {

@@ -36,7 +36,7 @@ pub struct Report {
 
 impl Report {
     pub(crate) fn new(
-        source: &Deployment,
+        source: &Deployment<'_>,
         definitions: &[Definition],
         accounts: &Accounts,
     ) -> Result<Report> {
@@ -54,7 +54,7 @@ impl Report {
         match source.topology {
             Topology::Standalone => report.notes.push(
                 "a standalone server has no change stream, so its writes must stop before the copy; \
-                 to migrate without downtime, convert it to a replica set"
+                 to copy it while the application writes, convert it to a replica set"
                     .to_owned(),
             ),
             Topology::ReplicaSet => report.note_oplog(source)?,
@@ -71,7 +71,7 @@ impl Report {
         Ok(report)
     }
 
-    fn add(&mut self, source: &Deployment, definition: &Definition) -> Result<()> {
+    fn add(&mut self, source: &Deployment<'_>, definition: &Definition) -> Result<()> {
         let Definition {
             namespace,
             identity,
@@ -96,7 +96,7 @@ impl Report {
         Ok(())
     }
 
-    fn find_scripts(&mut self, source: &Deployment) -> Result<()> {
+    fn find_scripts(&mut self, source: &Deployment<'_>) -> Result<()> {
         for database in source.databases()? {
             let name = format!("{database}.system.js");
             let find = rawdoc! { "find": "system.js", "limit": 1 };
@@ -111,7 +111,7 @@ impl Report {
 
     fn find_search_indexes(
         &mut self,
-        source: &Deployment,
+        source: &Deployment<'_>,
         definitions: &[Definition],
     ) -> Result<()> {
         for definition in definitions
@@ -133,7 +133,7 @@ impl Report {
         Ok(())
     }
 
-    fn find_sharding(&mut self, source: &Deployment) -> Result<()> {
+    fn find_sharding(&mut self, source: &Deployment<'_>) -> Result<()> {
         let filter = rawdoc! { "dropped": { "$ne": true }, "unsplittable": { "$ne": true } };
         let Some(sharded) = optional(
             source,
@@ -160,7 +160,7 @@ impl Report {
         Ok(())
     }
 
-    fn note_oplog(&mut self, source: &Deployment) -> Result<()> {
+    fn note_oplog(&mut self, source: &Deployment<'_>) -> Result<()> {
         let find = rawdoc! { "find": "oplog.rs", "sort": { "$natural": 1 }, "limit": 1, "projection": { "ts": 1 } };
         if let Some(oldest) = optional(source, "local", find)?.and_then(|mut it| it.pop()) {
             let seconds = source
@@ -177,7 +177,7 @@ impl Report {
     }
 }
 
-fn describe(source: &Deployment) -> Result<String> {
+fn describe(source: &Deployment<'_>) -> Result<String> {
     let build = source.driver.run("admin", rawdoc! { "buildInfo": 1 })?;
     let product = match build.get_str("cstoreVersion") {
         Ok(version) => format!("Collection Store {version}"),
@@ -192,7 +192,7 @@ fn describe(source: &Deployment) -> Result<String> {
 
 /// `None` if the source rejects the command.
 fn optional(
-    source: &Deployment,
+    source: &Deployment<'_>,
     database: &str,
     command: RawDocumentBuf,
 ) -> Result<Option<Vec<RawDocumentBuf>>> {

@@ -21,7 +21,7 @@ use crate::target::checkpoint::{self, Checkpoint, StoredPosition};
 use crate::target::lease::{self, Lease, RENEWAL_INTERVAL, Waited};
 use crate::target::pool::Pool;
 use crate::target::{self, Cluster, STATE_COLLECTION};
-use crate::{Error, MigrateOptions, Outcome, Report, Result, Verdict};
+use crate::{Error, MigrateOptions, Outcome, Report, Result, Verdict, rejections};
 
 /// How often the whole catalog is listed, for changes that have no event.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -51,9 +51,10 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         environment.patience,
         environment.source_password,
     )?;
-    let mut source = Deployment::new(driver, options.patterns(None)?.selection()?)?;
+    let selection = options.patterns(None)?.selection()?;
+    let mut source = Deployment::new(driver, selection, options.retry_for(), &progress)?;
     if options.dry_run {
-        return survey(&source, options, &progress).map(|_| None);
+        return dry_run(&source, options, &progress).map(|()| None);
     }
     let pool = Pool::new((environment.target)()?);
     check_target(&source, &pool)?;
@@ -100,7 +101,8 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         progress: &progress,
         options,
     };
-    let result = with_heartbeat(&lease, &progress, || {
+    // `Lease::check` reports a failed renewal.
+    let result = with_heartbeat([&|| drop(lease.renew()), &|| progress.emit()], || {
         migration.take_over(checkpoint, unfinished.is_some())?;
         migration.run()
     });
@@ -108,11 +110,48 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         // If the release fails, the lease expires.
         let _ = lease.release();
     }
+    if let Err(Error::Rejected(first)) = &result {
+        progress.warn(&format!(
+            "the target rejected {first}; the migration has stopped, and is searching the source for other such documents"
+        ));
+        match check_documents(&source, options, &progress) {
+            Ok(()) => {}
+            Err(found @ Error::Rejections(_)) => return Err(found),
+            Err(error) => progress.warn(&format!("the search is incomplete: {error}")),
+        }
+    }
     result.map(Some)
 }
 
+fn dry_run(
+    source: &Deployment<'_>,
+    options: &MigrateOptions,
+    progress: &Progress<'_>,
+) -> Result<()> {
+    match survey(source, options, progress) {
+        // One run reports both kinds of problem.
+        surveyed @ (Ok(_) | Err(Error::Unsupported)) if !options.catalog_only => {
+            check_documents(source, options, progress).and(surveyed.map(drop))
+        }
+        surveyed => surveyed.map(drop),
+    }
+}
+
+fn check_documents(
+    source: &Deployment<'_>,
+    options: &MigrateOptions,
+    progress: &Progress<'_>,
+) -> Result<()> {
+    let (definitions, threads) = (source.list(&Scope::All)?, options.parallel.into());
+    let find = || rejections::find(source, &definitions, progress, threads);
+    match with_heartbeat([&|| progress.emit()], find)? {
+        0 => Ok(()),
+        count => Err(Error::Rejections(count)),
+    }
+}
+
 struct Migration<'a> {
-    source: &'a Deployment,
+    source: &'a Deployment<'a>,
     target: &'a Cluster<'a>,
     progress: &'a Progress<'a>,
     options: &'a MigrateOptions,
@@ -148,7 +187,7 @@ impl Migration<'_> {
     }
 
     fn run(&self) -> Result<Outcome> {
-        let patience = Duration::from_secs(self.options.retry_for.into());
+        let patience = self.options.retry_for();
         let mut failing_since = None;
         loop {
             let before = self.progress.status();
@@ -239,10 +278,11 @@ impl Migration<'_> {
     }
 }
 
-/// Renews the lease and reports progress while `work` runs.
-fn with_heartbeat<T>(lease: &Lease<'_>, progress: &Progress<'_>, work: impl FnOnce() -> T) -> T {
-    // `Lease::check` reports a failed renewal. A renewal can block, so it has its own thread.
-    let tasks: [&(dyn Fn() + Sync); 2] = [&|| drop(lease.renew()), &|| progress.emit()];
+/// Repeats the tasks while `work` runs. A task can block, so each has its own thread.
+fn with_heartbeat<T, const N: usize>(
+    tasks: [&(dyn Fn() + Sync); N],
+    work: impl FnOnce() -> T,
+) -> T {
     std::thread::scope(|scope| {
         let _running = tasks.map(|task| {
             let (running, stopped) = mpsc::channel::<()>();
@@ -258,11 +298,13 @@ fn with_heartbeat<T>(lease: &Lease<'_>, progress: &Progress<'_>, work: impl FnOn
 }
 
 fn survey(
-    source: &Deployment,
+    source: &Deployment<'_>,
     options: &MigrateOptions,
     progress: &Progress<'_>,
 ) -> Result<Vec<Definition>> {
     let definitions = source.list(&Scope::All)?;
+    // The report's reads have the source's default read concern, which can be `majority`.
+    source.await_majority()?;
     let report = Report::new(source, &definitions, &Accounts::read(source)?)?;
     progress.report(&report);
     if !report.unsupported.is_empty() && !options.skip_unsupported {
@@ -274,7 +316,7 @@ fn survey(
 }
 
 /// Both checks keep a mistyped command from writing to the source.
-fn check_target(source: &Deployment, pool: &Pool) -> Result<()> {
+fn check_target(source: &Deployment<'_>, pool: &Pool) -> Result<()> {
     let hello = pool.run("admin", &rawdoc! { "hello": 1 })?;
     let process = hello
         .get_document("topologyVersion")
@@ -295,7 +337,7 @@ fn check_target(source: &Deployment, pool: &Pool) -> Result<()> {
     Ok(())
 }
 
-fn check_same_source(source: &Deployment, checkpoint: &Checkpoint, pool: &Pool) -> Result<()> {
+fn check_same_source(source: &Deployment<'_>, checkpoint: &Checkpoint, pool: &Pool) -> Result<()> {
     let (now, before) = (&source.address, &checkpoint.source);
     if now.replica_set == before.replica_set {
         if now.hosts.iter().any(|host| before.hosts.contains(host)) {
@@ -324,7 +366,7 @@ fn check_same_source(source: &Deployment, checkpoint: &Checkpoint, pool: &Pool) 
 }
 
 fn check_new_migration(
-    source: &Deployment,
+    source: &Deployment<'_>,
     pool: &Pool,
     previous: Option<&Checkpoint>,
 ) -> Result<()> {

@@ -50,6 +50,7 @@ class Scenario:
         self.say(f"the source has {self.options.documents} orders")
         self.report_unsupported_features()
         self.leave_the_oplog_untouched()
+        self.override_the_default_time_limit()
         self.name_a_malformed_document()
         self.refuse_unsafe_cut_overs()
         load = workload.Load(self.old, self.options.documents, self.options.seed, self.options.pause)
@@ -64,15 +65,20 @@ class Scenario:
         self.cut_over(running)
 
     def report_unsupported_features(self) -> None:
-        for flags in (["--dry-run"], []):
+        for flags in (["--dry-run", "--catalog-only"], []):
             run = self.migrate(*flags)
             run.expect_exit(1, *workload.UNSUPPORTED)
             assert len(run.lines("report")[0]["unsupported"]) == len(workload.UNSUPPORTED), run.text()
         assert not set(self.new.list_database_names()) - {"admin", "config", "local"}
-        self.migrate("--ns-include", "legacy.nested").expect_exit(1, "rejected the document with _id 1")
+        self.migrate("--ns-include", "legacy.nested*", "--dry-run", "--catalog-only").expect_exit(0)
+        # The first dry run also has unsupported features to report.
+        for flags in (["--dry-run"], ["--ns-include", "legacy.nested*", "--dry-run"], ["--ns-include", "legacy.nested*"]):
+            run = self.migrate(*flags)
+            run.expect_exit(1, f"cannot accept {len(workload.REJECTED)} of the source's documents")
+            assert sorted((it["namespace"], it["id"]) for it in run.lines("rejected")) == workload.REJECTED, run.text()
         self.new.drop_database("legacy")
         self.new.admin.cstore_migration.drop()
-        self.say("unsupported features and a rejected document were reported")
+        self.say("unsupported features and rejected documents were reported")
 
     def leave_the_oplog_untouched(self) -> None:
         """Even with a login that could write. The server itself adds no-ops and the records of sessions."""
@@ -84,6 +90,16 @@ class Scenario:
         self.migrate(*_SELECTION).expect_exit(1, "already has data in kinds.")
         self.new.drop_database("kinds")
         self.say("a migration of one database left the source's oplog untouched")
+
+    def override_the_default_time_limit(self) -> None:
+        if self.old.server_info()["versionArray"] < [8]:
+            return
+        # The role `root` bypasses the limit.
+        self.old.admin.command("setClusterParameter", {"defaultMaxTimeMS": {"readOperations": 1}})
+        self.migrate("--ns-include", "shop.orders", "--cut-over", "--quiet-period", "0").expect_exit(0)
+        self.old.admin.command("setClusterParameter", {"defaultMaxTimeMS": {"readOperations": 0}})
+        self.new.drop_database("shop")
+        self.say("a migration overrode the source's defaultMaxTimeMS")
 
     def refuse_an_isolated_primary(self) -> None:
         """While the only other voter is frozen, the source remains the primary until its election timeout."""
@@ -116,11 +132,29 @@ class Scenario:
         second.send(signal.SIGCONT)
         request.expect_exit(0)
         self.old.admin.command("setParameter", 1, writePeriodicNoops=True)
+        self.new.drop_database("isolated")
+        self.wait_for_a_majority(second)
         reconfigure(first)
         second.kill()
         for client in (self.old, self.new):
             client.drop_database("isolated")
-        self.say("a cut-over waited for a primary without a majority")
+        self.say("a primary without a majority was awaited until --retry-for")
+
+    def wait_for_a_majority(self, second: processes.Server) -> None:
+        """The stream stays empty and scans block, and the source reports no error for either."""
+        flags = ("--ns-include", "isolated.*", "--quiet-period", "0")
+        running = self.migrate(*flags, "--retry-for", "0")
+        running.wait_until_caught_up()
+        second.send(signal.SIGSTOP)
+        self.old.isolated.command("insert", "items", documents=[{}], writeConcern={"w": 1})
+        impatient, patient = (self.migrate(*flags, "--dry-run", "--retry-for", seconds) for seconds in ("0", "600"))
+        for run in (running, impatient):
+            run.expect_exit(1, "have not reached a majority")
+        wait_for("the warning", lambda: "have not reached a majority" in patient.text(), 120)
+        second.send(signal.SIGCONT)
+        patient.expect_exit(0)
+        self.migrate("--cut-over", *flags).expect_exit(0)
+        comparison.assert_equal(self.old, self.new, ["isolated"], natural_order=True)
 
     def name_a_malformed_document(self) -> None:
         def insert_malformed(document: processes.Document) -> None:
@@ -129,7 +163,7 @@ class Scenario:
         rejected = "rejected the document with _id 1 in bytes.text"
         insert_malformed({"_id": 1, "s": "???"})
         self.migrate("--ns-include", "bytes.*", "--ns-include", "typo.*").expect_exit(1, "matches --ns-include 'typo.*'")
-        self.migrate("--ns-include", "bytes.*").expect_exit(1, rejected)
+        self.migrate("--ns-include", "bytes.*").expect_exit(1, rejected, "cannot accept 1 of")
         self.old.bytes.text.replace_one({"_id": 1}, {})
         running = self.migrate()
         running.wait_until_caught_up()

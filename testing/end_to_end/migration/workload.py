@@ -24,6 +24,8 @@ _IDS: list[Any] = [
 ]  # fmt: skip
 # What the report must name. All of it is in the database `legacy`.
 UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.expiring", "legacy.system.js", "legacy.french", "legacy.pinned"]
+# The namespaces and `_id`s of the documents that the target rejects.
+REJECTED = [("legacy.nested", "1"), ("legacy.nested", "3"), ("legacy.nested_capped", "1")]
 
 
 def _now() -> datetime.datetime:
@@ -86,6 +88,10 @@ def fill(client: Client, documents: int) -> None:
     ]
     kinds.command("createIndexes", "indexed", indexes=[{**index, "name": f"i{n}"} for n, index in enumerate(indexes)])
     kinds.command("collMod", "indexed", index={"name": "i10", "prepareUnique": True})
+    # An update appends the field, whereas an insert would sort it in.
+    kinds.create_collection("air", timeseries={"timeField": "at", "metaField": "m"})
+    kinds.air.insert_many([{"at": _now(), "m": {"sensor": n}} for n in range(2)])
+    kinds.air.update_many({"m.sensor": 1}, {"$set": {"m.room": 7}})
     client.admin.settings.insert_one({"_id": 1, "n": 0})
 
     legacy = client.legacy
@@ -96,7 +102,8 @@ def fill(client: Client, documents: int) -> None:
     deep: dict[str, object] = {}
     for _ in range(110):
         deep = {"a": deep}
-    legacy.nested.insert_one({"_id": 1, **deep})
+    legacy.nested.insert_many([{"_id": 1, **deep}, {"_id": 2}, {"_id": 3, **deep}])
+    legacy.create_collection("nested_capped", capped=True, size=4096).insert_many([{"_id": 1, **deep}, {"_id": 2}])
     kinds.references.insert_one({"_id": DBRef("c", 1)})
     legacy["system.js"].insert_one({"_id": "f", "value": Code("function() {}")})
     legacy.french.create_index("a", collation={"locale": "fr", "backwards": True})

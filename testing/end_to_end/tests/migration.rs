@@ -166,6 +166,25 @@ async fn a_migration_follows_changes_resumes_and_verifies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_series_whose_meta_value_was_updated_is_checked_and_verified() {
+    let (source, target) = tokio::join!(Cluster::start(1), Cluster::start(1));
+    let (old, new, from) = (source.client().await, target.client().await, source.uri());
+    let at = bson::DateTime::from_millis(0);
+    run_all(&old.database("shop"), [
+        doc! { "create": "air", "timeseries": { "timeField": "at", "metaField": "m" } },
+        doc! { "insert": "air", "documents": [{ "at": at, "m": { "sensor": 1 } }, { "at": at, "m": { "sensor": 2 } }] },
+        doc! { "update": "air", "updates": [{ "q": { "m.sensor": 1 }, "u": { "$set": { "m.room": 7 } }, "multi": true }] },
+    ]).await;
+    expect_exit(migrate(&from, &target, &["--dry-run"]), 0, "checking: ").await;
+    let cut_over = migrate(&from, &target, &["--cut-over", "--quiet-period", "0"]);
+    let note = "shop.air: the copy sorted the meta fields of 1 measurements";
+    expect_exit(cut_over, 0, note).await;
+    let air = new.database("shop").collection::<Document>("air");
+    let moved = air.count_documents(doc! { "m": { "room": 7, "sensor": 1 } });
+    assert_eq!(moved.await.expect("counted"), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_source_is_verified_with_the_system_trust_store_and_its_password_stays_hidden() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let write = |name: &str, contents: String| {

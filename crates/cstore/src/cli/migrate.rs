@@ -1,7 +1,7 @@
 //! `cstore migrate`: connection flags, output and exit codes around the `migration` crate.
 //!
-//! The report and the result go to stdout, progress and warnings to stderr. With `--json`,
-//! everything is one JSON object per line on stdout.
+//! The report, rejected documents and the result go to stdout, progress and warnings to stderr.
+//! With `--json`, everything is one JSON object per line on stdout.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use data_transfer::progress::{TransferProgress, Unit};
 use indicatif::HumanCount;
-use migration::{Environment, MigrateOptions, Notice, Outcome, Phase, Report, Status, Verdict};
+use migration::{
+    Environment, MigrateOptions, Notice, Outcome, Phase, Rejection, Report, Status, Verdict,
+};
 use parking_lot::Mutex;
 
 use super::import_export::{ConnectionArgs, warn};
@@ -25,7 +27,7 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
      to the source. After an interruption, the same command resumes.\n\n\
      To finish, stop the application's writes and run the command with --cut-over, which compares \
      all data. It can run beside the first process, which then exits too.",
-    after_long_help = "Exit codes: 0 the target equals the source; 1 error or unsupported feature; \
+    after_long_help = "Exit codes: 0 the target equals the source; 1 error, unsupported feature or rejected document; \
      2 invalid command line; 3 the target differs; 4 the source is still being written to."
 )]
 pub(crate) struct MigrateArgs {
@@ -105,10 +107,8 @@ impl Output {
                 let _ = print(&format!("{line}\n"));
             }
             Notice::Report(report) => drop(print(&report_text(report))),
-            Notice::Warning { message } => match self.bar.get() {
-                Some(bar) => bar.aside(|| warn(message)),
-                None => warn(message),
-            },
+            Notice::Rejected(rejection) => self.aside(|| drop(print(&rejection_text(rejection)))),
+            Notice::Warning { message } => self.aside(|| warn(message)),
             Notice::Progress(status) => {
                 let bar = self
                     .bar
@@ -124,6 +124,26 @@ impl Output {
                 }
             }
         }
+    }
+
+    /// Prints without overwriting the progress bar.
+    fn aside(&self, write: impl FnOnce()) {
+        match self.bar.get() {
+            Some(bar) => bar.aside(write),
+            None => write(),
+        }
+    }
+}
+
+fn rejection_text(rejection: &Rejection) -> String {
+    let Rejection {
+        namespace,
+        id,
+        reason,
+    } = rejection;
+    match id {
+        Some(id) => format!("rejected: {namespace}: _id {id}: {reason}\n"),
+        None => format!("rejected: {namespace}: a document without a readable _id: {reason}\n"),
     }
 }
 
@@ -142,6 +162,7 @@ fn status_text(status: &Status) -> String {
     );
     match status.phase {
         Phase::Starting => "starting".to_owned(),
+        Phase::Checking => format!("checking: {documents}"),
         Phase::Copying => format!("copying: {documents}"),
         Phase::CatchingUp => format!("catching up: {changes}"),
         Phase::Indexing => "building indexes".to_owned(),

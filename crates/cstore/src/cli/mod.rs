@@ -76,7 +76,7 @@ enum Command {
     Export(Box<transfer::TransferArgs<ExportOptions>>),
     #[command(about = "Dump databases in mongodump format")]
     Dump(Box<transfer::DumpArgs>),
-    #[command(about = "Migrate from a running MongoDB deployment without downtime")]
+    #[command(about = "Migrate from a running MongoDB deployment")]
     Migrate(Box<migrate::MigrateArgs>),
     /// Measure throughput and latency
     Bench(bench::BenchArgs),

@@ -1,11 +1,13 @@
 //! Blocking, read-only access to the official driver, with documents as raw BSON.
 //!
 //! Every command to the source passes through here, and only those in [`READ_COMMANDS`] are sent.
+//! A command has no time limit unless it sets one, whatever the source's `defaultMaxTimeMS`.
 
 use std::io;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use bson::raw::cstr;
 use bson::{Document, RawDocument, RawDocumentBuf};
 use client::Password;
 use futures_util::StreamExt;
@@ -37,6 +39,7 @@ const UNAVAILABLE_CODES: &[i32] = &[
 const CURSOR_LOST_CODES: [i32; 5] = [43, 136, 175, 237, 13388];
 const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
 pub(crate) const UNAUTHORIZED: i32 = 13;
+pub(crate) const MAX_TIME_EXPIRED: i32 = 50;
 
 /// Never shut down: a task of the driver panics if another one is cancelled before it.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
@@ -79,7 +82,7 @@ impl Driver {
     }
 
     pub fn run(&self, database: &str, command: RawDocumentBuf) -> Result<Document, Failure> {
-        let database = self.database(database, &command);
+        let (database, command) = self.prepare(database, command);
         Ok(self
             .runtime
             .block_on(async { database.run_raw_command(command).await })?)
@@ -92,7 +95,7 @@ impl Driver {
         command: RawDocumentBuf,
         await_time: Option<Duration>,
     ) -> Cursor {
-        let database = self.database(database, &command);
+        let (database, command) = self.prepare(database, command);
         let (sender, receiver) = mpsc::channel(1);
         self.runtime.spawn(async move {
             let mut action = database.run_raw_cursor_command(command);
@@ -126,11 +129,19 @@ impl Driver {
         Ok(all)
     }
 
-    fn database(&self, name: &str, command: &RawDocument) -> mongodb::Database {
+    fn prepare(
+        &self,
+        database: &str,
+        mut command: RawDocumentBuf,
+    ) -> (mongodb::Database, RawDocumentBuf) {
         let first = command.iter().next().and_then(Result::ok);
         let is_read = first.is_some_and(|(name, _)| READ_COMMANDS.contains(&name.as_str()));
         assert!(is_read, "the source is read-only");
-        self.client.as_ref().expect("not dropped").database(name)
+        if document::raw::field(&command, "maxTimeMS").is_none() {
+            command.append(cstr!("maxTimeMS"), 0);
+        }
+        let client = self.client.as_ref().expect("not dropped");
+        (client.database(database), command)
     }
 }
 
@@ -185,6 +196,12 @@ impl From<mongodb::error::Error> for Failure {
             Error::Failed(format!("source: {text}"))
         };
         Failure { code, error }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure { code: None, error }
     }
 }
 

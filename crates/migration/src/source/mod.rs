@@ -3,22 +3,27 @@
 
 mod connect;
 pub(crate) mod driver;
+mod majority;
 mod stream;
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use bson::raw::cstr;
 use bson::{Document, RawDocumentBuf, Timestamp, rawdoc};
 use data_transfer::Selection;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use state_machine::Namespace;
 
 use crate::change::{Id, Position, Time};
 use crate::definition::{Definition, Shape};
 use crate::endpoints::{Found, ReadAt, Scan, Scope, Source, Stream, Visitor};
+use crate::progress::Progress;
 use crate::{Error, Result};
-use driver::{Driver, Failure, documents};
+use driver::{Driver, Failure, MAX_TIME_EXPIRED, documents};
+use majority::MAJORITY_MS;
 
 /// MongoDB 5.0: snapshot reads, and events for the evictions of capped collections.
 const SNAPSHOT_WIRE_VERSION: i64 = 13;
@@ -30,14 +35,14 @@ const SNAPSHOT_CATALOG_WIRE_VERSION: i64 = 21;
 const NO_SNAPSHOT_CODES: [i32; 3] = [72, 239, 246];
 /// The collection was dropped, or replaced by a view.
 const GONE_CODES: [i32; 2] = [26, 166];
-/// How long the primary may take to reach a majority.
-const CONFIRMATION_MS: i32 = 10_000;
-/// `MaxTimeMSExpired` and `LinearizableReadConcernError`.
-const UNCONFIRMED_CODES: [i32; 2] = [50, 187];
+/// It need not exist. A user who can watch its database can read it.
+const PROBE_COLLECTION: &str = "cstore_probe";
+/// The second is `LinearizableReadConcernError`.
+const UNCONFIRMED_CODES: [i32; 2] = [MAX_TIME_EXPIRED, 187];
 /// The checkpoint of a migration into the source, and the staging collections of a restore.
 const ADMIN_INTERNAL: [&str; 3] = [crate::target::STATE_COLLECTION, "temproles", "tempusers"];
 
-pub(crate) struct Deployment {
+pub(crate) struct Deployment<'a> {
     pub driver: Driver,
     pub selection: Selection,
     pub topology: Topology,
@@ -45,6 +50,10 @@ pub(crate) struct Deployment {
     pub address: Address,
     /// Identifies the primary's process.
     pub process: Option<ObjectId>,
+    /// How long to wait for a majority.
+    retry_for: Duration,
+    stall_warned: Mutex<Option<Instant>>,
+    progress: &'a Progress<'a>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,8 +70,13 @@ pub(crate) struct Address {
     pub hosts: Vec<String>,
 }
 
-impl Deployment {
-    pub fn new(driver: Driver, selection: Selection) -> Result<Deployment> {
+impl<'a> Deployment<'a> {
+    pub fn new(
+        driver: Driver,
+        selection: Selection,
+        retry_for: Duration,
+        progress: &'a Progress<'a>,
+    ) -> Result<Self> {
         let hello = driver.run("admin", rawdoc! { "hello": 1 });
         let hello = hello.map_err(|failure| match failure.error {
             Error::Unavailable(text) => Error::Unavailable(format!(
@@ -99,6 +113,9 @@ impl Deployment {
             wire_version: client::integer(&hello, "maxWireVersion").unwrap_or(0),
             address,
             process: process.ok(),
+            retry_for,
+            stall_warned: Mutex::default(),
+            progress,
         })
     }
 
@@ -124,12 +141,11 @@ impl Deployment {
             return Ok(());
         }
         self.require_primary()?;
-        // The collection need not exist. A user who can watch the database can read it.
         let read = rawdoc! {
-            "find": "cstore_probe",
+            "find": PROBE_COLLECTION,
             "filter": { "_id": 0 },
             "readConcern": { "level": "linearizable" },
-            "maxTimeMS": CONFIRMATION_MS,
+            "maxTimeMS": MAJORITY_MS,
         };
         match self.driver.run(self.only_database().unwrap_or("admin"), read) {
             Ok(_) => Ok(()),
@@ -259,29 +275,42 @@ impl Deployment {
         at: ReadAt,
         bytes_max: usize,
     ) -> Result<Vec<RawDocumentBuf>, Failure> {
-        let command = rawdoc! {
-            "find": &*namespace.collection,
-            "filter": Id::filter(ids.iter().copied()),
-            "batchSize": ids.len() as i64 + 1,
-        };
-        let (mut cursor, mut found, mut bytes) = (self.find(namespace, command, at), Vec::new(), 0);
-        while let Some(batch) = cursor.next_batch()? {
-            for document in documents(&batch)? {
-                bytes += document.as_bytes().len();
-                if bytes > bytes_max && ids.len() > 1 {
-                    return Err(Failure {
-                        code: None,
-                        error: Error::TooLarge,
-                    });
+        let read = |limit_ms: i32| {
+            let command = rawdoc! {
+                "find": &*namespace.collection,
+                "filter": Id::filter(ids.iter().copied()),
+                "batchSize": ids.len() as i64 + 1,
+                "maxTimeMS": limit_ms,
+            };
+            let (mut cursor, mut found, mut bytes) =
+                (self.find(namespace, command, at), Vec::new(), 0);
+            while let Some(batch) = cursor.next_batch()? {
+                for document in documents(&batch)? {
+                    bytes += document.as_bytes().len();
+                    if bytes > bytes_max && ids.len() > 1 {
+                        return Err(Error::TooLarge.into());
+                    }
+                    found.push(document.to_owned());
                 }
-                found.push(document.to_owned());
             }
+            Ok(found)
+        };
+        match read(MAJORITY_MS) {
+            // The read is slow, or a new primary has not committed this time yet.
+            Err(Failure {
+                code: Some(MAX_TIME_EXPIRED),
+                ..
+            }) => {
+                let (ReadAt::Snapshot(time) | ReadAt::After(time)) = at;
+                self.await_commit(namespace, Some(time))?;
+                read(0)
+            }
+            finished => finished,
         }
-        Ok(found)
     }
 }
 
-impl Source for Deployment {
+impl Source for Deployment<'_> {
     fn now(&self) -> Result<Time> {
         let time = match self.topology {
             Topology::Standalone => return Ok(Time::default()),
@@ -343,11 +372,9 @@ impl Source for Deployment {
     }
 
     fn scan(&self, namespace: &Namespace, scan: Scan<'_>, visit: Visitor<'_>) -> Result<()> {
-        let mut cursor = self.find(
-            namespace,
-            scan.command(namespace),
-            ReadAt::After(self.now()?),
-        );
+        let now = self.now()?;
+        self.await_commit(namespace, Some(now))?;
+        let mut cursor = self.find(namespace, scan.command(namespace), ReadAt::After(now));
         while let Some(batch) = cursor.next_batch()? {
             visit(&documents(&batch)?)?;
         }
@@ -386,6 +413,7 @@ impl Source for Deployment {
     }
 
     fn watch(&self, from: &Position) -> Result<Box<dyn Stream + '_>> {
+        self.await_majority()?;
         Ok(match self.topology {
             Topology::Standalone => Box::new(stream::NoChanges),
             _ => Box::new(stream::ChangeStream::new(self, from.clone())),

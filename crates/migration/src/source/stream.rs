@@ -1,6 +1,6 @@
 //! The source's change stream, and how far each of its batches is known to be complete.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bson::raw::cstr;
 use bson::{Timestamp, rawdoc};
@@ -9,26 +9,31 @@ use super::driver::{Cursor, documents};
 use super::{Deployment, EXPANDED_EVENTS_WIRE_VERSION, Topology};
 use crate::Result;
 use crate::change::{Change, Position, Time};
-use crate::endpoints::{Polled, Stream};
+use crate::endpoints::{Polled, Source, Stream};
 
 /// The last transaction of a burst is known to be complete only after this wait.
 const AWAIT_TIME: Duration = Duration::from_millis(200);
 
 pub(super) struct ChangeStream<'a> {
-    source: &'a Deployment,
+    source: &'a Deployment<'a>,
     position: Position,
     cursor: Option<Cursor>,
+    complete_until: Time,
+    /// The time spent in polls since `complete_until` last advanced, while the source was ahead.
+    stalled: Duration,
 }
 
 /// The stream of a standalone server, which has none.
 pub(super) struct NoChanges;
 
 impl<'a> ChangeStream<'a> {
-    pub fn new(source: &'a Deployment, position: Position) -> Self {
+    pub fn new(source: &'a Deployment<'a>, position: Position) -> Self {
         ChangeStream {
             source,
             position,
             cursor: None,
+            complete_until: Time::default(),
+            stalled: Duration::ZERO,
         }
     }
 
@@ -58,6 +63,7 @@ impl<'a> ChangeStream<'a> {
 
 impl Stream for ChangeStream<'_> {
     fn poll(&mut self) -> Result<Polled> {
+        let started = Instant::now();
         let (batch, is_first) = loop {
             let is_first = self.cursor.is_none();
             let mut cursor = self.cursor.take().unwrap_or_else(|| self.open());
@@ -82,6 +88,14 @@ impl Stream for ChangeStream<'_> {
             None if is_first || self.source.topology == Topology::Sharded => token_time.previous(),
             None => token_time,
         };
+        let is_idle = changes.is_empty() && complete_until <= self.complete_until;
+        self.complete_until = self.complete_until.max(complete_until);
+        if is_idle && self.source.now()? > self.complete_until {
+            self.stalled += started.elapsed();
+            self.source.tolerate_stall(self.stalled)?;
+        } else {
+            self.stalled = Duration::ZERO;
+        }
         let token = token
             .or(changes.last().map(|it| &*it.token))
             .map(ToOwned::to_owned);

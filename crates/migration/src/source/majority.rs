@@ -1,0 +1,94 @@
+//! Bounds the waits for the source's commit point.
+//!
+//! A primary can keep its role without a majority of data-bearing members, for example with an
+//! arbiter's vote. It then reports no error: majority reads block, and the change stream stays empty.
+//! These waits continue in place instead of starting another attempt, which would wait for a later
+//! time and so never catch up with a majority that merely lags.
+
+use std::time::{Duration, Instant};
+
+use bson::raw::cstr;
+use bson::{Timestamp, rawdoc};
+use state_machine::Namespace;
+
+use super::driver::{Failure, MAX_TIME_EXPIRED};
+use super::{Deployment, PROBE_COLLECTION, Topology};
+use crate::change::Time;
+use crate::{Error, Result};
+
+/// How long a healthy primary may take to reach a majority.
+pub(super) const MAJORITY_MS: i32 = 10_000;
+/// An idle shard advances its stream only every ten seconds.
+const SHARDED_GRACE: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Deployment<'_> {
+    /// Waits until majority reads are possible, which after a restart needs a first commit.
+    pub fn await_majority(&self) -> Result<()> {
+        let database = self.only_database().unwrap_or("admin");
+        self.await_commit(&Namespace::new(database, PROBE_COLLECTION), None)
+    }
+
+    /// Waits until a majority read of `namespace` at `time` does not block. A time limit on that
+    /// read itself would also count its scan.
+    pub(super) fn await_commit(&self, namespace: &Namespace, time: Option<Time>) -> Result<()> {
+        let collection = match self.topology {
+            Topology::Standalone => return Ok(()),
+            Topology::ReplicaSet => PROBE_COLLECTION,
+            // Without a filter, the router asks every shard of the collection.
+            Topology::Sharded => &namespace.collection,
+        };
+        let mut concern = rawdoc! { "level": "majority" };
+        if let Some(time) = time {
+            concern.append(cstr!("afterClusterTime"), Timestamp::from(time));
+        }
+        let probe = rawdoc! {
+            "find": collection,
+            "limit": 1,
+            "projection": { "_id": 1 },
+            "readConcern": concern,
+            "maxTimeMS": MAJORITY_MS,
+        };
+        let started = Instant::now();
+        loop {
+            match self.driver.all(&namespace.database, probe.clone()) {
+                Err(Failure {
+                    code: Some(MAX_TIME_EXPIRED),
+                    ..
+                }) => self.tolerate_stall(started.elapsed())?,
+                // If the rejection matters, the read that follows reports it.
+                Err(Failure {
+                    error: Error::Failed(_),
+                    ..
+                }) => return Ok(()),
+                finished => return Ok(finished.map(drop)?),
+            }
+        }
+    }
+
+    /// Warns about a commit point that has been awaited for this long, and fails after `--retry-for`.
+    pub(super) fn tolerate_stall(&self, waited: Duration) -> Result<()> {
+        let grace = match self.topology {
+            Topology::Sharded => SHARDED_GRACE,
+            _ => Duration::from_millis(MAJORITY_MS.unsigned_abs().into()),
+        };
+        if waited < grace {
+            return Ok(());
+        }
+        let cause = format!(
+            "source: recent writes have not reached a majority of the members for {} s",
+            waited.as_secs()
+        );
+        if waited >= self.retry_for {
+            return Err(Error::Failed(format!(
+                "{cause}; restore the members that are down or lagging, and run the same command again"
+            )));
+        }
+        let mut warned = self.stall_warned.lock();
+        if warned.is_none_or(|it| it.elapsed() >= WARNING_INTERVAL) {
+            *warned = Some(Instant::now());
+            self.progress.warn(&format!("{cause}; waiting"));
+        }
+        Ok(())
+    }
+}

@@ -76,9 +76,13 @@ class Scenario:
             run = self.migrate(*flags)
             run.expect_exit(1, f"cannot accept {len(workload.REJECTED)} of the source's documents")
             assert sorted((it["namespace"], it["id"]) for it in run.lines("rejected")) == workload.REJECTED, run.text()
+        for namespace, key in workload.REJECTED:
+            self.old.legacy[namespace.removeprefix("legacy.")].replace_one({"_id": int(key)}, {})
+        self.migrate("--cut-over", "--quiet-period", "0").expect_exit(0)
+        assert [it["_id"] for it in self.new.legacy.nested.find()] == [1, 2, 3]
         self.new.drop_database("legacy")
         self.new.admin.cstore_migration.drop()
-        self.say("unsupported features and rejected documents were reported")
+        self.say("unsupported features and rejected documents were reported; the fixed documents kept their order")
 
     def leave_the_oplog_untouched(self) -> None:
         """Even with a login that could write. The server itself adds no-ops and the records of sessions."""

@@ -23,7 +23,7 @@ const SHARDED_GRACE: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Deployment<'_> {
-    /// Waits until majority reads are possible, which after a restart needs a first commit.
+    /// Waits until majority reads are possible, which after a crash needs a first commit.
     pub fn await_majority(&self) -> Result<()> {
         let database = self.only_database().unwrap_or("admin");
         self.await_commit(&Namespace::new(database, PROBE_COLLECTION), None)

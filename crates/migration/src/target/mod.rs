@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bson::raw::cstr;
 use bson::{Binary, RawDocument, RawDocumentBuf, doc, rawdoc};
 use client::{Client, ClientError, integer};
+use document::validate::{NESTING_MAX, well_formed};
 use parking_lot::Mutex;
 use state_machine::Namespace;
 
@@ -224,8 +225,13 @@ impl Target for Cluster<'_> {
     }
 
     fn insert(&self, namespace: &Namespace, documents: &[&RawDocument]) -> Result<()> {
-        let documents = documents.iter().map(|&it| it.to_owned());
-        writes::inserts(namespace, documents).try_for_each(|batch| self.send(&batch, true))
+        // An unordered insert continues after a rejected document, which would lose its place in the
+        // natural order once it is fixed.
+        for run in documents.split_inclusive(|it| well_formed(it, NESTING_MAX).is_err()) {
+            let run = run.iter().map(|&it| it.to_owned());
+            writes::inserts(namespace, run).try_for_each(|batch| self.send(&batch, true))?;
+        }
+        Ok(())
     }
 
     fn existing(&self, namespace: &Namespace, ids: &[Id]) -> Result<HashSet<Id>> {

@@ -4,7 +4,18 @@
 import { ChangeStreamCursor, Cursor, FIND_OPTIONS, FindCursor, sortOf } from './cursor.js';
 import { checked, invalid, lacks, noteName, pick, required } from './errors.js';
 import { ObjectId, SHOWN } from './types.js';
-import { Bulk, checkUpdate, deletion, execute, hasOperators, insertion, modification, operationOf } from './writes.js';
+import {
+  Bulk,
+  checkUpdate,
+  deletion,
+  execute,
+  executeLegacy,
+  hasOperators,
+  insertion,
+  modification,
+  operationOf,
+  requireDocument,
+} from './writes.js';
 
 const NAMESPACE_NOT_FOUND = 26;
 const READ_OPTIONS = ['collation', 'comment', 'hint', 'maxTimeMS'];
@@ -82,10 +93,13 @@ export class Collection {
     return this._db.runCommand(typeof name === 'string' ? { [name]: this._name, ...fields } : name);
   }
 
-  /** @type {(filter?: Doc, projection?: Doc, options?: Doc) => FindCursor} */
-  find(filter, projection, options) {
+  /** @type {(filter?: Doc, projection?: Doc, options?: any, skip?: number) => FindCursor} */
+  find(filter, projection, options, skip) {
+    if (__host.legacy && typeof options === 'number') options = { limit: options, skip };
+    if (Array.isArray(projection)) projection = Object.fromEntries(projection.map(name => [name, 1]));
     const fields = pick({ ...options, ...(projection && { projection }) }, FIND_OPTIONS);
     const cursor = new FindCursor(this._db, { find: this._name, filter: filterOf(filter), ...fields }, options);
+    if (options?.explain) cursor._verbosity = options.explain === true ? 'queryPlanner' : options.explain;
     if (options?.sort) cursor.sort(options.sort);
     return options?.limit ? cursor.limit(options.limit) : cursor;
   }
@@ -149,7 +163,7 @@ export class Collection {
   insert(documents, options) {
     required('Collection.insert', documents);
     const list = Array.isArray(documents) ? documents : [documents];
-    return __host.legacy ? execute(this, list.map(insertion), options).legacy() : this.insertMany(list, options);
+    return __host.legacy ? executeLegacy(this, list.map(insertion), options) : this.insertMany(list, options);
   }
   /** @type {(document: Doc, options?: Doc) => Doc} */
   save(document, options) {
@@ -172,8 +186,8 @@ export class Collection {
   /** @type {(filter: Doc, update: any, options?: any, multi?: boolean) => Doc} */
   update(filter, update, options, multi) {
     const all = legacyUpdateOptions(options, multi);
-    const outcome = execute(this, [legacyUpdate(filter, update, all)], all);
-    return __host.legacy ? outcome.legacy() : updateResult(outcome.single());
+    const operations = [legacyUpdate(filter, update, all)];
+    return __host.legacy ? executeLegacy(this, operations, all) : updateResult(execute(this, operations, all).single());
   }
   /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Doc} */
   _delete(filter, options, mode) {
@@ -192,7 +206,7 @@ export class Collection {
     required('Collection.remove', filter);
     const [selector, mode] = [filter instanceof ObjectId ? { _id: filter } : filter, removeMode(options)];
     return __host.legacy
-      ? execute(this, [deletion(selector, options, mode)], options).legacy()
+      ? executeLegacy(this, [deletion(selector, options, mode)], options)
       : this._delete(selector, options, mode);
   }
   /** @type {(models: Doc[], options?: Doc) => Doc} */
@@ -208,19 +222,25 @@ export class Collection {
 
   /** @type {(options: Doc) => Doc} */
   _findAndModify(options) {
-    const fields = pick(options, [
-      ...READ_OPTIONS,
-      'query',
-      'remove',
-      'update',
-      'new',
-      'fields',
-      'upsert',
-      'arrayFilters',
-      'let',
-      'bypassDocumentValidation',
-    ]);
-    return { findAndModify: this._name, ...fields, ...(options.sort && { sort: sortOf(options.sort) }) };
+    // Without a filter, any document would match.
+    if (!__host.legacy || options.query !== undefined) requireDocument(options.query, 'The query');
+    const { returnDocument, returnNewDocument, returnOriginal, sort, remove } = options;
+    const isNew = returnDocument ? returnDocument === 'after' : (returnNewDocument ?? options.new ?? returnOriginal === false);
+    return {
+      findAndModify: this._name,
+      ...pick(options, [
+        ...READ_OPTIONS,
+        'query',
+        'remove',
+        'update',
+        'upsert',
+        'arrayFilters',
+        'let',
+        'bypassDocumentValidation',
+      ]),
+      ...pick({ fields: options.projection ?? options.fields, sort: sort && sortOf(sort) }, ['fields', 'sort']),
+      new: Boolean(isNew) && !remove,
+    };
   }
   /** @type {(options: Doc) => Doc | null} */
   findAndModify(options) {
@@ -228,17 +248,8 @@ export class Collection {
   }
   /** @type {(filter: Doc, change: Doc, options?: Doc) => Doc | null} */
   _findOneAnd(filter, change, options) {
-    required('Collection.findOneAndModify', filter);
-    const isNew = options?.returnDocument
-      ? options.returnDocument === 'after'
-      : (options?.returnNewDocument ?? options?.returnOriginal === false);
-    return this.findAndModify({
-      ...options,
-      query: filter,
-      fields: options?.projection,
-      new: Boolean(isNew) && !change.remove,
-      ...change,
-    });
+    requireDocument(filter, 'The filter');
+    return this.findAndModify({ ...options, query: filter, ...change });
   }
   /** @type {(filter: Doc, update: any, options?: Doc) => Doc | null} */
   findOneAndUpdate(filter, update, options) {

@@ -1,8 +1,9 @@
 // Cursors. The command runs when the first document is needed.
 
 /** @import { Database } from './database.js' */
-import { invalid, lacks, named, pick } from './errors.js';
+import { invalid, lacks, named, noteUnknownNames, pick, rejectOptions } from './errors.js';
 import { PRINTED, textOf } from './output.js';
+import { settled } from './runtime.js';
 import { tojson, tojsononeline } from './tojson.js';
 import { Long, SHOWN } from './types.js';
 
@@ -22,6 +23,8 @@ export class Cursor {
   /** @type {((document: any) => any)[]} */
   #transforms = [];
   #isPretty = false;
+  /** @type {any[] | undefined} */
+  #all;
 
   /**
    * @param {Database} db
@@ -29,6 +32,7 @@ export class Cursor {
    * @param {Doc} [options]
    */
   constructor(db, command, options) {
+    rejectOptions(options);
     this._db = db;
     this._command = command;
     this._options = pick(options, ['readPreference', 'readConcern', 'writeConcern', 'batchSize', 'maxAwaitTimeMS']);
@@ -55,7 +59,11 @@ export class Cursor {
   }
   /** Runs the command, or one `getMore`. */
   _fetch() {
-    if (!this.#id) return this._receive(this._open());
+    if (!this.#id) {
+      // A later `setReadPref` must not redirect this cursor.
+      this._options.readPreference = this._db._mongo._preference(this._options);
+      return this._receive(this._open());
+    }
     const { batchSize, maxAwaitTimeMS } = this._options;
     const limits = pick({ batchSize: batchSize || undefined, maxTimeMS: maxAwaitTimeMS }, ['batchSize', 'maxTimeMS']);
     this._receive(this._db._run({ getMore: this.#id, collection: this.#collection(), ...limits }, this.#route()));
@@ -65,7 +73,7 @@ export class Cursor {
   }
   /** Later commands go to the member that has the cursor. */
   #route() {
-    return { member: this._db._mongo._preference(this._options) };
+    return { member: this._options.readPreference };
   }
   /** Whether an empty batch does not mean that more follows at once. */
   _isTailable() {
@@ -92,7 +100,7 @@ export class Cursor {
     return this.objsLeftInBatch() > 0;
   }
   _take() {
-    return this.#transforms.reduce((document, transform) => transform(document), this.#batch[this.#position++]);
+    return this.#transforms.reduce((document, transform) => settled(transform(document)), this.#batch[this.#position++]);
   }
   next() {
     return this.hasNext() ? this._take() : null;
@@ -104,14 +112,15 @@ export class Cursor {
     while (this.hasNext()) yield this._take();
   }
   toArray() {
-    return [...this];
+    // The legacy shell keeps the array, for `length()` and `cursor[0]`.
+    return __host.legacy ? (this.#all ??= [...this]) : [...this];
   }
   toJSON() {
     return this.toArray();
   }
   /** @param {(document: any) => any} visit Returns `false` to stop. */
   forEach(visit) {
-    for (const document of this) if (visit(document) === false && !__host.legacy) break;
+    for (const document of this) if (settled(visit(document)) === false && !__host.legacy) break;
   }
   /** @param {(document: any) => any} transform */
   map(transform) {
@@ -168,6 +177,11 @@ export class Cursor {
   }
 }
 
+noteUnknownNames(Cursor.prototype, (cursor, name) => {
+  if (!__host.legacy) return undefined;
+  return name === 'length' ? () => cursor.toArray().length : /^\d+$/.test(name) ? cursor.toArray()[name] : undefined;
+});
+
 export class AggregationCursor extends Cursor {
   /** @param {Doc} stage */
   #append(stage) {
@@ -199,9 +213,13 @@ export const FIND_FLAGS = { 2: 'tailable', 16: 'noCursorTimeout', 32: 'awaitData
  * @type {(sort: any) => Doc}
  */
 export function sortOf(sort) {
-  const pairs = typeof sort === 'string' ? [sort] : Array.isArray(sort) || sort instanceof Map ? [...sort] : Object.entries(sort);
+  if (sort != null && typeof sort !== 'string' && typeof sort !== 'object') throw invalid(`Invalid sort format: ${sort}`);
   /** @type {Doc} */
-  const directions = { asc: 1, ascending: 1, 1: 1, desc: -1, descending: -1, '-1': -1 };
+  const directions = { __proto__: null, asc: 1, ascending: 1, 1: 1, desc: -1, descending: -1, '-1': -1 };
+  const isOnePair =
+    Array.isArray(sort) && sort.length === 2 && typeof sort[0] === 'string' && directions[String(sort[1]).toLowerCase()];
+  const isList = Array.isArray(sort) || sort instanceof Map;
+  const pairs = typeof sort === 'string' || isOnePair ? [sort] : isList ? [...sort] : Object.entries(sort ?? {});
   const fields = pairs.map(pair => (typeof pair === 'string' ? [pair, 1] : pair));
   // A Map keeps the order of fields with numeric names.
   return new Map(fields.map(([name, direction]) => [name, directions[String(direction).toLowerCase()] ?? direction]));

@@ -3,7 +3,7 @@
 /** @import { Mongo, Route, Session } from './mongo.js' */
 import { Collection, withCollections } from './collection.js';
 import { AggregationCursor, ChangeStreamCursor, Cursor } from './cursor.js';
-import { checked, invalid, lacks, pick, required } from './errors.js';
+import { checked, invalid, lacks, pick, rejectOptions, required } from './errors.js';
 import { print, printjson } from './output.js';
 import { SHOWN } from './types.js';
 import { USER_METHODS } from './users.js';
@@ -56,6 +56,7 @@ export class Database {
   }
   /** @type {(command: Doc, options?: Doc) => Doc} */
   _read(command, options) {
+    rejectOptions(options);
     const writes = command.pipeline?.some((/** @type {Doc} */ stage) => stage.$out || stage.$merge);
     if (writes) return checked(this._write(command, options));
     const takesConcern = CONCERNED.includes(Object.keys(command)[0]) && !this._session?._inTransaction();
@@ -76,6 +77,7 @@ export class Database {
   }
   /** @type {(command: Doc, options?: Doc, route?: Route) => Doc} */
   _write(command, options, route) {
+    rejectOptions(options, 'explain');
     const writeConcern = this._session?._inTransaction() ? undefined : this._writeConcern(options);
     return this._send(
       { ...command, ...(writeConcern && { writeConcern }) },

@@ -49,6 +49,7 @@ function serialized(value, relaxed, parents) {
   const [type, first, second] = __host.describe(value);
   switch (type) {
     case 0:
+    case 16:
       return inner(first);
     case 1:
       return relaxed && Number.isFinite(first) ? first : canonicalDouble(first);

@@ -70,14 +70,26 @@ export function noteName(name) {
 /**
  * Records the unknown properties of an object or prototype, because QuickJS does not say what "is not a function".
  * @param {object} object
+ * @param {(receiver: any, name: string) => any} [fallback] The value of an unknown property.
  */
-export function noteUnknownNames(object) {
+export function noteUnknownNames(object, fallback) {
   /** @type {(target: object, name: string | symbol, receiver: any) => any} */
   function get(target, name, receiver) {
-    if (typeof name === 'string' && !(name in target)) noteName(name);
-    return Reflect.get(target, name, receiver);
+    if (typeof name !== 'string' || name in target) return Reflect.get(target, name, receiver);
+    noteName(name);
+    return fallback?.(receiver, name);
   }
-  Object.setPrototypeOf(object, new Proxy({}, { get }));
+  Object.setPrototypeOf(object, new Proxy(Object.create(Object.getPrototypeOf(object)), { get }));
+}
+
+/**
+ * Rejects the options that the shell lacks and that cannot be ignored, because the operation would then change other data.
+ * @type {(options: Doc | undefined, ...others: string[]) => void}
+ */
+export function rejectOptions(options, ...others) {
+  if (options?.session) throw invalid('the option session is not supported; use session.getDatabase()');
+  const name = ['ignoreUndefined', ...others].find(it => options?.[it]);
+  if (name) throw unsupported(`the option ${name}`);
 }
 
 /**

@@ -1,7 +1,7 @@
 // The global names that scripts see, and the commands `use`, `show`, `it` and `help`.
 
 import { Collection } from './collection.js';
-import { Cursor, FIND_FLAGS, FindCursor, last, settings } from './cursor.js';
+import { FIND_FLAGS, FindCursor, last, settings } from './cursor.js';
 import { Database } from './database.js';
 import { EJSON } from './ejson.js';
 import { invalid, lacks, noteUnknownNames, unsupported } from './errors.js';
@@ -91,7 +91,7 @@ const HELP = table([
 ]);
 
 const rs = replicaSet(current);
-[Cursor.prototype, Mongo.prototype, Session.prototype, rs].forEach(noteUnknownNames);
+for (const object of [Mongo.prototype, Session.prototype, rs, console]) noteUnknownNames(object);
 for (const object of [Database.prototype, Collection.prototype, FindCursor.prototype, Mongo.prototype, rs]) {
   const value = () => `${memberNames(object).join(', ')}`.replace(/(.{1,100})(?: |$)/g, '$1\n').trimEnd();
   Object.defineProperty(object, 'help', { value, writable: true });

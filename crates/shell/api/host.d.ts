@@ -70,6 +70,8 @@ declare const __host: {
   trackRejection(promise: Promise<any>, reason: any, isHandled: boolean): void;
 };
 
+declare const performance: { now(): number };
+
 // QuickJS has these, and TypeScript's library does not yet.
 interface Uint8Array {
   toHex(): string;

@@ -41,5 +41,23 @@ export function table(rows, right = []) {
 /** @type {(...values: any[]) => void} */
 const printError = (...values) => __host.write(`${values.map(value => textOf(value)).join(' ')}\n`, true);
 
+/** @type {Map<string, number>} The start times of `console.time`. */
+const starts = new Map();
+
 // mongosh writes `console.error` to standard output too, and scripts redirect accordingly.
-export const console = { log: print, info: print, debug: print, dir: print, warn: print, error: print, trace: printError };
+export const console = {
+  log: print,
+  info: print,
+  debug: print,
+  dir: print,
+  warn: print,
+  error: print,
+  trace: printError,
+  table: print,
+  group: print,
+  groupEnd() {},
+  assert: (/** @type {any} */ condition, /** @type {any[]} */ ...values) =>
+    void (condition || print('Assertion failed', ...values)),
+  time: (label = 'default') => void starts.set(label, performance.now()),
+  timeEnd: (label = 'default') => print(`${label}: ${(performance.now() - (starts.get(label) ?? NaN)).toFixed(3)}ms`),
+};

@@ -1,6 +1,6 @@
 // The parts of Node.js that scripts for mongosh commonly use: timers, `process`, `Buffer` and a few modules.
 
-import { invalid, named, unsupported } from './errors.js';
+import { invalid, named, noteUnknownNames, unsupported } from './errors.js';
 import { inspect } from './inspect.js';
 
 /** @type {Map<number, {due: number, interval?: number, run: () => void}>} */
@@ -104,11 +104,12 @@ function encoding(name = 'utf8') {
 }
 
 class Bytes extends Uint8Array {
-  /** @param {string} [name] */
-  toString(name) {
-    return encoding(name)[1](this);
+  /** @type {(name?: string, start?: number, end?: number) => string} */
+  toString(name, start, end) {
+    return encoding(name)[1](this.subarray(start, end));
   }
 }
+noteUnknownNames(Bytes.prototype);
 
 /** @type {(data: any, name?: string) => Bytes} */
 const bytesOf = (data, name) => new Bytes(typeof data === 'string' ? encoding(name)[0](data) : data);
@@ -148,6 +149,14 @@ export const path = {
   extname: file => file.match(/[^/](\.[^./]*)$/)?.[1] ?? '',
 };
 
+/** @type {(file: string, data: any, options: any, defaultFlag: string) => void} */
+function writeFile(file, data, options, defaultFlag) {
+  const { encoding: name, flag = defaultFlag, mode } = typeof options === 'string' ? { encoding: options } : (options ?? {});
+  if (!/^[aw]\+?$/.test(flag)) throw unsupported(`the file flag ${flag}`);
+  if (mode !== undefined) throw unsupported('the file option mode');
+  fileAccess(() => __host.writeFile(file, bytesOf(data, name).toHex(), flag.startsWith('a')));
+}
+
 /** @type {Record<string, (file: string, ...values: any[]) => any>} */
 const fs = {
   readFileSync(file, options) {
@@ -157,8 +166,8 @@ const fs = {
     ];
     return name ? bytes.toString(name) : bytes;
   },
-  writeFileSync: (file, data) => fileAccess(() => __host.writeFile(file, bytesOf(data).toHex(), false)),
-  appendFileSync: (file, data) => fileAccess(() => __host.writeFile(file, bytesOf(data).toHex(), true)),
+  writeFileSync: (file, data, options) => writeFile(file, data, options, 'w'),
+  appendFileSync: (file, data, options) => writeFile(file, data, options, 'a'),
   readdirSync: directory => fileAccess(() => __host.listDirectory(directory)).sort(),
   statSync(file) {
     const isDirectory = fileAccess(() => __host.isDirectory(file));
@@ -195,7 +204,17 @@ function assert(condition, message = 'assertion failed') {
 /** @type {(holds: (a: any, b: any) => boolean, relation: string) => (a: any, b: any, message?: string) => void} */
 const comparison = (holds, relation) => (a, b, message) =>
   assert(holds(a, b), message ?? `expected ${inspect(a)} ${relation} ${inspect(b)}`);
-const deepEqual = comparison((a, b) => a == b || inspect(a) === inspect(b), 'to equal');
+
+/** @type {(a: any, b: any) => boolean} The order of fields does not matter. */
+function isDeepEqual(a, b) {
+  const isPlain = [a, b].every(it => it?.constructor === Object) || [a, b].every(Array.isArray);
+  if (!isPlain) return inspect(a) === inspect(b);
+  return (
+    Object.keys(a).length === Object.keys(b).length && Object.keys(a).every(name => name in b && isDeepEqual(a[name], b[name]))
+  );
+}
+const deepEqual = comparison((a, b) => a == b || isDeepEqual(a, b), 'to equal');
+noteUnknownNames(assert);
 
 /** @type {Doc} */
 const MODULES = {
@@ -207,14 +226,40 @@ const MODULES = {
     ok: assert,
     eq: deepEqual,
     deepEqual,
-    deepStrictEqual: comparison((a, b) => inspect(a) === inspect(b), 'to equal'),
+    deepStrictEqual: comparison(isDeepEqual, 'to equal'),
     equal: comparison((a, b) => a == b, '=='),
     strictEqual: comparison(Object.is, '==='),
+    notStrictEqual: comparison((a, b) => !Object.is(a, b), '!=='),
     notEqual: comparison((a, b) => a != b, '!='),
     commandWorked: (/** @type {Doc} */ reply) => assert(reply.ok, `command failed: ${reply.errmsg}`) ?? reply,
   }),
   process,
 };
+
+// QuickJS has no `Intl`, and would ignore a locale.
+for (const [type, name] of /** @type {[any, string][]} */ ([
+  [Date, 'toLocaleString'],
+  [Date, 'toLocaleDateString'],
+  [Date, 'toLocaleTimeString'],
+  [Number, 'toLocaleString'],
+  [String, 'localeCompare'],
+])) {
+  const original = type.prototype[name];
+  /** @type {(this: any, ...values: any[]) => any} */
+  type.prototype[name] = function (...values) {
+    const [locale, options] = values.slice(type === String ? 1 : 0);
+    if (options !== undefined || !/^en(-US)?$/.test(locale ?? 'en')) throw unsupported(`${name}() with a locale or options`);
+    if (type === Number) return String(Math.round(this * 1000) / 1000).replace(/(?<!\..*)\B(?=(\d{3})+\b)/g, ',');
+    if (type === Date) return original.call(this);
+    // Letters decide before accents, and those before case.
+    const [a, b] = [this, values[0]].map(it => String(it).normalize('NFD').toLowerCase());
+    return (
+      original.call(a.replace(/\p{M}/gu, ''), b.replace(/\p{M}/gu, '')) ||
+      original.call(a, b) ||
+      original.call(String(values[0]), this)
+    );
+  };
+}
 
 export const NODE_GLOBALS = {
   ...MODULES,

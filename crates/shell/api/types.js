@@ -1,6 +1,6 @@
 // The BSON types that JavaScript lacks, and their conversion for src/codec.rs.
 
-import { invalid, named } from './errors.js';
+import { invalid, named, noteUnknownNames } from './errors.js';
 
 /** The method that returns a value's BSON type number and parts. */
 export const PARTS = Symbol('parts');
@@ -28,6 +28,9 @@ export class ObjectId {
   static createFromTime = seconds => new ObjectId((seconds >>> 0).toString(16).padStart(8, '0').padEnd(24, '0'));
   /** @type {(date: Date) => ObjectId} */
   static fromDate = date => ObjectId.createFromTime(date.getTime() / 1000);
+  get id() {
+    return Uint8Array.fromHex(this.#hex);
+  }
   get str() {
     return this.#hex;
   }
@@ -83,7 +86,17 @@ export class Long {
   static fromValue = value => new Long(value);
   static fromNumber = Long.fromValue;
   static fromInt = Long.fromValue;
-  static fromString = Long.fromValue;
+  /** @type {(text: string, unsigned?: boolean | number, radix?: number) => Long} */
+  static fromString(text, unsigned, radix = typeof unsigned === 'number' ? unsigned : 10) {
+    const prefix = { 2: '0b', 8: '0o', 10: '', 16: '0x' }[radix];
+    if (prefix === undefined) throw bsonError(`the radix ${radix} is not supported`);
+    return new Long(prefix ? BigInt(prefix + text.replace('-', '')) * (text.startsWith('-') ? -1n : 1n) : text);
+  }
+  static MAX_VALUE = new Long(2n ** 63n - 1n);
+  static MIN_VALUE = new Long(-(2n ** 63n));
+  static ZERO = new Long(0);
+  static ONE = new Long(1);
+  static NEG_ONE = new Long(-1);
   static fromBigInt = Long.fromValue;
   /** @type {(low: number, high: number) => Long} */
   static fromBits = (low, high) => new Long(low, high);
@@ -224,7 +237,7 @@ export class Int32 extends Double {
     super(Number(value) | 0);
   }
   [PARTS]() {
-    return [0, this.value];
+    return [16, this.value];
   }
 }
 
@@ -431,9 +444,9 @@ __host.describe = value => {
     if (value !== BigInt.asIntN(64, value)) throw bsonError(`${value} is out of range for a 64-bit integer`);
     return [18, String(value)];
   }
+  if (value[PARTS]) return value[PARTS]();
   if (typeof value.toBSON === 'function' && !value[SHOWN]) return [0, value.toBSON()];
   if (typeof value === 'function') return [13, String(value)];
-  if (value[PARTS]) return value[PARTS]();
   if (value[SHOWN]) throw bsonError(`cannot convert a ${value.constructor.name} to BSON; for a cursor, call toArray()`);
   // mongosh stores an invalid date as 1970.
   if (value instanceof Date)
@@ -498,11 +511,16 @@ const TYPES = Object.fromEntries(
 // `MinKey` and `MaxKey` are values even without a call.
 for (const type of [MinKey, MaxKey]) Object.defineProperty(type, 'toBSON', { value: () => new type() });
 
+for (const type of [ObjectId, Long, Double, Decimal128, Binary]) noteUnknownNames(type.prototype);
+
+/** @type {(value: any) => Int32} Unlike `Int32`, it reads the leading digits of a text. */
+const numberInt = value => new Int32(typeof value === 'string' ? parseInt(value, 10) : value);
+
 /** The constructors that scripts see. */
 export const CONSTRUCTORS = {
   ...TYPES,
   ObjectID: TYPES.ObjectId,
-  NumberInt: TYPES.Int32,
+  NumberInt: new Proxy(Int32, { apply: (_, __, [value]) => numberInt(value), construct: (_, [value]) => numberInt(value) }),
   NumberLong: TYPES.Long,
   NumberDecimal: TYPES.Decimal128,
   ISODate,

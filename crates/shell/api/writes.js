@@ -13,7 +13,7 @@ const BATCH_FIELDS = { insert: 'documents', update: 'updates', delete: 'deletes'
 const invalidArgument = message => named('MongoInvalidArgumentError', message);
 
 /** @type {(value: any, what: string) => void} */
-function requireDocument(value, what) {
+export function requireDocument(value, what) {
   if (value === null || typeof value !== 'object' || Array.isArray(value) || value[PARTS])
     throw invalidArgument(`${what} must be a document`);
 }
@@ -47,10 +47,10 @@ export function modification(filter, update, options, mode) {
   requireDocument(filter, 'The filter');
   checkUpdate(update, mode === 'replace');
   const fields = {
-    ...pick(options, ['upsert', 'arrayFilters', 'collation', 'hint']),
+    ...pick(options, ['arrayFilters', 'collation', 'hint']),
     ...(options?.sort && { sort: sortOf(options.sort) }),
   };
-  return { kind: 'update', item: { q: filter, u: update, multi: mode === 'many', ...fields } };
+  return { kind: 'update', item: { q: filter, u: update, multi: mode === 'many', ...fields, upsert: Boolean(options?.upsert) } };
 }
 
 /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Operation} */
@@ -151,7 +151,8 @@ export class Outcome {
   bulk() {
     const { writeErrors, result, unconfirmed } = this;
     const first = writeErrors[0] ?? unconfirmed?.writeConcernError;
-    if (first) throw serverError({ errmsg: first.errmsg, code: first.code, writeErrors, result }, 'MongoBulkWriteError');
+    if (first)
+      throw serverError({ errmsg: first.errmsg, code: first.code, writeErrors, result, ...result }, 'MongoBulkWriteError');
     return result;
   }
 
@@ -165,6 +166,7 @@ export class Outcome {
       nUpserted: upsertedCount,
       nModified: modifiedCount,
       nRemoved: deletedCount,
+      ...pick({ _id: this.result.upsertedIds[0] }, ['_id']),
     };
     return Object.defineProperties(
       { ...counts, ...pick({ writeError, writeConcernError }, ['writeError', 'writeConcernError']) },
@@ -206,6 +208,34 @@ export function execute(collection, operations, options) {
   return outcome;
 }
 
+/**
+ * `insert`, `update` and `remove` of the legacy shell, which also return the error of a failed command.
+ * @type {(collection: Collection, operations: Operation[], options?: Doc) => Doc}
+ */
+export function executeLegacy(collection, operations, options) {
+  try {
+    return execute(collection, operations, options).legacy();
+  } catch (/** @type {any} */ error) {
+    if (!error.errorResponse) throw error;
+    return Object.assign(new Outcome(), { writeErrors: [error.errorResponse] }).legacy();
+  }
+}
+
+/**
+ * A deep copy, since scripts change and reuse an object while they fill a bulk write.
+ * @type {(value: any) => any}
+ */
+function snapshot(value) {
+  if (value === null || typeof value !== 'object' || value[PARTS] || value.toBSON || value instanceof RegExp) return value;
+  if (Array.isArray(value)) return value.map(snapshot);
+  if (value instanceof Date) return Number.isNaN(value.getTime()) ? value : new Date(value);
+  if (value instanceof Uint8Array) return new Uint8Array(value);
+  if (value instanceof Map) return new Map([...value].map(([name, part]) => [name, snapshot(part)]));
+  const fields = Object.getOwnPropertyDescriptors(value);
+  for (const [name, { enumerable }] of Object.entries(fields)) fields[name] = { enumerable, value: snapshot(value[name]) };
+  return Object.create(Object.getPrototypeOf(value), fields);
+}
+
 /** The builder of `initializeOrderedBulkOp` and `initializeUnorderedBulkOp`. */
 export class Bulk {
   /** @type {Operation[]} */
@@ -224,7 +254,7 @@ export class Bulk {
   }
   /** @param {Operation} operation */
   #add(operation) {
-    this.#operations.push(operation);
+    this.#operations.push({ ...operation, item: snapshot(operation.item) });
     return this;
   }
   /** @param {Doc} document */

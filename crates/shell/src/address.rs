@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use client::{ConnectionString, ConnectionStringError};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 const SCHEME: &str = "mongodb://";
@@ -24,6 +25,9 @@ impl Address {
     pub fn of(text: Option<&str>, host: Option<&str>, port: Option<u16>) -> Result<Self, String> {
         let (text, host) = (text.unwrap_or_default(), host.filter(|it| !it.is_empty()));
         let conflict = || "the address already names a host; remove --host and --port".to_owned();
+        if !text.contains("://") && text.contains('@') {
+            return Address::of(Some(&format!("{SCHEME}{text}")), host, port);
+        }
         if text.contains("://") {
             if host.is_some() || port.is_some() {
                 return Err(conflict());
@@ -68,11 +72,14 @@ impl Address {
 
     fn parse(uri: &str) -> Result<Self, String> {
         // `client` explains what is wrong without quoting the password.
-        let invalid = || match uri.parse::<client::ConnectionString>() {
+        let invalid = || match uri.parse::<ConnectionString>() {
             Err(error) => error.to_string(),
             Ok(_) => "invalid connection string".to_owned(),
         };
         let rest = uri.strip_prefix(SCHEME).ok_or_else(invalid)?;
+        if let Err(error @ ConnectionStringError::UserInfo) = uri.parse::<ConnectionString>() {
+            return Err(error.to_string());
+        }
         let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (path, options) = tail.split_once('?').unwrap_or((tail, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -124,6 +131,19 @@ impl Address {
         let mut options = self.options.iter();
         let (_, value) = options.rfind(|it| it.0.eq_ignore_ascii_case(name))?;
         Some(percent_decode_str(value).decode_utf8_lossy().into_owned())
+    }
+
+    /// The connection string without credentials and other secrets.
+    pub fn printable(&self) -> String {
+        let mut address = self.anonymous();
+        for name in [
+            "tlsCertificateKeyFilePassword",
+            "proxyPassword",
+            "authMechanismProperties",
+        ] {
+            address.remove_option(name);
+        }
+        address.to_string()
     }
 
     /// The same address without credentials.

@@ -1,8 +1,11 @@
 //! Converts between JavaScript values and BSON, as mongosh does: a whole number in the 32-bit range
 //! is an int32 and any other a double; `undefined` is null; an int64 is read as a `Long`.
+//! The legacy shell stores every number as a double, and keeps `undefined`.
 //!
 //! Primitives, arrays and plain objects are converted here. Other values pass through `describe` and
 //! `revive` of `api/types.js`, as a BSON type number and up to two parts.
+
+use std::collections::HashSet;
 
 use bson::raw::{CString, RawArrayBuf, RawBson, RawBsonRef, RawJavaScriptCodeWithScope};
 use bson::spec::ElementType;
@@ -15,11 +18,18 @@ use rquickjs::{TypedArray, Value};
 /// Deeper than any document that a server stores or returns.
 const DEPTH_MAX: usize = 400;
 
+/// Below the wire protocol's limit, so that the server can report an oversized document itself.
+const BYTES_MAX: usize = 30 << 20;
+/// In the legacy dialect, a hidden property with the names of a read document's int32 fields, which
+/// keep their type when it is written back. No field can have this name.
+const INT32_FIELDS: &str = "\0int32";
+
 pub(crate) struct Codec<'js> {
     ctx: Ctx<'js>,
     describe: Function<'js>,
     revive: Function<'js>,
     plain_prototype: Option<Object<'js>>,
+    is_legacy: bool,
     /// The name of a script that had invalid bytes.
     invalid_input: Option<String>,
 }
@@ -31,6 +41,7 @@ impl<'js> Codec<'js> {
             describe: host.get("describe")?,
             revive: host.get("revive")?,
             plain_prototype: host.get_prototype(),
+            is_legacy: host.get("legacy")?,
             invalid_input: host.get("invalidInput")?,
         })
     }
@@ -56,6 +67,8 @@ impl<'js> Codec<'js> {
             return Err(self.error("cannot convert a circular or too deeply nested value to BSON"));
         }
         Ok(Some(match value.type_of() {
+            Type::Undefined if self.is_legacy => RawBson::Undefined,
+            Type::Int | Type::Float if self.is_legacy => RawBson::Double(value.get()?),
             Type::Undefined | Type::Null | Type::Uninitialized => RawBson::Null,
             Type::Symbol => return Ok(None),
             Type::Bool => RawBson::Boolean(value.get()?),
@@ -63,7 +76,12 @@ impl<'js> Codec<'js> {
             Type::String => RawBson::String(self.intact(text(&value)?)?),
             Type::Array => {
                 let mut array = RawArrayBuf::new();
-                for item in value.get::<Array>()?.iter() {
+                let items: Array = value.get()?;
+                // `Array::len` panics on a length of 2^31 or more.
+                let length: f64 = items.as_object().get("length")?;
+                self.check_size(length as usize)?;
+                for item in items.iter() {
+                    self.check_size(array.as_bytes().len())?;
                     array.push(
                         self.encode_value(item?, depth + 1)?
                             .unwrap_or(RawBson::Null),
@@ -74,7 +92,8 @@ impl<'js> Codec<'js> {
             _ => match value.as_object() {
                 Some(object) if self.is_plain(object)? => {
                     let fields = object.props::<Value, Value>();
-                    self.encode_fields(fields, depth)?
+                    let int32_fields = self.is_legacy.then(|| object.get(INT32_FIELDS));
+                    self.encode_fields(fields, int32_fields.transpose()?.flatten(), depth)?
                 }
                 _ => return self.encode_described(&self.describe.call((value,))?, depth),
             },
@@ -90,13 +109,21 @@ impl<'js> Codec<'js> {
     fn encode_fields(
         &self,
         fields: impl Iterator<Item = Result<(Value<'js>, Value<'js>)>>,
+        int32_fields: Option<Vec<String>>,
         depth: usize,
     ) -> Result<RawBson> {
+        let int32_fields: HashSet<_> = int32_fields.into_iter().flatten().collect();
         let mut document = RawDocumentBuf::new();
         for field in fields {
             let (name, value) = field?;
-            if let Some(value) = self.encode_value(value, depth + 1)? {
-                document.append(self.name(text(&name)?)?, value);
+            let name = text(&name)?;
+            let value = match value.as_number() {
+                Some(value) if int32_fields.contains(&name) => Some(number(value)),
+                _ => self.encode_value(value, depth + 1)?,
+            };
+            if let Some(value) = value {
+                document.append(self.name(name)?, value);
+                self.check_size(document.as_bytes().len())?;
             }
         }
         Ok(RawBson::Document(document))
@@ -108,7 +135,7 @@ impl<'js> Codec<'js> {
             Some(ElementType::Double) => RawBson::Double(first.get()?),
             Some(ElementType::EmbeddedDocument) => {
                 let entries = first.get::<Vec<Array>>()?.into_iter();
-                self.encode_fields(entries.map(|it| Ok((it.get(0)?, it.get(1)?))), depth)?
+                self.encode_fields(entries.map(|it| Ok((it.get(0)?, it.get(1)?))), None, depth)?
             }
             Some(ElementType::Binary) => RawBson::Binary(Binary {
                 bytes: from_hex(&text(&first)?),
@@ -134,6 +161,7 @@ impl<'js> Codec<'js> {
                 time: first.get()?,
                 increment: second.get()?,
             }),
+            Some(ElementType::Int32) => RawBson::Int32(first.get()?),
             Some(ElementType::Int64) => RawBson::Int64(self.parse(&first)?),
             Some(ElementType::Decimal128) => RawBson::Decimal128(self.parse(&first)?),
             Some(ElementType::MinKey) => RawBson::MinKey,
@@ -193,16 +221,22 @@ impl<'js> Codec<'js> {
 
     fn decode_document(&self, document: &RawDocument, depth: usize) -> Result<Value<'js>> {
         let object = Object::new(self.ctx.clone())?;
-        let mut is_reference = false;
+        let (mut is_reference, mut int32_fields) = (false, Vec::new());
         for (index, field) in document.into_iter().enumerate() {
             let (name, value) = field.map_err(|error| self.error(error))?;
             is_reference |= index == 0 && name.as_str() == "$ref";
+            if self.is_legacy && value.element_type() == ElementType::Int32 {
+                int32_fields.push(name.as_str());
+            }
             // An assignment to `__proto__` would lose the field.
             let property = Property::from(self.decode_value(value, depth + 1)?);
             object.prop(
                 name.as_str(),
                 property.writable().enumerable().configurable(),
             )?;
+        }
+        if !int32_fields.is_empty() {
+            object.prop(INT32_FIELDS, int32_fields)?;
         }
         if is_reference {
             return self.revived((ElementType::EmbeddedDocument as u8, object));
@@ -216,6 +250,13 @@ impl<'js> Codec<'js> {
 
     fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(&self, value: &Value<'js>) -> Result<T> {
         text(value)?.parse().map_err(|error| self.error(error))
+    }
+
+    fn check_size(&self, bytes: usize) -> Result<()> {
+        if bytes > BYTES_MAX {
+            return Err(self.error("the document is larger than the maximum size of 16 MiB"));
+        }
+        Ok(())
     }
 
     /// Rejects a text in which decoding the script has replaced characters.

@@ -17,12 +17,12 @@ use rquickjs::{Array, Ctx, Function, Object, Result, TypedArray, Value};
 use crate::address::Address;
 use crate::codec::{Codec, from_hex, text, throw};
 use crate::interrupt::Interrupt;
-use crate::link::{self, Link, LinkError, Request};
+use crate::link::{Link, LinkError, Request};
 use crate::options::ServerApi;
-use crate::{Dialect, source};
+use crate::{Dialect, password, source};
 
 const NAME: &str = "__host";
-/// A batch stays below the wire protocol's 48 MB even if its last document is as large as allowed.
+/// Only a batch of one document is larger.
 const BATCH_BYTES: usize = 16 << 20;
 const BATCH_DOCUMENTS_MAX: usize = 100_000;
 
@@ -91,7 +91,7 @@ fn add_process<'js>(host: &Object<'js>, interrupt: Interrupt) -> Result<()> {
         check(&ctx, &interrupt)
     })?;
     define(host, "password", |ctx: Ctx<'js>| {
-        link::prompt_password().map_err(|error| failure(&ctx, &error))
+        password::prompt().map_err(|error| failure(&ctx, &error))
     })?;
     define(host, "rewrite", |code: Value<'js>| {
         text(&code).map(|code| source::rewrite(&code))
@@ -216,7 +216,7 @@ fn add_links<'js>(host: &Object<'js>, interrupt: Interrupt) -> Result<()> {
 
 fn link_object<'js>(ctx: &Ctx<'js>, link: Link, interrupt: Interrupt) -> Result<Object<'js>> {
     let object = Object::new(ctx.clone())?;
-    object.set("uri", link.address.anonymous().to_string())?;
+    object.set("uri", link.address.printable())?;
     object.set("database", link.database.as_str())?;
     object.set("isDirect", link.is_direct())?;
     let link = Rc::new(RefCell::new(link));

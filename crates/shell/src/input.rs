@@ -10,20 +10,23 @@ use rustyline::{CompletionType, Config, Editor, Helper, highlight, hint, validat
 
 use crate::engine::Engine;
 use crate::scanner::Scanner;
-use crate::{Options, ShellError, source};
+use crate::{Options, ShellError, print_error, source};
 
 const HISTORY_FILE: &str = ".cstore_shell_history";
 const HISTORY_ENTRIES: usize = 1000;
 const STARTUP_FILE: &str = ".mongoshrc.js";
 /// Statements with one of these may contain a password, and stay out of the history.
-const SENSITIVE: [&str; 7] = [
+const SENSITIVE: [&str; 10] = [
     "auth",
-    "createUser",
-    "updateUser",
-    "changeUserPassword",
+    "createuser",
+    "updateuser",
     "pwd",
+    "pass",
+    "password",
+    "secret",
     "connect",
-    "mongodb://",
+    "new mongo",
+    "mongodb",
 ];
 
 /// The lines of a statement that is not yet complete.
@@ -123,15 +126,19 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
         };
         let Some(statement) = statement else { continue };
         if let Some(path) = &history
-            && !SENSITIVE.iter().any(|it| contains_word(&statement, it))
+            && !statement.contains("Mongo(\"")
+            && !statement.contains("Mongo('")
+            && !SENSITIVE
+                .iter()
+                .any(|it| contains_word(&statement.to_lowercase(), it))
             && editor.add_history_entry(statement.trim_end())?
         {
             // Saved at once, because `exit` does not return. The home directory may be read-only.
             let _ = editor.append_history(path);
         }
         match engine.call::<_, u8>("runStatement", (statement,)) {
-            Err(_) if engine.interrupt.is_raised() => eprintln!("execution was interrupted"),
-            Err(error) => eprintln!("{error}"),
+            Err(_) if engine.interrupt.is_raised() => print_error("execution was interrupted"),
+            Err(error) => print_error(error),
             Ok(_) => {}
         }
     }
@@ -140,7 +147,7 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
 /// Whether `word` occurs other than as the start of a longer name, as `auth` does in `authors`.
 fn contains_word(text: &str, word: &str) -> bool {
     let mut rests = text.split(word).skip(1);
-    rests.any(|rest| word.ends_with('/') || !rest.starts_with(char::is_alphanumeric))
+    rests.any(|rest| !rest.starts_with(char::is_alphanumeric))
 }
 
 fn in_home(name: &str) -> Option<PathBuf> {

@@ -15,11 +15,12 @@ mod input;
 mod interrupt;
 mod link;
 mod options;
+mod password;
 mod scanner;
 mod source;
 
 use std::ffi::{OsStr, OsString};
-use std::io::IsTerminal;
+use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -67,9 +68,9 @@ enum ShellError {
 /// Runs the shell with the arguments that follow the program's name. `host_name` returns this
 /// machine's name.
 pub fn run(dialect: Dialect, arguments: Vec<OsString>, host_name: fn() -> String) -> ExitCode {
-    let options = match Options::try_parse_from(options::normalized(arguments)) {
+    let options = match Options::try_parse_from(options::normalized(&arguments)) {
         Ok(options) => options,
-        Err(error) => return options::report(&error),
+        Err(error) => return options::report(&error, &arguments),
     };
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     let outcome = thread
@@ -78,11 +79,16 @@ pub fn run(dialect: Dialect, arguments: Vec<OsString>, host_name: fn() -> String
         .and_then(|thread| thread.join().expect("a panic ends the process"));
     outcome.map_or_else(
         |error| {
-            eprintln!("cstore shell: {error}");
+            print_error(error);
             ExitCode::FAILURE
         },
         ExitCode::from,
     )
+}
+
+/// Unlike `eprintln`, does not panic if standard error is closed.
+fn print_error(message: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "cstore shell: {message}");
 }
 
 /// Runs `--eval`, the files and the input, in this order, and returns the exit code.
@@ -94,6 +100,9 @@ fn run_scripts(
     let (uri, files) = options.target(dialect)?;
     let reads_input = options.shell || (options.eval.is_empty() && files.is_empty());
     let interactive = reads_input && std::io::stdin().is_terminal();
+    if reads_input {
+        password::reserve_input();
+    }
     let engine = Engine::start(host::Settings {
         dialect,
         interactive,
@@ -115,7 +124,10 @@ fn run_scripts(
     }
     match status {
         0 if interactive => input::interact(&engine, options),
-        0 if reads_input => input::read_pipe(&engine),
+        0 if reads_input => match input::read_pipe(&engine)? {
+            0 => engine.call("exitCode", ()),
+            status => Ok(status),
+        },
         0 => engine.call("exitCode", ()),
         _ => Ok(status),
     }

@@ -8,9 +8,9 @@ use client::{Access, Client, ClientError, Connection, ConnectionString, Password
 
 use crate::address::Address;
 use crate::interrupt::Interrupt;
+use crate::password;
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-const PASSWORD_VARIABLE: &str = "CSTORE_PASSWORD";
 
 /// A failure to reach a server or to authenticate. A failed command is a reply, not a `LinkError`.
 #[derive(Debug, thiserror::Error)]
@@ -60,8 +60,8 @@ impl Link {
     pub fn open(address: Address) -> Result<Link, LinkError> {
         let uri = address.to_string().parse::<ConnectionString>();
         let uri = uri.map_err(|error| LinkError::Address(error.to_string()))?;
-        let patience = timeout(&address, "serverSelectionTimeoutMS");
-        let access = Access::new(&uri, patience, |_| password())?;
+        let patience = timeout(&address, "serverSelectionTimeoutMS").unwrap_or(TIMEOUT_DEFAULT);
+        let access = Access::new(&uri, patience, |_| password::of_login().map(Password::new))?;
         let is_direct = match address.option("directConnection").as_deref() {
             Some("true") if uri.hosts.len() > 1 => {
                 let reason = "directConnection=true requires exactly one host";
@@ -73,7 +73,7 @@ impl Link {
         let mut link = Link {
             database: uri.database.unwrap_or_else(|| "test".to_owned()),
             replica_set: (!is_direct)
-                .then(|| Client::new(&access).with_reply_timeout(Duration::MAX)),
+                .then(|| Client::new(&access).with_reply_timeout(reply_timeout(&address))),
             connections: [None, None],
             address,
             access,
@@ -161,7 +161,10 @@ impl Link {
 }
 
 fn connect_directly(address: &Address, access: &Access) -> Result<Connection, ClientError> {
-    let (host, timeout) = (&access.hosts[0], timeout(address, "connectTimeoutMS"));
+    let (host, timeout) = (
+        &access.hosts[0],
+        timeout(address, "connectTimeoutMS").unwrap_or(TIMEOUT_DEFAULT),
+    );
     let mut connection = access.connect(host, timeout, timeout)?;
     let name = address.option("appName");
     let metadata = rawdoc! {
@@ -171,23 +174,15 @@ fn connect_directly(address: &Address, access: &Access) -> Result<Connection, Cl
     };
     connection.run("admin", rawdoc! { "isMaster": 1, "client": metadata })?;
     connection.log_in(access)?;
-    connection.set_reply_timeout(Duration::MAX)?;
+    connection.set_reply_timeout(reply_timeout(address))?;
     Ok(connection)
 }
 
-fn timeout(address: &Address, option: &str) -> Duration {
-    let milliseconds = address.option(option).and_then(|it| it.parse::<u32>().ok());
-    let milliseconds = milliseconds.filter(|it| *it > 0);
-    milliseconds.map_or(TIMEOUT_DEFAULT, |it| Duration::from_millis(it.into()))
+fn timeout(address: &Address, option: &str) -> Option<Duration> {
+    let milliseconds = address.option(option)?.parse::<u32>().ok()?;
+    (milliseconds > 0).then(|| Duration::from_millis(milliseconds.into()))
 }
 
-fn password() -> Result<Password, LinkError> {
-    let given = std::env::var(PASSWORD_VARIABLE).ok();
-    let given = given.filter(|it| !it.is_empty());
-    given.map_or_else(prompt_password, Ok).map(Password::new)
-}
-
-/// Reads a password from the terminal, without echo.
-pub(crate) fn prompt_password() -> Result<String, LinkError> {
-    rpassword::prompt_password("Enter password: ").map_err(LinkError::NoPassword)
+fn reply_timeout(address: &Address) -> Duration {
+    timeout(address, "socketTimeoutMS").unwrap_or(Duration::MAX)
 }

@@ -3,11 +3,11 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::{ContextKind, ErrorKind};
+use clap::{CommandFactory, Parser};
 
 use crate::address::Address;
-use crate::{Dialect, ShellError};
+use crate::{Dialect, ShellError, print_error};
 
 /// The shell's command line.
 #[derive(Parser, Debug)]
@@ -181,30 +181,66 @@ fn is_script(word: &str) -> bool {
     !word.contains("://") && [".js", ".mongodb"].iter().any(|it| word.ends_with(it))
 }
 
-/// The arguments for clap: a program name, and `--name` for the `-name` that the legacy shell
-/// accepts.
-pub(crate) fn normalized(arguments: Vec<OsString>) -> impl Iterator<Item = OsString> {
-    const LONG: [&str; 7] = [
-        "-eval",
-        "-quiet",
-        "-host",
-        "-port",
-        "-username",
-        "-password",
-        "-authenticationDatabase",
-    ];
-    let arguments = arguments.into_iter().map(|word| match word.to_str() {
-        Some(name) if LONG.contains(&name) => format!("-{name}").into(),
-        _ => word,
-    });
-    std::iter::once("cstore shell".into()).chain(arguments)
+/// The arguments for clap, with a program name. The legacy shell accepts `-name` for `--name`, and
+/// mongosh a value after a switch: `--tls true`, `--json relaxed`.
+pub(crate) fn normalized(arguments: &[OsString]) -> Vec<OsString> {
+    let command = Options::command();
+    let find = |name: &str| {
+        let mut options = command.get_arguments();
+        options.find(|it| {
+            it.get_long() == Some(name) || it.get_aliases().is_some_and(|it| it.contains(&name))
+        })
+    };
+    let mut output = vec![OsString::from("cstore shell")];
+    let mut words = arguments.iter().peekable();
+    while let Some(word) = words.next() {
+        let text = word.to_str().and_then(|it| it.strip_prefix('-'));
+        let text = text.unwrap_or_default().trim_start_matches('-');
+        let (name, value) = text
+            .split_once('=')
+            .map_or((text, None), |it| (it.0, Some(it.1)));
+        let Some(option) = find(name) else {
+            output.push(word.clone());
+            continue;
+        };
+        let is_switch = !option.get_action().takes_values();
+        let values: &[&str] = match name {
+            "json" => &["canonical", "relaxed"],
+            _ if is_switch || option.is_require_equals_set() => &["true", "false"],
+            _ => &[],
+        };
+        let value = value.or_else(|| {
+            words
+                .next_if(|next| values.iter().any(|it| next == it))?
+                .to_str()
+        });
+        match value {
+            Some("false") if is_switch => {}
+            Some(value) if !(is_switch && value == "true") => {
+                output.push(format!("--{name}={value}").into())
+            }
+            _ => output.push(format!("--{name}").into()),
+        }
+        if value.is_none() && option.is_allow_hyphen_values_set() {
+            output.extend(words.next().cloned());
+        }
+    }
+    output
 }
 
 /// Prints the help or a usage error. mongosh's exit code for the latter is 1.
-pub(crate) fn report(error: &clap::Error) -> ExitCode {
+pub(crate) fn report(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
+    let follows_password = |option: &str| {
+        arguments.windows(2).any(|it| {
+            (it[0] == "-p" || it[0] == "--password") && it[1].to_string_lossy().starts_with(option)
+        })
+    };
     match error.get(ContextKind::InvalidArg) {
+        Some(option) if follows_password(&option.to_string()) => {
+            print_error("write a password that starts with - as --password=PASSWORD");
+        }
         Some(option) if error.kind() == ErrorKind::UnknownArgument => {
-            eprintln!("cstore shell: the option {option} is not supported; see --help");
+            print_error(format!("the option {option} is not supported; see --help"));
         }
         _ => drop(error.print()),
     }
@@ -216,8 +252,8 @@ mod tests {
     use super::*;
 
     fn target(line: &str, dialect: Dialect) -> String {
-        let arguments = line.split_whitespace().map(OsString::from).collect();
-        let options = Options::try_parse_from(normalized(arguments)).expect("valid options");
+        let arguments: Vec<_> = line.split_whitespace().map(OsString::from).collect();
+        let options = Options::try_parse_from(normalized(&arguments)).expect("valid options");
         match options.target(dialect) {
             Ok((uri, files)) => format!("{} {}", uri.unwrap_or_default(), files.join(" ")),
             Err(error) => error.to_string(),
@@ -230,6 +266,11 @@ mod tests {
             ("", "mongodb://127.0.0.1:27017/"),
             ("shop a.js b", "mongodb://127.0.0.1:27017/shop a.js b"),
             ("a.js -f b.js", "mongodb://127.0.0.1:27017/ a.js b.js"),
+            (
+                "--retryWrites false --json relaxed --tls=true --nodb false --eval -host",
+                "mongodb://127.0.0.1:27017/?retryWrites=false&tls=true",
+            ),
+            ("me:p@db/admin", "mongodb://me:p@db/admin"),
             ("--nodb a", " a"),
             ("db:1", "mongodb://db:1/"),
             ("db/shop --port 2", "mongodb://db:2/shop"),

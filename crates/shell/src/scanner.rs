@@ -26,14 +26,30 @@ enum Open {
     Bracket(u8),
     /// A string or a template literal that this byte closes.
     Quote(u8),
+    /// The parenthesis after `if`, `while` or `for`, which a statement follows.
+    Condition,
     Comment,
+}
+
+/// The last token other than a space or a comment.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Last {
+    /// The end of an operand, after which `/` is a division.
+    Operand,
+    /// An operator, which needs another operand.
+    Operator,
+    /// A dot, after which a keyword is a property.
+    Dot,
+    /// `if`, `while` or `for`.
+    Conditional,
+    #[default]
+    Other,
 }
 
 #[derive(Default)]
 pub(crate) struct Scanner {
     open: Vec<Open>,
-    /// Whether the last token ended an operand, so that `/` is a division.
-    after_operand: bool,
+    last: Last,
     /// Whether a bracket or a string is malformed, which more input cannot repair.
     is_malformed: bool,
 }
@@ -44,7 +60,7 @@ impl Scanner {
     }
 
     pub fn needs_more(&self) -> bool {
-        !self.is_top_level() && !self.is_malformed
+        (!self.is_top_level() || self.last == Last::Operator) && !self.is_malformed
     }
 
     /// Scans whole lines.
@@ -60,6 +76,7 @@ impl Scanner {
         let rest = &text[start..];
         let bytes = rest.as_bytes();
         let first = *bytes.first()?;
+        let closes_condition = first == b')' && self.open.last() == Some(&Open::Condition);
         let until = |is_end: fn(char) -> bool| rest.find(is_end).unwrap_or(rest.len());
         let (kind, length) = match self.open.last() {
             Some(Open::Comment) => (Kind::Comment, self.comment(rest)),
@@ -79,17 +96,23 @@ impl Scanner {
                 (Kind::Space, until(|it| !it.is_whitespace()))
             }
             _ if rest.starts_with(is_word) => (Kind::Word, until(|it| !is_word(it))),
-            _ => match (first == b'/' && !self.after_operand).then(|| regex_length(bytes)) {
+            _ => match (first == b'/' && self.last != Last::Operand).then(|| regex_length(bytes)) {
                 Some(Some(length)) => (Kind::Literal, length),
                 _ => (Kind::Punctuation, self.punctuation(bytes)),
             },
         };
         let token = &rest[..length];
-        self.after_operand = match kind {
-            Kind::Word => !BEFORE_EXPRESSION.contains(&token),
-            Kind::Literal => !token.ends_with("${"),
-            Kind::Punctuation => matches!(token, ")" | "]" | "++" | "--"),
-            Kind::Comment | Kind::Space => self.after_operand,
+        self.last = match (kind, token) {
+            (Kind::Comment | Kind::Space, _) => self.last,
+            (Kind::Word, _) if self.last == Last::Dot => Last::Operand,
+            (Kind::Word, "if" | "while" | "for") => Last::Conditional,
+            (Kind::Word, _) if BEFORE_EXPRESSION.contains(&token) => Last::Other,
+            (Kind::Literal, _) if token.ends_with("${") => Last::Other,
+            (Kind::Punctuation, ")") if closes_condition => Last::Other,
+            (Kind::Word | Kind::Literal, _) | (_, ")" | "]" | "++" | "--") => Last::Operand,
+            (_, ".") => Last::Dot,
+            (_, "+" | "," | "=" | "|" | "&") => Last::Operator,
+            _ => Last::Other,
         };
         Some((kind, start..start + length))
     }
@@ -126,6 +149,8 @@ impl Scanner {
     fn punctuation(&mut self, bytes: &[u8]) -> usize {
         match bytes {
             [b'+', b'+', ..] | [b'-', b'-', ..] => return 2,
+            [b'(', ..] if self.last == Last::Conditional => self.open.push(Open::Condition),
+            [b')', ..] if self.open.last() == Some(&Open::Condition) => drop(self.open.pop()),
             [b'(', ..] => self.open.push(Open::Bracket(b')')),
             [b'[', ..] => self.open.push(Open::Bracket(b']')),
             [b'{', ..] => self.open.push(Open::Bracket(b'}')),
@@ -179,6 +204,9 @@ mod tests {
             ("i++ / (c / 2\n", true),
             ("'é\\é\\\n", true),
             ("f({a: 'b})\n", false),
+            ("o.in / (2 / 1\n", true),
+            ("if (a) /[`(]/.test(b)\n", false),
+            ("'a' +\n", true),
             ("f({a: 1)\n", false),
         ] {
             let mut scanner = Scanner::default();

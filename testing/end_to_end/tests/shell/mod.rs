@@ -97,6 +97,14 @@ async fn exit_codes_follow_the_dialect_and_the_kind_of_input() {
             0,
             "1\n2\n",
         ),
+        (
+            "mongosh",
+            &["--eval", "passwordPrompt()"],
+            "a\r\nb",
+            0,
+            "a\n",
+        ),
+        ("mongosh", &[], "process.exitCode = 3", 3, "3\n"),
         ("mongosh", &["--eval", "quit(3)"], "", 3, ""),
         (
             "mongosh",

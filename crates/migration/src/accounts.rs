@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use bson::{RawDocumentBuf, rawdoc};
+use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use data_transfer::TransferError;
 
 use crate::source::Deployment;
@@ -13,6 +13,7 @@ use crate::{Error, Result};
 
 /// Hosted services forbid reading the collections, with this code or `Unauthorized`.
 const ATLAS_ERROR: i32 = 8000;
+const FEATURE_LEVEL_RESTRICTIONS: i64 = 9;
 
 #[derive(Default)]
 pub(crate) struct Accounts {
@@ -23,21 +24,51 @@ pub(crate) struct Accounts {
 }
 
 impl Accounts {
-    pub fn read(source: &Deployment<'_>) -> Result<Accounts> {
+    /// Without a target, assumes one at the latest feature level.
+    pub fn read(source: &Deployment<'_>, target: Option<&Pool>) -> Result<Accounts> {
         let mut accounts = Accounts::default();
-        let (mut users, mut roles) = (
-            accounts.load(source, "users")?,
-            accounts.load(source, "roles")?,
-        );
-        let has_roles = roles.is_some();
-        let defined: BTreeSet<String> = roles.iter().flatten().map(id).collect();
-        for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
-            if let Some(documents) = documents {
-                documents.retain(|it| accounts.check(kind, it, has_roles.then_some(&defined)));
-            }
-        }
-        (accounts.users, accounts.roles) = (users.unwrap_or_default(), roles.unwrap_or_default());
+        let users = accounts.load(source, "users")?;
+        let roles = accounts.load(source, "roles")?;
+        let has_restrictions = users.iter().chain(&roles).flatten().any(is_restricted);
+        let can_restrict = !has_restrictions || target.is_none_or(stores_restrictions);
+        accounts.select(users.unwrap_or_default(), roles, can_restrict);
         Ok(accounts)
+    }
+
+    /// Keeps the accounts that can be copied. `roles` is `None` if they cannot be read.
+    fn select(
+        &mut self,
+        mut users: Vec<RawDocumentBuf>,
+        roles: Option<Vec<RawDocumentBuf>>,
+        can_restrict: bool,
+    ) {
+        let defined = roles.as_ref().map(|it| it.iter().map(id).collect());
+        let mut roles = roles.unwrap_or_default();
+        let restricted = with_heirs(
+            &roles,
+            roles
+                .iter()
+                .filter(|it| is_restricted(it))
+                .map(id)
+                .collect(),
+        );
+        for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
+            documents.retain(|it| self.check(kind, it, defined.as_ref(), can_restrict));
+        }
+        // An account without its restricted role could log in from anywhere.
+        let kept: BTreeSet<String> = roles.iter().map(id).collect();
+        let lost = with_heirs(&roles, &restricted - &kept);
+        for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
+            documents.retain(|document| {
+                let role = held_roles(document).into_iter().find(|it| lost.contains(it));
+                self.unsupported.extend(role.iter().map(|role| format!(
+                    "the {kind} {}: it would lose the authenticationRestrictions of the role {role}",
+                    id(document)
+                )));
+                role.is_none()
+            });
+        }
+        (self.users, self.roles) = (users, roles);
     }
 
     /// Adds them to the target. Returns a note for each that exists there and is left as it is.
@@ -50,8 +81,16 @@ impl Accounts {
             let existing = pool.all("admin", &rawdoc! { "find": format!("system.{kind}s") })?;
             let existing: BTreeSet<String> = existing.iter().map(id).collect();
             for name in documents.iter().map(id).filter(|it| existing.contains(it)) {
+                let restricted = documents
+                    .iter()
+                    .any(|it| is_restricted(it) && id(it) == name);
+                let caveat = if restricted {
+                    "; its authenticationRestrictions were not copied"
+                } else {
+                    ""
+                };
                 notes.push(format!(
-                    "the {kind} {name} already exists on the target and was not changed"
+                    "the {kind} {name} already exists on the target and was not changed{caveat}"
                 ));
             }
         }
@@ -96,6 +135,7 @@ impl Accounts {
         kind: &str,
         document: &RawDocumentBuf,
         defined: Option<&BTreeSet<String>>,
+        can_restrict: bool,
     ) -> bool {
         let name = id(document);
         let held = match server::dry_run_account(document) {
@@ -105,6 +145,23 @@ impl Accounts {
                 return false;
             }
         };
+        if is_restricted(document) && !can_restrict {
+            let reason = "authenticationRestrictions need feature level 9 on the target";
+            self.unsupported
+                .push(format!("the {kind} {name}: {reason}"));
+            return false;
+        }
+        if restrictions(document).any(|it| it.get("serverAddress").is_ok_and(|it| it.is_some())) {
+            self.notes.push(format!(
+                "the serverAddress restriction of the {kind} {name} must include the target's addresses"
+            ));
+        }
+        if defined.is_none() && !held.is_empty() {
+            self.notes.push(format!(
+                "the {kind} {name} is copied without the privileges and authenticationRestrictions of {}",
+                held.join(", ")
+            ));
+        }
         for role in held
             .iter()
             .filter(|it| defined.is_some_and(|defined| !defined.contains(*it)))
@@ -128,6 +185,85 @@ impl Accounts {
     }
 }
 
+fn restrictions(document: &RawDocument) -> impl Iterator<Item = &RawDocument> {
+    let list = document.get_array("authenticationRestrictions").into_iter();
+    list.flatten().flatten().filter_map(|it| it.as_document())
+}
+
+fn is_restricted(document: &RawDocumentBuf) -> bool {
+    restrictions(document).next().is_some()
+}
+
+/// The `_id`s of the roles that an account holds directly.
+fn held_roles(document: &RawDocument) -> Vec<String> {
+    let roles = document.get_array("roles").into_iter().flatten().flatten();
+    let id = |role: &RawDocument| {
+        Some(format!(
+            "{}.{}",
+            role.get_str("db").ok()?,
+            role.get_str("role").ok()?
+        ))
+    };
+    roles.filter_map(|it| id(it.as_document()?)).collect()
+}
+
+/// Adds the roles that inherit from one of `names`, directly or not.
+fn with_heirs(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet<String> {
+    loop {
+        let count = names.len();
+        for role in roles {
+            if held_roles(role).iter().any(|it| names.contains(it)) {
+                names.insert(id(role));
+            }
+        }
+        if names.len() == count {
+            return names;
+        }
+    }
+}
+
+/// If the login may not read the target's status, the copy reports a level that is too low.
+fn stores_restrictions(target: &Pool) -> bool {
+    let status = target.run("admin", &rawdoc! { "cstoreStatus": 1 }).ok();
+    let level = status.and_then(|it| client::integer(&it, "feature_level"));
+    level.is_none_or(|level| level >= FEATURE_LEVEL_RESTRICTIONS)
+}
+
 fn id(document: &RawDocumentBuf) -> String {
     document.get_str("_id").unwrap_or_default().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{Bson, doc};
+
+    use super::*;
+
+    fn role(name: &str, parent: &str, restrictions: Vec<Bson>) -> RawDocumentBuf {
+        let role = doc! {
+            "_id": format!("admin.{name}"), "role": name, "db": "admin", "privileges": [],
+            "roles": [{ "role": parent, "db": "admin" }], "authenticationRestrictions": restrictions,
+        };
+        RawDocumentBuf::try_from(&role).expect("a document")
+    }
+
+    #[test]
+    fn heirs_of_a_restricted_role_are_copied_only_with_it() {
+        let roles = vec![
+            role("grandchild", "child", vec![]),
+            role("child", "near", vec![]),
+            role(
+                "near",
+                "read",
+                vec![doc! { "clientSource": ["10.0.0.0/8"] }.into()],
+            ),
+            role("other", "read", vec![]),
+        ];
+        for (can_restrict, copied) in [(true, 4), (false, 1)] {
+            let mut accounts = Accounts::default();
+            accounts.select(Vec::new(), Some(roles.clone()), can_restrict);
+            let counts = (accounts.roles.len(), accounts.unsupported.len());
+            assert_eq!(counts, (copied, 4 - copied), "{:?}", accounts.unsupported);
+        }
+    }
 }

@@ -99,7 +99,7 @@ impl CutOver<'_> {
         let (since, started) = (source.now()?, Instant::now());
         follower.drain()?;
         let definitions = source.list(&Scope::All)?;
-        let accounts = Accounts::read(self.source)?;
+        let accounts = Accounts::read(self.source, Some(self.target.pool))?;
         let report = Report::new(self.source, &definitions, &accounts)?;
         let mut outcome = Outcome::default();
         if outcome.fails(

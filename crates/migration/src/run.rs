@@ -72,7 +72,7 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
     let unfinished = previous.as_ref().filter(|it| it.completed.is_none());
     let patterns = options.patterns(unfinished.map(|it| &it.patterns))?;
     source.selection = patterns.selection()?;
-    let definitions = survey(&source, options, &progress)?;
+    let definitions = survey(&source, Some(&pool), options, &progress)?;
     if source.topology == Topology::Standalone && !options.cut_over {
         let advice = "a standalone source cannot be followed; stop its writes, and add --cut-over to copy and verify it";
         return Err(Error::Failed(advice.to_owned()));
@@ -128,7 +128,7 @@ fn dry_run(
     options: &MigrateOptions,
     progress: &Progress<'_>,
 ) -> Result<()> {
-    match survey(source, options, progress) {
+    match survey(source, None, options, progress) {
         // One run reports both kinds of problem.
         surveyed @ (Ok(_) | Err(Error::Unsupported)) if !options.catalog_only => {
             check_documents(source, options, progress).and(surveyed.map(drop))
@@ -299,13 +299,14 @@ fn with_heartbeat<T, const N: usize>(
 
 fn survey(
     source: &Deployment<'_>,
+    target: Option<&Pool>,
     options: &MigrateOptions,
     progress: &Progress<'_>,
 ) -> Result<Vec<Definition>> {
     let definitions = source.list(&Scope::All)?;
     // The report's reads have the source's default read concern, which can be `majority`.
     source.await_majority()?;
-    let report = Report::new(source, &definitions, &Accounts::read(source)?)?;
+    let report = Report::new(source, &definitions, &Accounts::read(source, target)?)?;
     progress.report(&report);
     if !report.unsupported.is_empty() && !options.skip_unsupported {
         return Err(Error::Unsupported);

@@ -18,9 +18,11 @@ pub(super) fn is_mongo_image(variable: impl Fn(&str) -> Option<String>) -> bool 
     variable(MONGO_IMAGE_VARIABLE).as_deref() == Some("1")
 }
 
-/// Whether the user has turned authentication off, as opposed to leaving it unset.
+/// Whether the user has turned authentication off, as opposed to leaving it unset. Templates for
+/// the old format write `auth = false` to mean the default.
 pub(super) fn is_authorization_disabled(given: &Given) -> bool {
     given.text("security.authorization") == Some("disabled")
+        && given.name("security.authorization").trim_start_matches('-') != "auth"
 }
 
 /// Sets `insecure` and `sources`; `options.auth` must be set.

@@ -116,6 +116,13 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
         None => options.key_file.is_some(),
         Some("keyFile") if options.key_file.is_some() => true,
         Some("keyFile") => return Err(Error::usage(name, "keyFile requires --keyFile")),
+        // Anyone can get a certificate from a public CA.
+        Some("x509") if options.tls_use_system_ca => {
+            return Err(Error::usage(
+                name,
+                "x509 requires --tlsCAFile, not tlsUseSystemCA",
+            ));
+        }
         Some("x509") if options.tls_mode == TlsMode::Require => {
             // In this mode mongod does not accept the key in place of a member's certificate.
             options.key_file = None;

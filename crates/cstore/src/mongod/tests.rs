@@ -333,6 +333,11 @@ fn security_is_never_weaker_than_in_mongod() {
             "--tlsCAFile conflicts with tlsUseSystemCA",
         ),
         (
+            "--tlsMode requireTLS --tlsCertificateKeyFile c --clusterAuthMode x509 \
+             --setParameter tlsUseSystemCA=true",
+            "x509 requires --tlsCAFile",
+        ),
+        (
             "--setParameter scramSHA256IterationCount=90000",
             "unknown or not supported",
         ),

@@ -98,9 +98,11 @@ fn beside(
     }
 }
 
-/// Whether the peer port requires authentication.
+/// Whether the peer port requires authentication. A certificate from a public CA proves no
+/// membership.
 fn knows_members(options: &ServeOptions) -> bool {
-    options.key_file.is_some() || options.tls_mode == TlsMode::Require
+    options.key_file.is_some()
+        || (options.tls_mode == TlsMode::Require && !options.tls_use_system_ca)
 }
 
 fn require_loopback(

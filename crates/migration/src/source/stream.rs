@@ -11,6 +11,9 @@ use crate::Result;
 use crate::change::{Change, Position, Time};
 use crate::endpoints::{Polled, Source, Stream};
 
+/// Limits how often an idle source is asked for its time.
+const IDLE_BEFORE_STALL_CHECK: Duration = Duration::from_secs(2);
+
 /// The last transaction of a burst is known to be complete only after this wait.
 const AWAIT_TIME: Duration = Duration::from_millis(200);
 
@@ -90,11 +93,17 @@ impl Stream for ChangeStream<'_> {
         };
         let is_idle = changes.is_empty() && complete_until <= self.complete_until;
         self.complete_until = self.complete_until.max(complete_until);
-        if is_idle && self.source.now()? > self.complete_until {
-            self.stalled += started.elapsed();
-            self.source.tolerate_stall(self.stalled)?;
+        self.stalled = if is_idle {
+            self.stalled + started.elapsed()
         } else {
-            self.stalled = Duration::ZERO;
+            Duration::ZERO
+        };
+        if self.stalled >= IDLE_BEFORE_STALL_CHECK {
+            if self.source.now()? > self.complete_until {
+                self.source.tolerate_stall(self.stalled)?;
+            } else {
+                self.stalled = Duration::ZERO;
+            }
         }
         let token = token
             .or(changes.last().map(|it| &*it.token))

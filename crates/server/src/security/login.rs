@@ -291,13 +291,7 @@ pub(crate) async fn go_on(
                 _ => "wrong password, or no such user",
             };
             fail(subject, &name, why).await;
-            return Err(match subject.security.database.node.status().caught_up {
-                true => refused(),
-                false => Failure::new(
-                    Code::NotPrimaryOrSecondary,
-                    "node is recovering: its user data may be out of date",
-                ),
-            });
+            return Err(refusal(subject));
         }
     };
     // Before the server's proof is sent, which would confirm the password.
@@ -329,7 +323,18 @@ async fn check_restrictions(subject: Subject<'_>, user: &User) -> Result<(), Fai
     }
     let why = "the connection does not meet the authenticationRestrictions";
     fail(subject, &user.name, why).await;
-    Err(refused())
+    Err(refusal(subject))
+}
+
+/// The error for a login that the stored users do not allow.
+fn refusal(subject: Subject<'_>) -> Failure {
+    if subject.security.database.node.status().caught_up {
+        return refused();
+    }
+    Failure::new(
+        Code::NotPrimaryOrSecondary,
+        "node is recovering: its user data may be out of date",
+    )
 }
 
 /// Stops counting the connection as unauthenticated, after a login or when it closes.

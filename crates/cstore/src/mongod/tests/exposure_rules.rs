@@ -38,6 +38,12 @@ fn turning_authentication_off_is_an_opt_in() {
 }
 
 #[test]
+fn a_switch_at_its_default_is_no_opt_in() {
+    exposed("", "auth = false", &[]).expect_err("not an opt-in");
+    exposed("", "noauth = true", &[]).expect("an opt-in");
+}
+
+#[test]
 fn the_mongo_image_accepts_private_sources_without_credentials() {
     let member = "--replSet rs --peer-listen 0.0.0.0:2 --admin-listen 0.0.0.0:3";
     for line in ["", member] {

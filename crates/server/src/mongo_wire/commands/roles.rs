@@ -7,7 +7,8 @@ use document::raw::DocumentWriter;
 use state_machine::Snapshot;
 
 use super::users::{
-    listed_roles, on_restrictions, on_roles, optional_restrictions, optional_roles,
+    effective_restrictions, listed_roles, on_restrictions, on_roles, optional_restrictions,
+    optional_roles,
 };
 use super::{Command, CommandFuture, Prepared};
 use crate::command_entry::Access;
@@ -260,11 +261,16 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let name = named(request)?;
     let (privileges, roles) = (privileges(request)?, optional_roles(request)?);
     let restrictions = optional_restrictions(request)?;
-    if privileges.is_none() && roles.is_none() && restrictions.is_none() {
+    let changes_more = privileges.is_some() || roles.is_some();
+    if !changes_more && restrictions.is_none() {
         return Err(Failure::bad_value(
             "Must specify at least one field to update in updateRole",
         ));
     }
+    let restrictions =
+        effective_restrictions(invocation, restrictions, changes_more, |snapshot| {
+            Ok(record(snapshot, &name)?.map(|role| role.restrictions))
+        })?;
     let need = Need::all([
         // The replaced roles and privileges can belong to any database.
         Need::any_database(actions!("revokeRole")),

@@ -4,6 +4,7 @@ use bson::raw::RawBsonRef;
 use database::values;
 use document::raw::DocumentWriter;
 use platform::{Entropy, OsEntropy};
+use state_machine::Snapshot;
 
 use super::{Command, CommandFuture, Prepared};
 use crate::command_entry::Access;
@@ -260,11 +261,16 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let mechanisms = request.field("mechanisms")?;
     let restrictions = optional_restrictions(request)?;
     let changes_login = password.is_some() || mechanisms.is_some();
-    if !changes_login && roles.is_none() && custom_data.is_none() && restrictions.is_none() {
+    let changes_more = changes_login || roles.is_some() || custom_data.is_some();
+    if !changes_more && restrictions.is_none() {
         return Err(Failure::bad_value(
             "Must specify at least one field to update in updateUser",
         ));
     }
+    let restrictions =
+        effective_restrictions(invocation, restrictions, changes_more, |snapshot| {
+            Ok(name.find(snapshot)?.map(|user| user.restrictions))
+        })?;
     let any_or_own = |any, own| {
         let any = Need::database(&name.database, any);
         if is_current_user(invocation, &name) {
@@ -409,6 +415,21 @@ pub(super) fn on_roles(roles: &[RoleName], actions: Actions) -> Need {
             .iter()
             .map(|role| Need::database(&role.database, actions)),
     )
+}
+
+/// Drops an empty list that would change nothing from an update that `changes_more`. Released
+/// versions accept such an update without the privilege for restrictions.
+pub(super) fn effective_restrictions(
+    invocation: &Invocation<'_>,
+    given: Option<Restrictions>,
+    changes_more: bool,
+    stored: impl FnOnce(&Snapshot) -> Result<Option<Restrictions>, Failure>,
+) -> Result<Option<Restrictions>, Failure> {
+    if !(changes_more && given.as_ref().is_some_and(Restrictions::is_empty)) {
+        return Ok(given);
+    }
+    let stored = stored(&invocation.server.security.database.node.reader().snapshot())?;
+    Ok(given.filter(|_| stored.is_some_and(|it| !it.is_empty())))
 }
 
 /// Setting or removing restrictions is an action on the database of the user or role.

@@ -89,6 +89,10 @@ async fn changing_restrictions_takes_its_own_privilege() {
     }
     let mut ann = server.connect().await;
     assert_eq!(code(&ann.log_in("ann", "p").await), 0);
+    // Released versions accept this.
+    let own =
+        doc! {"updateUser": "ann", "pwd": "p", "authenticationRestrictions": [], "$db": "admin"};
+    succeed(&mut ann, &own).await;
     let grant = doc! {
         "grantPrivilegesToRole": "r", "privileges": anywhere(&["setAuthenticationRestriction"]), "$db": "admin",
     };
@@ -103,7 +107,8 @@ async fn changing_restrictions_takes_its_own_privilege() {
                 from("::1"),
             ),
             (doc! {"updateRole": "r"}, bson!([])),
-            (doc! {"updateUser": "ann", "pwd": "p"}, bson!([])),
+            (doc! {"updateUser": "ann"}, bson!([])),
+            (doc! {"updateUser": "ann", "pwd": "p"}, from("127.0.0.1")),
         ] {
             command.extend(doc! {"authenticationRestrictions": list, "$db": "admin"});
             assert_eq!(code(&ann.command(&command).await), expected, "{command}");

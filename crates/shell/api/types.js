@@ -92,11 +92,6 @@ export class Long {
     if (prefix === undefined) throw bsonError(`the radix ${radix} is not supported`);
     return new Long(prefix ? BigInt(prefix + text.replace('-', '')) * (text.startsWith('-') ? -1n : 1n) : text);
   }
-  static MAX_VALUE = new Long(2n ** 63n - 1n);
-  static MIN_VALUE = new Long(-(2n ** 63n));
-  static ZERO = new Long(0);
-  static ONE = new Long(1);
-  static NEG_ONE = new Long(-1);
   static fromBigInt = Long.fromValue;
   /** @type {(low: number, high: number) => Long} */
   static fromBits = (low, high) => new Long(low, high);
@@ -142,6 +137,10 @@ export class Long {
   [PARTS]() {
     return [18, this.toString()];
   }
+}
+
+for (const [name, value] of Object.entries({ MAX_VALUE: 2n ** 63n - 1n, MIN_VALUE: -(2n ** 63n), ZERO: 0, ONE: 1, NEG_ONE: -1 })) {
+  Object.defineProperty(Long, name, { value: new Long(value) });
 }
 
 /** @type {Record<string, (a: bigint, b: bigint) => bigint | boolean>} */

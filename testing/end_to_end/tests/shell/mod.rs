@@ -46,6 +46,7 @@ async fn check_transcript(name: &str) {
         statements.collect::<String>().as_bytes(),
     );
     let separator = format!("{SEPARATOR}\n");
+    assert_eq!(output.matches(&separator).count(), inputs.len(), "{output}");
     let pairs = inputs.iter().zip(output.split(&separator));
     let actual: String = pairs
         .map(|(input, output)| format!("{input}\n{output}"))

@@ -4,7 +4,8 @@
 import { Collection, withCollections } from './collection.js';
 import { AggregationCursor, ChangeStreamCursor, Cursor } from './cursor.js';
 import { checked, invalid, lacks, pick, rejectOptions, required } from './errors.js';
-import { print, printjson } from './output.js';
+import { PRINTED, print, textOf } from './output.js';
+import { inspect } from './inspect.js';
 import { SHOWN } from './types.js';
 import { USER_METHODS } from './users.js';
 
@@ -29,6 +30,17 @@ const CONCERNED = ['find', 'aggregate', 'count', 'distinct'];
  * @type {(reply: Doc) => Doc}
  */
 const returned = reply => (__host.legacy ? reply : checked(reply));
+
+/**
+ * The result of a `print…` method. mongosh returns it, and only the legacy shell prints it.
+ * @type {(entries: [string, any][]) => Doc | void}
+ */
+function report(entries) {
+  const text = entries
+    .map(([title, value]) => `${title}\n${typeof value === 'string' ? inspect(value) : textOf(value)}`)
+    .join('\n---\n');
+  return __host.legacy ? print(text) : { type: 'StatsResult', value: Object.fromEntries(entries), [PRINTED]: () => text };
+}
 
 export class Database {
   /**
@@ -187,7 +199,7 @@ export class Database {
     return this.runCommand({ dbStats: 1, ...(typeof options === 'number' ? { scale: options } : options) });
   }
   printCollectionStats() {
-    for (const name of this.getCollectionNames()) printjson(name, this.getCollection(name).stats(), '\n---');
+    return report(this.getCollectionNames().map(name => [name, this.getCollection(name).stats()]));
   }
   hello() {
     return this.runCommand('hello');
@@ -283,19 +295,31 @@ export class Database {
     return { logSizeMB, usedMB, timeDiff, timeDiffHours: Math.round(timeDiff / 36) / 100, tFirst, tLast, now };
   }
   printReplicationInfo() {
-    printjson(this.getReplicationInfo());
+    const { logSizeMB, timeDiff, timeDiffHours, tFirst, tLast, now } = this.getReplicationInfo();
+    return report([
+      ['configured oplog size', `${logSizeMB} MB`],
+      ['log length start to end', `${timeDiff} secs (${timeDiffHours} hrs)`],
+      ['oplog first event time', tFirst],
+      ['oplog last event time', tLast],
+      ['now', now],
+    ]);
   }
   printSecondaryReplicationInfo() {
     /** @type {Doc[]} */
     const members = this.getSiblingDB('admin')._run({ replSetGetStatus: 1 }).members;
     const newest = Math.max(...members.map(member => Number(member.optimeDate ?? 0)));
-    for (const { name, optimeDate, stateStr } of members.filter(member => member.stateStr !== 'PRIMARY')) {
-      const lag = Number(optimeDate) > 0 && {
+    /** @type {(member: Doc) => Doc} */
+    function progress({ optimeDate, stateStr }) {
+      if (!(Number(optimeDate) > 0)) return { 'no replication info, yet.  State': stateStr };
+      const seconds = (newest - optimeDate) / 1000;
+      return {
         syncedTo: String(optimeDate),
-        replLag: `${(newest - optimeDate) / 1000} secs behind the primary`,
+        replLag: `${seconds} secs (${Math.round(seconds / 36) / 100} hrs) behind the primary `,
       };
-      printjson(`source: ${name}`, lag || { state: stateStr });
     }
+    return report(
+      members.filter(member => member.stateStr !== 'PRIMARY').map(member => [`source: ${member.name}`, progress(member)]),
+    );
   }
 }
 for (const [name, value] of Object.entries(USER_METHODS))

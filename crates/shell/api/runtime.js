@@ -224,6 +224,8 @@ const MODULES = {
   util: strict('util', { inspect: (/** @type {any} */ value) => inspect(value) }),
   assert: Object.assign(assert, {
     ok: assert,
+    fail: (/** @type {any} */ message) => assert(false, message),
+    match: comparison((text, pattern) => pattern.test(text), 'to match'),
     eq: deepEqual,
     deepEqual,
     deepStrictEqual: comparison(isDeepEqual, 'to equal'),

@@ -139,7 +139,13 @@ export class Long {
   }
 }
 
-for (const [name, value] of Object.entries({ MAX_VALUE: 2n ** 63n - 1n, MIN_VALUE: -(2n ** 63n), ZERO: 0, ONE: 1, NEG_ONE: -1 })) {
+for (const [name, value] of Object.entries({
+  MAX_VALUE: 2n ** 63n - 1n,
+  MIN_VALUE: -(2n ** 63n),
+  ZERO: 0,
+  ONE: 1,
+  NEG_ONE: -1,
+})) {
   Object.defineProperty(Long, name, { value: new Long(value) });
 }
 

@@ -106,12 +106,10 @@ pub enum ErrorKind {
     )]
     ReadConflict(Namespace),
     /// The transaction of this number is not open, and has had no effect.
-    #[error(
-        "Given transaction number {0} does not match any in-progress transactions: it was aborted, took too long, or the primary changed; run it again"
-    )]
-    NoSuchTransaction(i64),
+    #[error("{0}")]
+    NoSuchTransaction(MissingTransaction),
     /// The transaction of this number has committed.
-    #[error("Transaction {0} has been committed")]
+    #[error("Transaction with {{ txnNumber: {0} }} has been committed.")]
     TransactionCommitted(i64),
     /// The session has used this number before.
     #[error(
@@ -184,6 +182,22 @@ pub enum ErrorKind {
     /// A bug, or an unexpected failure of the operating system.
     #[error("{0}")]
     Internal(String),
+}
+
+/// What a member knows about a transaction that is not open, with its number. Applications match
+/// these texts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum MissingTransaction {
+    /// This member aborted it.
+    #[error(
+        "Transaction with {{ txnNumber: {0} }} has been aborted. It was canceled, a statement failed, it took too long, or the primary changed; run it again"
+    )]
+    Aborted(i64),
+    /// This member has no record of it.
+    #[error(
+        "Given transaction number {0} does not match any in-progress transactions. It was aborted, took too long, or the primary changed; run it again"
+    )]
+    Unknown(i64),
 }
 
 /// An exhausted resource.

@@ -53,7 +53,7 @@ pub mod write_path;
 pub use backups::Backups;
 pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, WriteConcern};
 pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, query_context};
-pub use error::{Error, ErrorKind, Resource, Retry};
+pub use error::{Error, ErrorKind, MissingTransaction, Resource, Retry};
 pub use instance::{Config, Database};
 pub use queue::Queue;
 pub use runtime::{BoxFuture, Elapsed, Executor, Runtime, block_on};

@@ -13,6 +13,7 @@ mod clock;
 mod descriptors;
 mod disk;
 mod entropy;
+mod host;
 mod idle_cores;
 #[cfg(target_os = "macos")]
 #[allow(unsafe_code)]
@@ -35,8 +36,9 @@ pub use clock::{Clock, OsClock, ProcessorWait};
 pub use descriptors::{DescriptorBudget, is_descriptor_shortage, mentions_descriptor_shortage};
 pub use disk::{DirEntry, Disk, DiskFile, OpenOptions, OsDisk, OsFile, OsLock, is_system_file};
 pub use entropy::{Entropy, OsEntropy};
+pub use host::Host;
 pub use idle_cores::IdleCores;
-pub use memory::{ProcessMemory, memory_limit_bytes, process_memory};
+pub use memory::{ProcessMemory, memory_limit_bytes, process_memory, ram_bytes};
 pub use process_usage::{ProcessUsage, process_usage};
 pub use resources::{
     FileSystemSpace, file_system_space, open_files_max, raise_open_files_max, runnable_threads,

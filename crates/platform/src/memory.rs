@@ -20,6 +20,14 @@ pub fn process_memory() -> Option<ProcessMemory> {
     procfs::process_memory()
 }
 
+/// The machine's RAM; `None` if the system does not report it.
+pub fn ram_bytes() -> Option<u64> {
+    #[cfg(target_os = "macos")]
+    return macos::sysctl(c"hw.memsize");
+    #[cfg(not(target_os = "macos"))]
+    procfs::ram_bytes(std::path::Path::new("/"))
+}
+
 /// The machine's RAM, or the limit of the process's cgroup (its container or systemd unit) if that
 /// is lower; `None` if the system reports neither.
 pub fn memory_limit_bytes() -> Option<u64> {

@@ -17,6 +17,22 @@ pub enum InterruptReason {
     Killed,
 }
 
+/// A step of a plan that monitoring counts, because an index could avoid it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CostlyStep {
+    /// A scan of a whole collection.
+    CollectionScan,
+    /// The same, by a tailable cursor.
+    TailableScan,
+    /// A sort of the rows that a find has matched.
+    BlockingSort,
+}
+
+impl CostlyStep {
+    /// The length of an array that is indexed by step.
+    pub const COUNT: usize = CostlyStep::BlockingSort as usize + 1;
+}
+
 /// The caller that runs an operation. The methods are called frequently and one at a time from the
 /// operation's thread, so they must be cheap. Its [`Workers`] may also call [`Owner::reason`].
 pub trait Owner: Send + Sync {
@@ -26,6 +42,9 @@ pub trait Owner: Send + Sync {
     /// Reports the chosen plan, once per search. A pipeline that reads other collections reports
     /// many plans, its own first.
     fn planned(&self, _plan: &dyn Fn() -> PlanSummary) {}
+
+    /// Reports a step of a plan that is about to run.
+    fn takes(&self, _step: CostlyStep) {}
 
     /// Reports the source of the rows before the first is read, and `None` after the last.
     fn reads_from(&self, _source: Option<ReadSource>) {}
@@ -83,6 +102,10 @@ impl Owner for CountingOwner {
         self.owner.planned(plan);
     }
 
+    fn takes(&self, step: CostlyStep) {
+        self.owner.takes(step);
+    }
+
     fn examined(&self, keys: u64, documents: u64) {
         self.examined.fetch_add(keys + documents, Ordering::Relaxed);
         self.owner.examined(keys, documents);
@@ -135,6 +158,12 @@ impl Interrupt {
     pub(crate) fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
         if let Some(owner) = &self.owner {
             owner.planned(plan);
+        }
+    }
+
+    pub(crate) fn takes(&self, step: CostlyStep) {
+        if let Some(owner) = &self.owner {
+            owner.takes(step);
         }
     }
 

@@ -59,7 +59,7 @@ pub use cursor::FindCursor;
 pub use distinct::{distinct, distinct_of};
 pub use explain::{ExplainedWrite, ReturnedDocument, WriteEffect, explain};
 pub use find_entry::find;
-pub use interrupt::{Interrupt, InterruptReason, Owner, Suspend};
+pub use interrupt::{CostlyStep, Interrupt, InterruptReason, Owner, Suspend};
 pub use planner::{AllowedIndexes, PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX, PlanSummary};
 pub use read_source::ReadSource;
 pub use request::{

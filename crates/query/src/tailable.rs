@@ -108,6 +108,7 @@ impl TailableFind {
             return Err(DocumentError::bad_value(message).into());
         }
         usage::count_tailable_scan(collection);
+        find.interrupt.takes(crate::CostlyStep::TailableScan);
         find.interrupt.planned(&|| PlanSummary::Collection);
         let tail = TailableFind {
             collection: Arc::clone(collection),

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
 use document::path::{LeafArrays, Path};
-use document::{DocumentError, display, raw};
+use document::{DocumentError, Edition, display, raw};
 use geometry::{Center, EARTH_RADIUS_METERS, FlatPoint, Geometry};
 
 /// `$geoNear` is an older name of `$near`.
@@ -45,6 +45,7 @@ impl Near {
     pub(crate) fn parse(
         path: &str,
         operators: &RawDocument,
+        edition: Edition,
     ) -> Result<Option<Near>, DocumentError> {
         let first = raw::elements(operators).next();
         let Some(first) = first.filter(|first| is_operator(first.name)) else {
@@ -59,7 +60,7 @@ impl Near {
                     extra.name
                 )));
             }
-            arguments = Arguments::parse_geojson(first.value())?;
+            arguments = Arguments::parse_geojson(first.value(), edition)?;
         }
         let missing = || DocumentError::bad_value("$geometry is required for geo near query");
         let (point, is_geojson) = arguments.center.ok_or_else(missing)?;
@@ -185,7 +186,10 @@ impl Arguments {
     }
 
     /// `{$geometry: point, $maxDistance: …}`.
-    fn parse_geojson(operand: RawBsonRef<'_>) -> Result<Arguments, DocumentError> {
+    fn parse_geojson(
+        operand: RawBsonRef<'_>,
+        edition: Edition,
+    ) -> Result<Arguments, DocumentError> {
         let mut arguments = Arguments::default();
         for element in raw::as_container(operand)
             .into_iter()
@@ -196,11 +200,21 @@ impl Arguments {
                 distance if distance.is_finite() => Ok(Some(distance)),
                 _ => Err(DocumentError::bad_value(format!("{name} must be finite"))),
             };
+            let invalid = |mut error: DocumentError| {
+                if edition >= Edition::Fourth {
+                    error.message = format!(
+                        "invalid point in geo near query $geometry argument: {}  {}",
+                        display::value(value),
+                        error.message
+                    );
+                }
+                error
+            };
             match name {
                 "$minDistance" => arguments.min = finite()?,
                 "$maxDistance" => arguments.max = finite()?,
                 "$geometry" if raw::as_container(value).is_none() => {}
-                "$geometry" => match parse_point(value)? {
+                "$geometry" => match parse_point(value).map_err(invalid)? {
                     center @ (_, true) => arguments.center = Some(center),
                     _ => return Err(DocumentError::bad_value("$near requires geojson point")),
                 },

@@ -18,6 +18,10 @@ pub(crate) const NON_RESUMABLE_CHANGE_STREAM: &str = "NonResumableChangeStreamEr
 pub(crate) const TRANSIENT_TRANSACTION: &str = "TransientTransactionError";
 pub(crate) const RETRYABLE: &str = "RetryableError";
 
+/// MongoDB's text, which retry loops match. The cause follows it.
+const WRITE_CONFLICT: &str = "Caused by :: Write conflict during plan execution and yielding is \
+    disabled. :: Please retry your operation or multi-document transaction.";
+
 /// The error of a failed command.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
@@ -91,6 +95,17 @@ impl Failure {
             _ => return self,
         };
         Failure { message, ..self }
+    }
+
+    /// Replaces the message if the error has `code`. MongoDB words some errors for each command.
+    pub(crate) fn reworded(self, code: Code, message: impl FnOnce() -> String) -> Self {
+        if self.code != code {
+            return self;
+        }
+        Failure {
+            message: message(),
+            ..self
+        }
     }
 
     /// Relabels an error that aborted a transaction: only the whole transaction can be retried.
@@ -224,7 +239,18 @@ impl From<DocumentError> for Failure {
 
 impl From<CommandError> for Failure {
     fn from(error: CommandError) -> Self {
-        let message = error.to_string();
+        let message = match &error {
+            CommandError::InvalidNamespace { namespace, reason }
+                if namespace.collection.contains('$') =>
+            {
+                format!(
+                    "Invalid collection name: {}; {reason}",
+                    namespace.collection
+                )
+            }
+            CommandError::WriteConflict { .. } => format!("{WRITE_CONFLICT} {error}"),
+            _ => error.to_string(),
+        };
         let code = match &error {
             CommandError::Document(inner) => Code::from_number(inner.kind.code()),
             CommandError::DuplicateKey { .. } => Code::DuplicateKey,
@@ -310,7 +336,10 @@ fn of_kind(kind: Kind) -> Failure {
         Kind::FeatureLevel { .. } => Code::CommandNotSupported,
         Kind::AccessCollection | Kind::ForeignCursor(_) => Code::Unauthorized,
         Kind::SnapshotTooOld => Code::SnapshotTooOld,
-        Kind::WriteConflict | Kind::ReadConflict(_) => Code::WriteConflict,
+        Kind::WriteConflict => {
+            return Failure::new(Code::WriteConflict, format!("{WRITE_CONFLICT} {kind}"));
+        }
+        Kind::ReadConflict(_) => Code::WriteConflict,
         Kind::NoSuchTransaction(_) => Code::NoSuchTransaction,
         Kind::TransactionCommitted(_) => Code::TransactionCommitted,
         Kind::TransactionNumberUsed(_) => Code::Location(50911),

@@ -6,6 +6,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use database::{ReadLevel, WriteConcern, values};
+use document::DocumentError;
 use node::Node;
 use state_machine::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use state_machine::{Namespace, SessionStamp};
@@ -378,10 +379,7 @@ impl<'a> Request<'a> {
     }
 
     pub(crate) fn document(&self, name: &str) -> Result<Option<&'a RawDocument>, Failure> {
-        Ok(self
-            .field(name)?
-            .map(|value| values::document(name, value))
-            .transpose()?)
+        self.typed(name, values::document)
     }
 
     /// A copy of a document field; empty if it is missing.
@@ -392,24 +390,16 @@ impl<'a> Request<'a> {
     }
 
     pub(crate) fn string(&self, name: &str) -> Result<Option<&'a str>, Failure> {
-        Ok(self
-            .field(name)?
-            .map(|value| values::string(name, value))
-            .transpose()?)
+        self.typed(name, values::string)
     }
 
     pub(crate) fn count(&self, name: &str) -> Result<Option<u64>, Failure> {
-        Ok(self
-            .field(name)?
-            .map(|value| values::count(name, value))
-            .transpose()?)
+        self.typed(name, values::count)
     }
 
     /// A boolean field; false if it is missing.
     pub(crate) fn boolean(&self, name: &str) -> Result<bool, Failure> {
-        Ok(self
-            .field(name)?
-            .map_or(Ok(false), |value| values::boolean(name, value))?)
+        Ok(self.typed(name, values::boolean)?.unwrap_or(false))
     }
 
     /// Rejects a read concern level other than `local`, which `what` would not honour. A
@@ -446,10 +436,22 @@ impl<'a> Request<'a> {
                 .map(|bytes| Ok(RawDocument::from_bytes(bytes)?));
             return documents.collect::<Result<_, Failure>>().map(Some);
         }
-        Ok(self
-            .field(name)?
-            .map(|value| values::documents(name, value))
-            .transpose()?)
+        self.typed(name, values::documents)
+    }
+
+    /// Parses a field. As in MongoDB, the error for a wrong type names it `command.field`.
+    fn typed<T>(
+        &self,
+        name: &str,
+        parse: impl Fn(&str, RawBsonRef<'a>) -> Result<T, DocumentError>,
+    ) -> Result<Option<T>, Failure> {
+        let parsed = self.field(name)?.map(|value| match parse(name, value) {
+            Err(error) if error.kind == document::ErrorKind::TypeMismatch => {
+                parse(&format!("{}.{name}", self.name), value)
+            }
+            parsed => parsed,
+        });
+        Ok(parsed.transpose()?)
     }
 
     /// A required list of documents, truncated to `statements_max`.
@@ -490,7 +492,10 @@ impl<'a> Request<'a> {
         match self.target {
             RawBsonRef::String("") => Err(Failure::new(
                 Code::InvalidNamespace,
-                format!("Invalid namespace specified '{}.'", self.database),
+                format!(
+                    "Invalid namespace specified: {}; the collection name is empty",
+                    self.database
+                ),
             )),
             RawBsonRef::String(name) if name.contains('\0') => Err(Failure::new(
                 Code::InvalidNamespace,

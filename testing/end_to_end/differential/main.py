@@ -1,4 +1,7 @@
-"""Compares cstore with mongod on generated cases. Fails on a wrong result, an excessive plan or agreement below the floor."""
+"""Compares cstore with mongod on generated cases.
+
+Fails on a wrong result, an excessive plan, a reply that differs or agreement below the floor.
+"""
 
 import argparse
 import signal
@@ -17,6 +20,7 @@ import servers
 from case import Case, Family
 from comparison import Comparison, Difference, Kind
 from families import FAMILIES
+from replies import errors, fields, members
 from shrinking import shrink
 
 # One seed in this many runs on clustered collections.
@@ -34,8 +38,8 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--cstore", required=True, help="path of cstore")
     parser.add_argument("--seeds", type=seed_range, metavar="A..B", help="seeds from A to B - 1 (default: 0..20)")
     parser.add_argument("--seconds", type=float, help="start no seed after this time; without --seeds, use fresh seeds")
-    names = [*(it.name for it in FAMILIES), plans.NAME]
-    parser.add_argument("--family", action="append", choices=names, help="repeatable (default: all)")
+    names = [*(it.name for it in FAMILIES), plans.NAME, errors.NAME, fields.NAME, members.NAME]
+    parser.add_argument("--family", action="append", choices=names, help=f"repeatable (default: all but {members.NAME})")
     parser.add_argument("--floor", type=float, default=99.5, help="lowest passing agreement in percent (default: 99.5)")
     parser.add_argument("--shrink", type=int, default=50, metavar="N", help="shrink and print N differences per family and kind")
     arguments = parser.parse_args()
@@ -89,8 +93,12 @@ def main() -> int:
         compares_plans = not arguments.family or plans.NAME in arguments.family
         plans_seed = arguments.seeds.start if arguments.family else 0
         are_plans_good = not compares_plans or plans.compare(mongod, cstore, plans_seed)
+        replies = [it.compare(mongod, cstore) for it in (errors, fields) if not arguments.family or it.NAME in arguments.family]
+        if members.NAME in (arguments.family or []):
+            replies.append(members.compare(arguments.mongod, arguments.cstore, Path(directory)))
+        are_checks_good = are_plans_good and all(replies)
         if not families:
-            return 0 if are_plans_good else 1
+            return 0 if are_checks_good else 1
         run = Run(Comparison(mongod, cstore), arguments.shrink)
         began = time.monotonic()
         for seed in arguments.seeds:
@@ -102,8 +110,8 @@ def main() -> int:
                 break
     run.report.print_summary()
     total = run.report.total()
-    passed = are_plans_good and total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
-    print("passed" if passed else f"FAILED: requires no wrong result, no excessive plan and {arguments.floor}% agreement")
+    passed = are_checks_good and total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
+    print("passed" if passed else f"FAILED: requires no wrong result, no excessive plan, no other reply and {arguments.floor}% agreement")
     return 0 if passed else 1
 
 

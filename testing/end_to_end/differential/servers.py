@@ -3,7 +3,7 @@
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -95,7 +95,8 @@ def _free_ports(count: int) -> list[int]:
 
 
 @contextmanager
-def _started(arguments: list[str], port: int, log: Path, setup: list[Document]) -> Iterator[Server]:
+def _started(arguments: list[str], port: int, log: Path, setup: list[Document] | None) -> Iterator[Server]:
+    """Runs `setup` and waits until the server is the primary; with None, only until it accepts connections."""
     with log.open("w") as output, subprocess.Popen(arguments, stdout=output, stderr=output) as process:
         deadline = time.monotonic() + _START_SECONDS_MAX
 
@@ -109,13 +110,21 @@ def _started(arguments: list[str], port: int, log: Path, setup: list[Document]) 
                 pause()
             with closing(connection):
                 server = Server(connection)
-                for command in setup:
+                for command in setup or []:
                     server.require(command, "admin")
-                while not server.run({"hello": 1}, "admin").get("isWritablePrimary"):
+                while setup is not None and not server.run({"hello": 1}, "admin").get("isWritablePrimary"):
                     pause()
                 yield server
         finally:
             process.kill()
+
+
+def wait_until(is_done: Callable[[], bool], what: str) -> None:
+    deadline = time.monotonic() + _START_SECONDS_MAX
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {what}")
+        time.sleep(0.1)
 
 
 def _connect(port: int) -> Connection | None:
@@ -149,3 +158,14 @@ def cstore(program: str, directory: Path) -> Iterator[Server]:
         arguments += [flag, f"127.0.0.1:{port}"]
     with _started(arguments, ports[0], directory / "cstore.log", []) as server:
         yield server
+
+
+@contextmanager
+def member(program: str, directory: Path) -> Iterator[tuple[str, Server]]:
+    """The address of a member of a replica set that is not initiated yet, and the member. `program` takes mongod's flags."""
+    [port] = _free_ports(1)
+    directory.mkdir()
+    arguments = [program, "--bind_ip", "127.0.0.1", "--port", str(port), "--nounixsocket", "--replSet", "rs", "--quiet"]
+    arguments += ["--dbpath", str(directory), "--wiredTigerCacheSizeGB", "0.25", "--oplogSize", "100"]
+    with _started(arguments, port, directory.with_suffix(".log"), None) as server:
+        yield f"127.0.0.1:{port}", server

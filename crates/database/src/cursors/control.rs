@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use bson::Document;
 use parking_lot::Mutex;
-use query::{Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend, Workers};
+use query::{
+    CostlyStep, Interrupt, InterruptReason, Owner, PlanSummary, ReadSource, Suspend, Workers,
+};
 use tokio::sync::Notify;
 
 use crate::{Runtime, hand_off};
@@ -29,6 +31,7 @@ pub struct Control {
     keys: AtomicU64,
     documents: AtomicU64,
     returned: AtomicU64,
+    steps: [AtomicU64; CostlyStep::COUNT],
     /// Whether the operation is waiting for changes by other operations.
     waits: AtomicBool,
     /// The total time spent in such waits.
@@ -52,6 +55,7 @@ impl Control {
             keys: AtomicU64::new(0),
             documents: AtomicU64::new(0),
             returned: AtomicU64::new(0),
+            steps: Default::default(),
             waits: AtomicBool::new(false),
             waited_micros: AtomicU64::new(0),
             origin: OnceLock::new(),
@@ -69,8 +73,13 @@ impl Control {
 
     /// Resets the counters for the next batch of a cursor.
     pub fn count_anew(&self) {
-        let counters = [&self.keys, &self.documents, &self.returned];
-        for counter in counters.into_iter().chain([&self.waited_micros]) {
+        let counters = [
+            &self.keys,
+            &self.documents,
+            &self.returned,
+            &self.waited_micros,
+        ];
+        for counter in counters.into_iter().chain(&self.steps) {
             counter.store(0, Ordering::Relaxed);
         }
     }
@@ -167,6 +176,11 @@ impl Control {
         (read(&self.keys), read(&self.documents))
     }
 
+    /// How often each [`CostlyStep`] was taken for this batch.
+    pub fn steps(&self) -> [u64; CostlyStep::COUNT] {
+        self.steps.each_ref().map(|it| it.load(Ordering::Relaxed))
+    }
+
     /// The number of rows returned in this batch.
     pub fn returned(&self) -> u64 {
         self.returned.load(Ordering::Relaxed)
@@ -187,6 +201,10 @@ impl Owner for Control {
 
     fn planned(&self, plan: &dyn Fn() -> PlanSummary) {
         self.plan.lock().get_or_insert_with(plan);
+    }
+
+    fn takes(&self, step: CostlyStep) {
+        add(&self.steps[step as usize], 1);
     }
 
     fn reads_from(&self, source: Option<ReadSource>) {

@@ -12,7 +12,7 @@ use state_machine::{Command, CommitWrites, Reply, SessionStamp};
 use super::session_transaction::{SessionTransaction, Stage, Work};
 use super::strict::Reads;
 use super::{
-    Outcome, abort_quietly, committed, latest_on_leader, no_such, too_old, write_conflict,
+    Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, too_old, write_conflict,
 };
 use crate::write_path::{
     HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, take_turn, unexpected,
@@ -75,7 +75,7 @@ pub fn abort(database: &Database, session: &[u8], number: i64) -> Result<(), Err
             Ok(())
         }
         Stage::Committing | Stage::Committed => Err(committed(number)),
-        Stage::Ended(_) => Err(no_such(number)),
+        Stage::Ended(_) => Err(aborted(number)),
     }
 }
 

@@ -27,6 +27,7 @@ use std::time::Duration;
 use node::TransactionId;
 use parking_lot::Mutex;
 
+use crate::MissingTransaction;
 use crate::limits::{
     ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX, RESERVED_TRANSACTIONS,
     TRANSACTION_LIFETIME,
@@ -264,7 +265,7 @@ pub fn supersede(database: &Database, session: &[u8], number: i64) {
 
 /// Aborts a transaction unless it is committing, in which case the log decides its outcome.
 pub fn abort_quietly(database: &Database, transaction: &SessionTransaction) {
-    if transaction.abort(no_such(transaction.number), database.runtime.now()) {
+    if transaction.abort(aborted(transaction.number), database.runtime.now()) {
         database
             .transactions
             .note_end(transaction, Outcome::Aborted);
@@ -304,7 +305,7 @@ pub fn resume(
                 Ok(latest)
             }
             Stage::Committed => Err(committed(number)),
-            Stage::Ended(_) => Err(no_such(number)),
+            Stage::Ended(_) => Err(aborted(number)),
         },
         Some(latest) if latest.number > number => Err(too_old(number, latest.number)),
         _ => Err(no_such(number)),
@@ -335,7 +336,11 @@ fn too_old(number: i64, latest: i64) -> Error {
 }
 
 fn no_such(number: i64) -> Error {
-    ErrorKind::NoSuchTransaction(number).into()
+    ErrorKind::NoSuchTransaction(MissingTransaction::Unknown(number)).into()
+}
+
+fn aborted(number: i64) -> Error {
+    ErrorKind::NoSuchTransaction(MissingTransaction::Aborted(number)).into()
 }
 
 fn committed(number: i64) -> Error {

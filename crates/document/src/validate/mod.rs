@@ -9,7 +9,7 @@ mod walk;
 
 use crate::elements::Span;
 use crate::error::{DocumentError, ErrorKind};
-use crate::{Edition, raw};
+use crate::{Edition, display, raw};
 use bson::raw::RawDocument;
 use bson::spec::ElementType;
 
@@ -39,7 +39,7 @@ pub fn document_in(document: &RawDocument, edition: Edition) -> Result<(), Docum
         if edition >= Edition::Fourth && reference.includes(document, &field) {
             return Ok(());
         }
-        stored_field(field)
+        stored_field(field, edition)
     })
 }
 
@@ -153,7 +153,7 @@ impl Reference {
 }
 
 /// The rules for the fields of the document itself and for those directly inside its `_id`.
-fn stored_field(field: walk::Field<'_>) -> Result<(), DocumentError> {
+fn stored_field(field: walk::Field<'_>, edition: Edition) -> Result<(), DocumentError> {
     if field.level == 0 && field.name == b"_id" {
         let refused = match field.element_type {
             ElementType::Array => Some("an array"),
@@ -162,10 +162,13 @@ fn stored_field(field: walk::Field<'_>) -> Result<(), DocumentError> {
             _ => None,
         };
         if let Some(refused) = refused {
-            return Err(DocumentError::new(
-                ErrorKind::InvalidIdField,
-                format!("can't use {refused} for _id"),
-            ));
+            let message = if edition >= Edition::Fourth {
+                let name = display::type_name(field.element_type);
+                format!("The '_id' value cannot be of type {name}")
+            } else {
+                format!("can't use {refused} for _id")
+            };
+            return Err(DocumentError::new(ErrorKind::InvalidIdField, message));
         }
     }
     // Since MongoDB 5.0 other fields may begin with a dollar sign.

@@ -154,6 +154,8 @@ pub struct HistorySize {
     pub is_partial: bool,
     /// The last log index that the pending backfill has stored.
     pub fetched_until: Option<u64>,
+    /// The segments that the retention limits have deleted since the process started.
+    pub truncations: u64,
 }
 
 /// The readers' interface to the change history.
@@ -225,6 +227,7 @@ struct State<D: Disk> {
     until: u64,
     /// Present while the history before `since` is to be fetched.
     backfill: Option<Backfill<D>>,
+    truncations: u64,
 }
 
 impl<D: Disk> ChangeHistory<D> {
@@ -260,6 +263,7 @@ impl<D: Disk> ChangeHistory<D> {
                 segments,
                 block: Block::default(),
                 backfill: None,
+                truncations: 0,
             }),
             listener: RwLock::new(None),
             is_listening: AtomicBool::new(false),
@@ -417,6 +421,7 @@ impl<D: Disk> ChangeHistory<D> {
             state.since = next.since();
             if let Some(oldest) = state.segments.pop_front() {
                 self.remove(&oldest);
+                state.truncations += 1;
             }
             // Earlier history is outside the retention limits too.
             self.end_backfill(state);
@@ -503,6 +508,7 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
             bytes_max: self.limits.bytes,
             is_partial: state.backfill.is_some(),
             fetched_until: state.backfill.as_ref().and_then(Backfill::fetched_until),
+            truncations: state.truncations,
         }
     }
 

@@ -13,12 +13,17 @@ pub(super) fn process_memory() -> Option<ProcessMemory> {
     })
 }
 
+pub(super) fn ram_bytes(root: &Path) -> Option<u64> {
+    bytes_of(
+        "MemTotal:",
+        &read_to_string(root.join("proc/meminfo")).ok()?,
+    )
+}
+
 pub(super) fn memory_limit_bytes(root: &Path) -> Option<u64> {
-    let read = |path| read_to_string(root.join(path)).unwrap_or_default();
-    let ram = bytes_of("MemTotal:", &read("proc/meminfo"));
-    let cgroups = read("proc/self/cgroup");
+    let cgroups = read_to_string(root.join("proc/self/cgroup")).unwrap_or_default();
     let limits = cgroups.lines().filter_map(|line| cgroup_limit(root, line));
-    limits.chain(ram).min()
+    limits.chain(ram_bytes(root)).min()
 }
 
 /// The lowest limit of the cgroup in this line of `/proc/self/cgroup` and of its ancestors. A

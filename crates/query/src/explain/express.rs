@@ -17,9 +17,7 @@ pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
         ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
         ExpressIndex::Other(index) => (describe(&index.key), &*index.name),
     };
-    Some(
-        doc! { "isCached": false, "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name },
-    )
+    Some(doc! { "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name })
 }
 
 /// The index that an express find uses.

@@ -2,6 +2,8 @@
 //! The caller adds the command, the server information and the execution time.
 
 pub(crate) mod express;
+mod filter;
+mod projection;
 mod shortcut;
 mod stages;
 mod trial;
@@ -21,9 +23,12 @@ use crate::pipeline_rows::InputFailure;
 use crate::planner::index_filters::IndexFilters;
 use crate::planner::plan::Access;
 use crate::planner::query_shape;
-use crate::request::{AggregateRequest, ExplainRequest, ExplainedCommand, QueryError, Verbosity};
+use crate::request::{
+    AggregateRequest, CountRequest, ExplainRequest, ExplainedCommand, QueryError, Verbosity,
+};
 use crate::scan::step::ScanCounts;
-use stages::{ParentStage, count, index_stage, rejected_plans, to_document, winning_plan};
+use filter::shown_filter;
+use stages::{ParentStage, count, index_stage, rejected_plans, root, to_document, winning_plan};
 use trial::{try_all, try_winner};
 use write::explain_write;
 
@@ -39,7 +44,7 @@ pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Doc
         ),
         ExplainedCommand::Count(count) => {
             if count.filter.is_empty() && count.hint.is_none() {
-                return Ok(explain_fast_count(&count.namespace.to_string(), verbosity));
+                return explain_fast_count(state, count, verbosity);
             }
             explain_find(
                 state,
@@ -83,13 +88,22 @@ fn explain_aggregate(
         None => ParentStage::Nothing,
     };
     let planned = find.plan_afresh(state)?;
-    let cursor = match demand.shortcut(&planned, state)? {
+    let mut cursor = match demand.shortcut(&planned, state)? {
         Some(shortcut) => shortcut::explain(state, planned, shortcut, verbosity)?,
         None => explain_planned(state, planned, above, verbosity)?,
     };
     let mut behind = rest.shown(&written);
     behind.extend(writing);
+    if let ([last], ParentStage::Nothing) = (&behind[..], above)
+        && let Some(fields) = projection::of_stage(last)?
+    {
+        projection::add(&mut cursor, &fields);
+        behind.clear();
+    }
     if behind.is_empty() {
+        if let Ok(planner) = cursor.get_document_mut("queryPlanner") {
+            planner.insert("optimizedPipeline", true);
+        }
         return Ok(cursor);
     }
     let mut stages = vec![Bson::Document(doc! { "$cursor": cursor })];
@@ -178,7 +192,7 @@ fn explain_distinct(
     let winning_plan = match &scan {
         Some(scan) => doc! {
             "stage": "PROJECTION_COVERED",
-            "transformBy": { path.as_str(): 1 },
+            "transformBy": { "_id": 0, path.as_str(): 1 },
             "inputStage": index_stage(&scan.0, "DISTINCT_SCAN")?,
         },
         None => winning_plan(&planned, false)?,
@@ -248,7 +262,7 @@ fn query_planner(
     let mut planner = doc! {
         "namespace": planned.find.namespace.to_string(),
         "indexFilterSet": allowed.is_some(),
-        "parsedQuery": to_document(&planned.find.filter_document)?,
+        "parsedQuery": shown_filter(&planned.find)?,
     };
     // There is no plan selection for a missing collection or an `_id` lookup.
     if planned.collection.is_some() && !matches!(planned.plan.access, Access::Id(_)) {
@@ -259,7 +273,7 @@ fn query_planner(
         planner.insert("planCacheShapeHash", shape_hash);
         planner.insert("planCacheKey", query_shape::hash(&key));
     }
-    planner.insert("winningPlan", winning_plan.clone());
+    planner.insert("winningPlan", root(winning_plan.clone()));
     planner.insert("rejectedPlans", rejected_plans(planned, above)?);
     Ok(doc! { "explainVersion": "1", "queryPlanner": planner })
 }
@@ -281,7 +295,7 @@ impl ExecutionStats {
             stages.insert("nCounted", count(counted));
         }
         let mut statistics = self.totals(self.returned);
-        statistics.insert("executionStages", stages);
+        statistics.insert("executionStages", root(stages));
         if let Some(trials) = trials {
             statistics.insert("allPlansExecution", trials);
         }
@@ -330,28 +344,30 @@ impl ExecutionStats {
     }
 }
 
-fn explain_fast_count(namespace: &str, verbosity: Verbosity) -> Document {
+fn explain_fast_count(
+    state: &dyn ReadableState,
+    request: CountRequest,
+    verbosity: Verbosity,
+) -> Result<Document, QueryError> {
     let winning_plan = doc! { "stage": "RECORD_STORE_FAST_COUNT" };
     let mut explained = doc! {
         "explainVersion": "1",
         "queryPlanner": {
-            "namespace": namespace,
+            "namespace": request.namespace.to_string(),
             "indexFilterSet": false,
-            "winningPlan": winning_plan.clone(),
+            "winningPlan": root(winning_plan.clone()),
             "rejectedPlans": [],
         },
     };
     if verbosity >= Verbosity::ExecutionStats {
-        explained.insert(
-            "executionStats",
-            doc! {
-                "executionSuccess": true,
-                "nReturned": 0,
-                "totalKeysExamined": 0,
-                "totalDocsExamined": 0,
-                "executionStages": winning_plan,
-            },
-        );
+        let executed = ExecutionStats {
+            returned: 0,
+            counted: Some(crate::count(state, request)?),
+            counts: ScanCounts::default(),
+            used_disk: false,
+        };
+        let trials = (verbosity == Verbosity::AllPlansExecution).then(Vec::new);
+        explained.insert("executionStats", executed.describe(winning_plan, trials));
     }
-    explained
+    Ok(explained)
 }

@@ -3,7 +3,8 @@
 use bson::{Document, doc};
 use state_machine::ReadableState;
 
-use super::stages::{ParentStage, index_stage, to_document};
+use super::filter::shown_filter;
+use super::stages::{ParentStage, index_stage};
 use super::{ExecutionStats, explain_planned, query_planner};
 use crate::find::PlannedFind;
 use crate::pipeline_input::Shortcut;
@@ -29,7 +30,7 @@ pub(super) fn explain(
                 None => doc! { "stage": "FETCH" },
             };
             if !planned.plan.covers_filter {
-                stage.insert("filter", to_document(&planned.find.filter_document)?);
+                stage.insert("filter", shown_filter(&planned.find)?);
             }
             stage.insert("inputStage", index_stage(&groups.scan, "DISTINCT_SCAN")?);
             stage

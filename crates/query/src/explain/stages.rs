@@ -10,6 +10,7 @@ use query_language::filter::{Interval, TextCondition};
 use query_language::projection::Projection;
 use query_language::sort::SortSpec;
 
+use super::filter::shown_filter;
 use crate::find::{ParsedFind, PlannedFind};
 use crate::planner::near_search;
 use crate::planner::plan::{Access, IndexScan, UnionScan};
@@ -33,6 +34,13 @@ impl ParentStage {
     }
 }
 
+/// Marks the root of a stage tree. `explain` never takes a plan from the cache.
+pub(super) fn root(stage: Document) -> Document {
+    let mut root = doc! { "isCached": false };
+    root.extend(stage);
+    root
+}
+
 /// An int32 if the number fits, as in MongoDB.
 pub(super) fn count(number: u64) -> Bson {
     match i32::try_from(number) {
@@ -47,11 +55,11 @@ pub(super) fn rejected_plans(
     above: ParentStage,
 ) -> Result<Vec<Document>, QueryError> {
     let trees = planned.plan.rejected.iter().map(|(access, must_sort)| {
-        let filter = to_document(&planned.find.filter_document)?;
+        let filter = shown_filter(&planned.find)?;
         let filter = Some(filter).filter(|filter| !filter.is_empty());
         let stage = access_stage(&planned.find, access, filter, false)?;
         let tree = stages_above(&planned.find, *must_sort, false, stage);
-        Ok(above.stage(tree))
+        Ok(root(above.stage(tree)))
     });
     trees.collect()
 }
@@ -64,7 +72,7 @@ pub(super) fn winning_plan(
     let find = &planned.find;
     let filter = match planned.plan.covers_filter || find.filter.is_always_true() {
         true => None,
-        false => Some(to_document(&find.filter_document)?),
+        false => Some(shown_filter(find)?),
     };
     let must_sort = planned.plan.must_sort;
     let entries = |access: &Access| match access {

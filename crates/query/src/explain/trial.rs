@@ -5,7 +5,7 @@ use bson::{Bson, Document, doc};
 use state_machine::ReadableState;
 
 use super::ExecutionStats;
-use super::stages::{ParentStage, count, rejected_plans};
+use super::stages::{ParentStage, count, rejected_plans, root};
 use crate::find::PlannedFind;
 use crate::planner::covering::Covering;
 use crate::planner::plan::Access;
@@ -166,6 +166,6 @@ fn describe(trial: Trial, mut stages: Document) -> Document {
         "nReturned": count(trial.returned),
         "totalKeysExamined": count(trial.counts.keys),
         "totalDocsExamined": count(trial.counts.documents),
-        "executionStages": stages,
+        "executionStages": root(stages),
     }
 }

@@ -4,7 +4,7 @@
 use bson::{Document, RawDocumentBuf, doc};
 use state_machine::ReadableState;
 
-use super::stages::{ParentStage, count, to_document, winning_plan};
+use super::stages::{ParentStage, count, root, to_document, winning_plan};
 use super::{ExecutionStats, execute_find, query_planner};
 use crate::find::parse_find;
 use crate::request::{FindRequest, QueryError, Verbosity};
@@ -114,7 +114,7 @@ pub(crate) fn explain_write(
         executed.fill(&mut found);
         let stages = write.projected(write.stage(found, Some(matched)), Some(matched))?;
         let mut statistics = executed.totals(write.returned(matched));
-        statistics.insert("executionStages", stages);
+        statistics.insert("executionStages", root(stages));
         if verbosity == Verbosity::AllPlansExecution {
             statistics.insert("allPlansExecution", bson::Array::new());
         }

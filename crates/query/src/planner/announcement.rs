@@ -10,6 +10,7 @@ use super::plan::{Access, IndexScan};
 use super::plan_summary::PlanSummary;
 use crate::explain::express::{self, ExpressIndex};
 use crate::find::PlannedFind;
+use crate::interrupt::CostlyStep;
 use crate::read_source::ReadSource;
 use crate::usage::{self, IndexUsage};
 
@@ -32,6 +33,9 @@ impl PlannedFind {
 
     fn announce(&self, summary: &dyn Fn() -> PlanSummary) {
         self.count_use();
+        if self.plan.must_sort {
+            self.find.interrupt.takes(CostlyStep::BlockingSort);
+        }
         self.find.interrupt.planned(summary);
         self.find.interrupt.reads_from(self.source());
     }
@@ -63,6 +67,7 @@ impl PlannedFind {
             Access::Collection(_) => {
                 if let Some(collection) = &self.collection {
                     usage::count_collection_scan(collection);
+                    self.find.interrupt.takes(CostlyStep::CollectionScan);
                 }
             }
             Access::Id(_) => {

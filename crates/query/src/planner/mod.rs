@@ -229,9 +229,11 @@ fn hinted_index<'a>(
     let mut found = usable.filter(is_meant);
     match (found.next(), found.next()) {
         (Some(index), None) => Ok(index),
-        (None, _) => Err(DocumentError::bad_value(
-            "hint provided does not correspond to an existing index",
-        )
+        (None, _) => Err(DocumentError::bad_value(format!(
+            "error processing query: ns={} planner returned error :: caused by :: hint provided \
+             does not correspond to an existing index",
+            collection.namespace
+        ))
         .into()),
         (Some(_), Some(_)) => Err(DocumentError::bad_value(
             "hint matched several indexes, which differ in their options: hint by index name",

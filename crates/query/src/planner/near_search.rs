@@ -46,11 +46,14 @@ pub(super) fn plan(
     // Ties go to the first.
     let best = scans.min_by_key(|scan| std::cmp::Reverse(rank(scan)));
     let scan = best.ok_or_else(|| {
-        DocumentError::new(
-            ErrorKind::NoQueryExecutionPlans,
-            "error processing query: planner returned error :: caused by :: unable to find index \
-             for $geoNear query",
-        )
+        // Parse Server reads the field from this text, up to the space, and creates the index.
+        let message = format!(
+            "error processing query: ns={}Tree: GEONEAR  field={} planner returned error :: \
+             caused by :: unable to find index for $geoNear query",
+            collection.namespace,
+            near.path().as_str()
+        );
+        DocumentError::new(ErrorKind::NoQueryExecutionPlans, message)
     })?;
     geo_bounds::check_center(&scan.index, near)?;
     Ok(Plan {

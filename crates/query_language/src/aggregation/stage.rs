@@ -90,7 +90,8 @@ pub(super) fn text_not_first() -> DocumentError {
 pub(super) fn geo_near_not_first() -> DocumentError {
     DocumentError::location(
         40603,
-        "$geoNear is only valid as the first stage in a pipeline",
+        "$geoNear was not the first stage in the pipeline after optimization. $geoNear is only \
+         valid as the first stage in a pipeline",
     )
 }
 

@@ -33,7 +33,7 @@ pub(super) fn parse(
     let Some(operators) = value.as_document().filter(|_| is_allowed) else {
         return Ok(None);
     };
-    let near = Near::parse(path, operators)?;
+    let near = Near::parse(path, operators, place.context.edition())?;
     Ok(near.map(|near| Node::Custom(Box::new(Arc::new(near)))))
 }
 

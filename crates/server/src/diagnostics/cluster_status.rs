@@ -29,6 +29,8 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
     let peers = diagnostics.node.peer_health();
     let leader = status.leader.and_then(|id| peers.get(&id));
     let round_trip = leader.and_then(|leader| leader.round_trip);
+    let won = diagnostics.elections.last();
+    let won = won.filter(|won| status.role == RoleName::Leader && won.term == status.term.0);
     // No `..default`, so that the compiler rejects a new field that is not set here.
     MemberStatus {
         id: recorded.id,
@@ -40,6 +42,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         tags: recorded.tags,
         recovering: !status.caught_up,
         round_trip_ms: round_trip.map(|time| time.as_micros() as f64 / 1_000.0),
+        elected_ms: won.map(|won| won.after(won.elected)),
         priority: recorded.priority,
         feature_level: recorded.feature_level,
         held_feature_level: diagnostics.node.held_feature_level(),

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use crate::failure::Code;
+
 /// The counters reported by `serverStatus` and `/metrics`.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
@@ -21,9 +23,22 @@ pub(crate) struct Counters {
     pub commands: AtomicU64,
     /// Commands that failed with a panic.
     pub faults: AtomicU64,
+    /// Commands that failed with a write conflict.
+    pub write_conflicts: AtomicU64,
+    /// Commands that exceeded their time limit.
+    pub timeouts: AtomicU64,
 }
 
 impl Counters {
+    pub(crate) fn count_failure(&self, code: Code) {
+        Counters::add(&self.failures, 1);
+        match code {
+            Code::WriteConflict => Counters::add(&self.write_conflicts, 1),
+            Code::MaxTimeMSExpired => Counters::add(&self.timeouts, 1),
+            _ => {}
+        }
+    }
+
     pub(crate) fn add(counter: &AtomicU64, amount: u64) {
         counter.fetch_add(amount, Ordering::Relaxed);
     }

@@ -20,6 +20,17 @@ pub(crate) struct ElectionTimes {
     pub elected: Duration,
     /// From then until an entry of the new term was committed.
     pub writable: Duration,
+    /// The previous leader transferred leadership to this member.
+    pub by_hand_over: bool,
+    pub votes_needed: usize,
+}
+
+impl ElectionTimes {
+    /// The time `elapsed` after the first vote request, in milliseconds since the Unix epoch.
+    pub(crate) fn after(&self, elapsed: Duration) -> i64 {
+        let ms = i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX);
+        self.began_ms.saturating_add(ms)
+    }
 }
 
 /// Elections called and won for one reason, since process start.
@@ -103,6 +114,8 @@ impl Elections {
                         began_ms,
                         elected,
                         writable: elapsed,
+                        by_hand_over: state.by_hand_over,
+                        votes_needed: status.membership.voters.len() / 2 + 1,
                     });
                 }
             }

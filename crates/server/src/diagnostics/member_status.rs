@@ -31,6 +31,9 @@ pub(crate) struct MemberStatus {
     /// Its last measured round trip to the leader; absent on the leader, and where unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round_trip_ms: Option<f64>,
+    /// When it was elected, in milliseconds since the Unix epoch; only on the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub elected_ms: Option<i64>,
     /// Its election priority.
     pub priority: u32,
     /// The newest feature level that it supports.

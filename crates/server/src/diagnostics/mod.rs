@@ -15,6 +15,7 @@ pub(crate) mod operation;
 pub(crate) mod profiler;
 pub(crate) mod slow_log;
 pub(crate) mod space_report;
+pub(crate) mod work_totals;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

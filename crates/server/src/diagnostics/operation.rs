@@ -12,10 +12,12 @@ use bson::Document;
 use database::cursors::Control;
 use database::{Caller, ClientId, Runtime};
 use parking_lot::Mutex;
+use query::write::WriteOutcome;
 use query::{Interrupt, Owner, PlanSummary};
 use query_language::interruption::Requester;
 
 use super::excerpt::Excerpt;
+use super::work_totals::WorkTotals;
 use crate::command_entry::{Access, Class, Entry};
 use crate::request::Request;
 use crate::security::{Identity, Login};
@@ -55,6 +57,8 @@ struct State {
     /// Some of its work was interrupted before completion.
     cut_short: bool,
     progress: Option<Progress>,
+    /// The work of all commands of this connection.
+    totals: WorkTotals,
 }
 
 /// The progress of a command whose total work is known.
@@ -129,7 +133,10 @@ impl Drop for OperationGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.id = None;
-        state.control = None;
+        if let Some(control) = state.control.take() {
+            let name = state.name;
+            state.totals.add_searches(name, &control);
+        }
     }
 }
 
@@ -183,6 +190,7 @@ impl Operation {
                 deadline: None,
                 cut_short: false,
                 progress: None,
+                totals: WorkTotals::default(),
             }),
             own: Control::new(runtime),
         }
@@ -214,7 +222,20 @@ impl Operation {
         state.deadline = limit.and_then(|limit| state.began.checked_add(limit));
         state.cut_short = false;
         state.progress = None;
+        state.totals.command_mut(command.name).total += 1;
         OperationGuard(self)
+    }
+
+    /// Counts the running command as failed.
+    pub(crate) fn count_failure(&self) {
+        let mut state = self.state.lock();
+        let name = state.name;
+        state.totals.command_mut(name).failed += 1;
+    }
+
+    /// Counts the documents that the running command has written.
+    pub(crate) fn count_writes(&self, outcome: &WriteOutcome) {
+        self.state.lock().totals.add_writes(outcome);
     }
 
     /// Attaches `control` to the running command, and passes on an earlier kill.
@@ -321,6 +342,9 @@ pub(crate) struct ActiveCommands {
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     places: Mutex<BTreeMap<i64, Arc<Operation>>>,
+    /// The work of closed connections. Locked before `places`, so that a report counts a closing
+    /// connection exactly once.
+    closed: Mutex<WorkTotals>,
     issued: AtomicU64,
 }
 
@@ -339,7 +363,23 @@ impl Operations {
 
     /// Unregisters a closed connection.
     pub(crate) fn close(&self, connection: i64) {
-        self.places.lock().remove(&connection);
+        let mut closed = self.closed.lock();
+        let operation = self.places.lock().remove(&connection);
+        if let Some(operation) = operation {
+            closed.add(&operation.state.lock().totals);
+        }
+    }
+
+    /// The work of all connections since the process started.
+    pub(crate) fn totals(&self) -> WorkTotals {
+        let (mut totals, open) = {
+            let closed = self.closed.lock();
+            (closed.clone(), self.all())
+        };
+        for operation in open {
+            totals.add(&operation.state.lock().totals);
+        }
+        totals
     }
 
     /// The next operation id. Starts at 1, and wraps to 1 after `i32::MAX`.

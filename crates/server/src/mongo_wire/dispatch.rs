@@ -355,6 +355,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
             (succeeded(server, answer, &context), None)
         }
         Err(failure) => {
+            session.operation.count_failure();
             let reply = failed_with(server, &failure, concern.as_ref(), &context);
             (reply, Some(failure))
         }
@@ -528,7 +529,7 @@ fn failed_with(
     concern: Option<&WriteConcernError>,
     context: &Context,
 ) -> Reply {
-    Counters::add(&server.diagnostics.counters.failures, 1);
+    server.diagnostics.counters.count_failure(failure.code);
     let mut fields = DocumentWriter::new();
     fields.double("ok", 0.0);
     failure.write_to(&mut fields);
@@ -619,9 +620,7 @@ fn finish(server: &Server, mut fields: DocumentWriter, context: &Context) -> Rep
     fields.i64("keyId", 0);
     fields.close();
     fields.close();
-    if !context.is_handshake {
-        fields.timestamp("operationTime", written.unwrap_or(time));
-    }
+    fields.timestamp("operationTime", written.unwrap_or(time));
     Reply {
         body: fields.finish().into_bytes(),
         then: NextStep::Continue,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use database::MissingTransaction;
 use database::transactions::{self, SessionTransaction};
 use database::{ErrorKind, Principal, ReadLevel};
 
@@ -46,13 +47,13 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
         || (command.name == "aggregate" && request.boolean("explain")?)
     {
         let instead = match command.name {
-            "count" => ": aggregate with $group or $count instead",
+            "count" => " Aggregate with $group or $count instead.",
             _ => "",
         };
         return Err(Failure::new(
             Code::OperationNotSupportedInTransaction,
             format!(
-                "Cannot run '{}' in a multi-document transaction{instead}",
+                "Cannot run '{}' in a multi-document transaction.{instead}",
                 command.name
             ),
         ));
@@ -86,7 +87,7 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
 /// The session id and transaction number of a request.
 pub(crate) fn name<'a>(request: &Request<'a>) -> Result<(&'a [u8], i64), Failure> {
     let name = request.options.lsid.zip(request.options.txn_number);
-    Ok(name.ok_or(ErrorKind::NoSuchTransaction(0))?)
+    Ok(name.ok_or(ErrorKind::NoSuchTransaction(MissingTransaction::Unknown(0)))?)
 }
 
 /// The statement's transaction; starts it if `startTransaction` is set.

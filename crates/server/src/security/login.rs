@@ -222,7 +222,7 @@ pub(crate) fn start(
     let malformed = |_| {
         Failure::new(
             Code::AuthenticationFailed,
-            "Authentication failed: the first message of the exchange is malformed",
+            "Authentication failed. The first message of the exchange is malformed.",
         )
     };
     let user = scram::user_of(payload).map_err(malformed)?;

@@ -4,7 +4,7 @@ use bson::raw::RawBsonRef;
 use document::error::DocumentError;
 use document::path::LeafArrays;
 use document::value_order::ValueOrder;
-use document::{number, raw};
+use document::{Edition, display, number, raw};
 
 use super::{comparison, regular_expression};
 use crate::filter::equality_set::EqualitySet;
@@ -23,7 +23,13 @@ struct ElemMatch {
 }
 
 pub(super) fn parse_size(operand: &Operand<'_>) -> Result<Node, DocumentError> {
-    let refused = |why: &str| DocumentError::bad_value(format!("Failed to parse $size. {why}"));
+    let refused = |why: &str| {
+        let mut message = format!("Failed to parse $size. {why}");
+        if operand.edition >= Edition::Fourth {
+            message += &format!(" in: {}", display::element("$size", operand.value));
+        }
+        DocumentError::bad_value(message)
+    };
     let size = number::integer(operand.value).map_err(refused)?;
     if size < 0 {
         return Err(refused("Expected a non-negative number"));

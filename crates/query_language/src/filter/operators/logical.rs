@@ -2,7 +2,7 @@
 
 use bson::raw::RawBsonRef;
 use document::error::DocumentError;
-use document::number;
+use document::{Edition, number};
 
 use super::regular_expression;
 use crate::filter::node::Node;
@@ -26,22 +26,25 @@ fn clauses(
     value: RawBsonRef<'_>,
     place: Place<'_>,
 ) -> Result<Vec<Node>, DocumentError> {
+    let edition = place.context.edition();
     let RawBsonRef::Array(array) = value else {
-        return Err(DocumentError::bad_value(format!("{name} must be an array")));
+        let frozen = format!("{name} must be an array");
+        let current = format!("{name} argument must be an array");
+        return Err(malformed(edition, &frozen, &current));
     };
     let mut clauses = Vec::new();
     for clause in array {
         let RawBsonRef::Document(clause) = clause? else {
-            return Err(DocumentError::bad_value(
-                "$or/$and/$nor entries need to be full objects",
-            ));
+            let frozen = "$or/$and/$nor entries need to be full objects";
+            let current = format!("{name} argument's entries must be objects");
+            return Err(malformed(edition, frozen, &current));
         };
         clauses.push(parse::document(clause, place)?);
     }
     if clauses.is_empty() {
-        return Err(DocumentError::bad_value(
-            "$and/$or/$nor must be a nonempty array",
-        ));
+        let frozen = "$and/$or/$nor must be a nonempty array";
+        let current = format!("{name} argument must be a non-empty array");
+        return Err(malformed(edition, frozen, &current));
     }
     Ok(clauses)
 }
@@ -51,14 +54,20 @@ pub(super) fn parse_not(operand: &Operand<'_>) -> Result<Node, DocumentError> {
         RawBsonRef::RegularExpression(_) => {
             regular_expression(operand.path, operand.value, operand.edition).map(Node::not)
         }
-        RawBsonRef::Document(conditions) if conditions.is_empty() => {
-            Err(DocumentError::bad_value("$not cannot be empty"))
-        }
+        RawBsonRef::Document(conditions) if conditions.is_empty() => Err(malformed(
+            operand.edition,
+            "$not cannot be empty",
+            "$not argument must be a non-empty object",
+        )),
         RawBsonRef::Document(conditions) => {
             parse::field_operators(operand.path, conditions, operand.collation, operand.edition)
                 .map(Node::not)
         }
-        _ => Err(DocumentError::bad_value("$not needs a regex or a document")),
+        _ => Err(malformed(
+            operand.edition,
+            "$not needs a regex or a document",
+            "$not argument must be a regex or an object",
+        )),
     }
 }
 
@@ -74,4 +83,10 @@ pub(super) fn parse_always(
             "{name} must be an integer value of 1"
         )))
     }
+}
+
+/// The current edition has the text of MongoDB 8.0.
+fn malformed(edition: Edition, frozen: &str, current: &str) -> DocumentError {
+    let is_frozen = edition <= Edition::LAST_FROZEN;
+    DocumentError::bad_value(if is_frozen { frozen } else { current })
 }

@@ -109,6 +109,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             };
             let planner = WritePlanner::bulk(options.clone(), statements);
             let outcome = write_path::run_after(&invocation.context, planner, first > 0).await?;
+            invocation.session.operation.count_writes(&outcome);
             for (position, (kind, outcome)) in kinds.iter().zip(outcome.statements).enumerate() {
                 Counters::add(kind.counter(&invocation.server.diagnostics.counters), 1);
                 totals.add(first + position, *kind, outcome, errors_only)?;

@@ -69,11 +69,13 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
         let is_dry_run = request.boolean("dryRun")?;
+        let missing = format!("ns does not exist: {namespace}");
+        let reworded = |error: Failure| error.reworded(Code::NamespaceNotFound, || missing.clone());
         if is_dry_run {
             check_dry_run(request.document("index")?)?;
         }
         let index = match request.document("index")? {
-            Some(index) => Some(read_index(index, &snapshot, &namespace)?),
+            Some(index) => Some(read_index(index, &snapshot, &namespace).map_err(reworded)?),
             None => None,
         };
         let collection = snapshot.collection(&namespace);
@@ -97,11 +99,12 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             namespace,
         };
         let outcome = if is_dry_run {
-            dry_run(invocation, &snapshot, &command)?
+            dry_run(invocation, &snapshot, &command).map_err(reworded)?
         } else {
             // The conversion of an index can take long, and must not keep old versions alive.
             drop(snapshot);
-            index_changes::modify(&invocation.context, &command).await?
+            let modified = index_changes::modify(&invocation.context, &command).await;
+            modified.map_err(|error| reworded(error.into()))?
         };
         match outcome {
             Modification::Done(before) => {

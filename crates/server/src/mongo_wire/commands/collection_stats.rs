@@ -13,7 +13,7 @@ use super::count::write_count;
 use super::member_collection_stats::{self, scale};
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
@@ -81,7 +81,7 @@ pub(super) async fn row(
     }
     let collection = match snapshot.collection(&namespace) {
         _ if !sections.need_collection() => return Ok(fields.finish()),
-        None => return Err(CommandError::NamespaceNotFound { namespace }.into()),
+        None => return Err(not_found(&sections, &namespace)),
         Some(view) if view.is_view() => return Err(CommandError::NotOnView { namespace }.into()),
         Some(collection) => collection,
     };
@@ -107,6 +107,22 @@ pub(super) async fn row(
         fields.close();
     }
     Ok(fields.finish())
+}
+
+/// Dashboards match this text to skip a collection that was dropped.
+fn not_found(sections: &Sections, namespace: &Namespace) -> Failure {
+    let section = if sections.storage.is_some() {
+        "storageStats"
+    } else if sections.count {
+        "count"
+    } else {
+        "queryExecStats"
+    };
+    let message = format!(
+        "Unable to retrieve {section} in $collStats stage :: caused by :: Collection \
+         [{namespace}] not found."
+    );
+    Failure::new(Code::NamespaceNotFound, message)
 }
 
 fn write_storage(
@@ -137,6 +153,8 @@ fn write_storage(
             write_count(fields, "avgObjSize", average);
         }
     }
+    // Only a sharded collection can have any.
+    fields.i32("numOrphanDocs", 0);
     write_count(fields, "storageSize", size);
     let cap = snapshot.collection(namespace).and_then(|it| it.cap());
     fields.bool("capped", cap.is_some());
@@ -153,6 +171,11 @@ fn write_storage(
     };
     let index_bytes: u64 = sizes.iter().sum();
     write_count(fields, "nindexes", sizes.len() as u64);
+    fields.open_array("indexBuilds");
+    for index in names.iter().filter(|index| !index.is_ready()) {
+        fields.push_string(&index.name);
+    }
+    fields.close();
     fields.open_document("indexSizes");
     for (index, bytes) in names.iter().zip(&sizes) {
         write_count(fields, &index.name, bytes / scale);

@@ -96,10 +96,25 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             invocation.server.node.reader().snapshot()
         };
         let edition = invocation.server.database.edition();
-        let command = plan(request, namespace, view, &snapshot, edition)?;
-        catalog::change(&invocation.context, &command).await?;
+        let command = plan(request, namespace.clone(), view, &snapshot, edition)?;
+        let created = catalog::change(&invocation.context, &command).await;
+        let exists = || describe_existing(&invocation.server.node.reader().snapshot(), &namespace);
+        created.map_err(|error| Failure::from(error).reworded(Code::NamespaceExists, exists))?;
         Ok(DocumentWriter::new().into())
     }))
+}
+
+/// The message for a name that is taken by something else than the request describes.
+fn describe_existing(snapshot: &Snapshot, namespace: &Namespace) -> String {
+    let options = snapshot.collection(namespace).map(|it| &it.options);
+    let source = options.and_then(|options| options.get_str("viewOn").ok());
+    let difference = match source {
+        Some(source) if snapshot.catalog().is_view(namespace) => {
+            format!("is a view on {}.{source}", namespace.database)
+        }
+        _ => "with different options".to_owned(),
+    };
+    format!("namespace {namespace} already exists, but {difference}")
 }
 
 /// Validates the request and builds the replicated command.

@@ -52,6 +52,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             WritePlanner::delete(options, statements),
         )
         .await?;
+        invocation.session.operation.count_writes(&outcome);
         let attempted = outcome.statements.len() as u64;
         Counters::add(&invocation.server.diagnostics.counters.deletes, attempted);
         let mut fields = DocumentWriter::new();

@@ -8,7 +8,7 @@ use state_machine::{CatalogReply, Command as Replicated, IndexSelection, Namespa
 use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
 use crate::request::{Fields, Type};
@@ -45,6 +45,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 indexes = IndexSelection::Names(vec![name]);
             }
         }
+        let missing = format!("ns not found {namespace}");
         let all = indexes == IndexSelection::All;
         let command = Replicated::DropIndexes { namespace, indexes };
         match write_path::propose_for(&invocation.context, &command).await? {
@@ -56,7 +57,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 }
                 Ok(fields.into())
             }
-            Reply::Failed(error) => Err(error.into()),
+            Reply::Failed(error) => {
+                Err(Failure::from(error).reworded(Code::NamespaceNotFound, || missing))
+            }
             other => Err(write_path::unexpected(&other).into()),
         }
     })

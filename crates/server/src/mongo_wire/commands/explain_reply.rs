@@ -54,9 +54,21 @@ pub(super) async fn answer(
     if let Some(hash) = shape_hash {
         fields.string("queryShapeHash", &hash);
     }
-    fields.document("command", command);
+    fields.open_document("command");
+    for element in command {
+        let (name, value) = element?;
+        fields.value(name.as_str(), value);
+    }
+    if command.get("$db")?.is_none() {
+        fields.string("$db", invocation.request.database);
+    }
+    fields.close();
     fields.open_document("serverInfo");
-    fields.string("host", &invocation.server.settings.advertise);
+    let address = &invocation.server.settings.advertise;
+    fields.string("host", address);
+    if let Some(port) = address.rsplit(':').next().and_then(|it| it.parse().ok()) {
+        fields.i32("port", port);
+    }
     fields.string("version", "8.0.0");
     fields.string("gitVersion", env!("CARGO_PKG_VERSION"));
     fields.close();

@@ -5,7 +5,7 @@ use state_machine::Namespace;
 
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, InTransaction, Threads};
-use crate::failure::Failure;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint, spilling};
 use crate::mongo_wire::{batches, oplog, read_point, tailable};
@@ -108,12 +108,19 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         may_be_long: true,
         at_cluster_time: None,
     };
+    let object = |name: &str| -> Result<_, Failure> {
+        // MongoDB's text lacks the space too.
+        let text = || format!("Expected field {name}to be of type object");
+        let given = request.document(name);
+        let given = given.map_err(|error| error.reworded(Code::TypeMismatch, text))?;
+        Ok(given.map(ToOwned::to_owned))
+    };
     let find = FindRequest {
-        filter: request.document_or_empty("filter")?,
-        sort: request.document("sort")?.map(ToOwned::to_owned),
+        filter: object("filter")?.unwrap_or_default(),
+        sort: object("sort")?,
         skip: request.count("skip")?.unwrap_or(0),
         limit,
-        projection: request.document("projection")?.map(ToOwned::to_owned),
+        projection: object("projection")?,
         hint: hint(request)?,
         min: request.document("min")?.map(ToOwned::to_owned),
         max: request.document("max")?.map(ToOwned::to_owned),

@@ -68,6 +68,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             WritePlanner::find_and_modify(options, modify),
         )
         .await?;
+        invocation.session.operation.count_writes(&outcome);
         answer(outcome, remove).map(Into::into)
     }))
 }

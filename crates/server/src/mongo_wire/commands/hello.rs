@@ -313,6 +313,11 @@ fn write_membership(server: &Server, view: &View, fields: &mut DocumentWriter) {
         write_no_config(fields);
         return;
     }
+    write_set(server, view, fields);
+}
+
+/// The replica set as this member sees it.
+pub(super) fn write_set(server: &Server, view: &View, fields: &mut DocumentWriter) {
     fields.string("setName", &server.settings.replica_set);
     fields.i32("setVersion", view.set_version);
     write_listing(view, fields);
@@ -329,7 +334,7 @@ pub(super) fn write_no_config(fields: &mut DocumentWriter) {
 }
 
 /// The members that drivers may use, and this member's own listing.
-pub(super) fn write_listing(view: &View, fields: &mut DocumentWriter) {
+fn write_listing(view: &View, fields: &mut DocumentWriter) {
     let mut list = |name, addresses: &[String]| {
         fields.open_array(name);
         addresses.iter().for_each(|it| fields.push_string(it));

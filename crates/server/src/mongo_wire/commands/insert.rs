@@ -63,6 +63,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let documents = documents.into_iter().map(ToOwned::to_owned).collect();
         let planner = WritePlanner::insert(options, InsertRequest { documents });
         let outcome = write_path::run(&invocation.context, planner).await?;
+        invocation.session.operation.count_writes(&outcome);
         let attempted = outcome.statements.len() as u64;
         Counters::add(&invocation.server.diagnostics.counters.inserts, attempted);
         let mut fields = DocumentWriter::new();

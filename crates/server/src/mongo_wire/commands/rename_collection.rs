@@ -53,15 +53,22 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         if snapshot.catalog().time_series(&from).is_some() {
             return Err(CommandError::NotOnView { namespace: from }.into());
         }
+        let missing = format!("Source collection {from} does not exist");
+        let exists = format!("target namespace exists: {to}");
         if snapshot.collection(&from).is_some() && snapshot.catalog().time_series(&to).is_some() {
-            return Err(CommandError::NamespaceExists { namespace: to }.into());
+            return Err(Failure::new(Code::NamespaceExists, exists));
         }
         let command = Replicated::RenameCollection {
             from,
             to,
             drop_target,
         };
-        catalog::change(&invocation.context, &command).await?;
+        let renamed = catalog::change(&invocation.context, &command).await;
+        renamed.map_err(|error| {
+            Failure::from(error)
+                .reworded(Code::NamespaceNotFound, || missing)
+                .reworded(Code::NamespaceExists, || exists)
+        })?;
         Ok(DocumentWriter::new().into())
     }))
 }

@@ -1,13 +1,15 @@
 //! `replSetGetStatus`: the members and their replication progress, in MongoDB's format.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bson::Timestamp;
 use database::topology::Kind;
 use database::wall_ms;
 use document::raw::DocumentWriter;
 use node::NodeId;
 
+use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::diagnostics::cluster_status;
 use crate::diagnostics::elections::ElectionTimes;
@@ -28,6 +30,12 @@ pub(super) static COMMAND: Command = Command {
     )
 };
 
+const WALL_TIMES: [&str; 3] = [
+    "lastAppliedWallTime",
+    "lastDurableWallTime",
+    "lastWrittenWallTime",
+];
+
 /// MongoDB's member states.
 fn state(report: &MemberStatus) -> (i32, &'static str) {
     if !report.reachable {
@@ -43,20 +51,23 @@ fn state(report: &MemberStatus) -> (i32, &'static str) {
 
 /// The last election that this member won.
 fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: u64) {
-    let after = |time: Duration| {
-        let ms = i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        won.began_ms.saturating_add(ms)
+    let reason = if won.by_hand_over {
+        "stepUpRequestSkipDryRun"
+    } else {
+        "electionTimeout"
     };
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
     fields.open_document("electionCandidateMetrics");
+    fields.string("lastElectionReason", reason);
+    write_count(fields, "numVotesNeeded", won.votes_needed as u64);
     fields.date("lastElectionDate", won.began_ms);
     fields.i64("electionTerm", i64::try_from(won.term).unwrap_or(i64::MAX));
     fields.i64(
         "electionTimeoutMillis",
         i64::try_from(timeout_ms).unwrap_or(i64::MAX),
     );
-    fields.date("newTermStartDate", after(won.elected));
-    fields.date("wMajorityWriteAvailabilityDate", after(won.writable));
+    fields.date("newTermStartDate", won.after(won.elected));
+    fields.date("wMajorityWriteAvailabilityDate", won.after(won.writable));
     // Dates have only millisecond resolution, which is too coarse here.
     fields.i64("electedMicros", micros(won.elected));
     fields.i64("writableMicros", micros(won.writable));
@@ -102,11 +113,12 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         "heartbeatIntervalMillis",
         server.settings.heartbeat_ms as i64,
     );
-    fields.i32(
-        "majorityVoteCount",
-        (status.membership.voters.len() / 2 + 1) as i32,
-    );
-    fields.i32("votingMembersCount", status.membership.voters.len() as i32);
+    // There are no arbiters: every voter stores the data.
+    let voters = status.membership.voters.len() as u64;
+    write_count(fields, "majorityVoteCount", voters / 2 + 1);
+    write_count(fields, "writeMajorityCount", voters / 2 + 1);
+    write_count(fields, "votingMembersCount", voters);
+    write_count(fields, "writableVotingMembersCount", voters);
     if let Some(won) = server.diagnostics.elections.last() {
         write_election(fields, &won, server.settings.election_timeout_ms);
     }
@@ -119,6 +131,10 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     });
     let members: Vec<(i32, &MemberStatus)> = members.collect();
     let leader = members.iter().find(|(_, report)| state(report).0 == 1);
+    if let Some(mine) = mine {
+        write_source(fields, mine, leader);
+        write_optimes(fields, mine, term);
+    }
     let version = server.database.topology.view().set_version;
     fields.open_array("members");
     for (id, report) in &members {
@@ -129,31 +145,94 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         fields.double("health", f64::from(u8::from(report.reachable)));
         fields.i32("state", state);
         fields.string("stateStr", name);
-        fields.i64("uptime", i64::try_from(report.uptime_s).unwrap_or(i64::MAX));
-        fields.open_document("optime");
-        fields.timestamp("ts", report.optime());
-        fields.i64("t", term);
-        fields.close();
-        if report.reachable {
-            // A primary without any writes is not stale.
-            let unknown = if state == 1 { wall_ms() } else { 0 };
-            let date = report.written_ms.unwrap_or(unknown);
-            fields.date("optimeDate", date);
-            fields.date("lastAppliedWallTime", date);
-        }
-        if let Some(time) = peers.get(&NodeId(report.id)).and_then(|it| it.round_trip) {
-            fields.i64(
-                "pingMs",
-                i64::try_from(time.as_millis()).unwrap_or(i64::MAX),
-            );
-        }
-        write_source(fields, report, leader);
-        fields.i32("configVersion", version);
-        fields.i64("configTerm", term);
+        write_count(fields, "uptime", report.uptime_s);
+        write_progress(fields, report, term);
         if report.id == status.id.0 {
             fields.bool("self", true);
+        } else {
+            let peer = peers.get(&NodeId(report.id));
+            let heard = peer.and_then(|peer| peer.last_heard);
+            write_heartbeats(fields, heard, peer.and_then(|peer| peer.round_trip));
         }
+        fields.string(
+            "lastHeartbeatMessage",
+            report.error.as_deref().unwrap_or(""),
+        );
+        write_source(fields, report, leader);
+        fields.string("infoMessage", report.disk_full.as_deref().unwrap_or(""));
+        if let Some(elected_ms) = report.elected_ms {
+            let time = u32::try_from(elected_ms / 1_000).unwrap_or(u32::MAX);
+            fields.timestamp("electionTime", Timestamp { time, increment: 0 });
+            fields.date("electionDate", elected_ms);
+        }
+        fields.i32("configVersion", version);
+        write_count(fields, "configTerm", status.term.0);
         fields.close();
     }
     fields.close();
+}
+
+/// The progress of the member that answers. An entry gets its cluster time when it is applied,
+/// after it is committed and on this member's disk, so that time stands for all positions.
+fn write_optimes(fields: &mut DocumentWriter, report: &MemberStatus, term: i64) {
+    fields.open_document("optimes");
+    for name in [
+        "lastCommittedOpTime",
+        "readConcernMajorityOpTime",
+        "appliedOpTime",
+        "durableOpTime",
+        "writtenOpTime",
+    ] {
+        write_optime(fields, name, report, term);
+    }
+    for name in ["lastCommittedWallTime"].iter().chain(&WALL_TIMES) {
+        fields.date(name, written_ms(report));
+    }
+    fields.close();
+}
+
+/// The progress of a member, with one time for all positions, as in [`write_optimes`].
+fn write_progress(fields: &mut DocumentWriter, report: &MemberStatus, term: i64) {
+    let date = written_ms(report);
+    for (time, day) in [
+        ("optime", "optimeDate"),
+        ("optimeDurable", "optimeDurableDate"),
+        ("optimeWritten", "optimeWrittenDate"),
+    ] {
+        write_optime(fields, time, report, term);
+        fields.date(day, date);
+    }
+    for name in WALL_TIMES {
+        fields.date(name, date);
+    }
+}
+
+fn write_optime(fields: &mut DocumentWriter, name: &str, report: &MemberStatus, term: i64) {
+    fields.open_document(name);
+    fields.timestamp("ts", report.optime());
+    fields.i64("t", term);
+    fields.close();
+}
+
+/// The date of a member's last write. As in MongoDB, an unknown date is the epoch.
+fn written_ms(report: &MemberStatus) -> i64 {
+    // A primary without any writes is not stale.
+    let unknown = || if state(report).0 == 1 { wall_ms() } else { 0 };
+    report.written_ms.unwrap_or_else(unknown)
+}
+
+/// The request for the member's status, which has just ended, counts as the last heartbeat.
+fn write_heartbeats(
+    fields: &mut DocumentWriter,
+    heard: Option<Instant>,
+    round_trip: Option<Duration>,
+) {
+    let millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+    let now = wall_ms();
+    fields.date("lastHeartbeat", now);
+    fields.date(
+        "lastHeartbeatRecv",
+        heard.map_or(0, |heard| now - millis(heard.elapsed())),
+    );
+    fields.i64("pingMs", round_trip.map_or(0, millis));
 }

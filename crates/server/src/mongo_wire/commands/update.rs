@@ -50,6 +50,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         let outcome =
             write_path::run(&invocation.context, WritePlanner::bulk(options, statements)).await?;
+        invocation.session.operation.count_writes(&outcome);
         let attempted = outcome.statements.len() as u64;
         Counters::add(&invocation.server.diagnostics.counters.updates, attempted);
         let mut fields = DocumentWriter::new();

@@ -267,7 +267,9 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     Ok(Prepared::new(need, async move {
         let credentials = credentials(request, &name, password).await?;
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
-        let mut user = existing(&change, &name)?;
+        let missing = || format!("User {}@{} not found", name.user, name.database);
+        let user = existing(&change, &name);
+        let mut user = user.map_err(|error| error.reworded(Code::UserNotFound, missing))?;
         match (credentials, mechanisms) {
             (Some(credentials), _) => user.credentials = credentials,
             (None, Some(kept)) => keep_mechanisms(&mut user, kept)?,
@@ -313,7 +315,8 @@ fn drop_one<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let name = named(&invocation.request)?;
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
-        existing(&change, &name)?;
+        let missing = || format!("User '{}@{}' not found", name.user, name.database);
+        existing(&change, &name).map_err(|error| error.reworded(Code::UserNotFound, missing))?;
         change.remove(USERS, &name.id()).await?;
         Ok(DocumentWriter::new().into())
     })

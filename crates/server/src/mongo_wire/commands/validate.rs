@@ -8,6 +8,7 @@ use state_machine::{CollectionEntry, CommandError, IndexVerification, Namespace}
 use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::command_entry::Access;
+use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::read_point;
@@ -43,7 +44,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let Some(collection) = snapshot.collection(&namespace) else {
-            return Err(CommandError::NamespaceNotFound { namespace }.into());
+            let message = format!("Collection '{namespace}' does not exist to validate.");
+            return Err(Failure::new(Code::NamespaceNotFound, message));
         };
         let report = |done, total| invocation.session.operation.set_progress(done, total);
         let found = long(true, || {
@@ -60,6 +62,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         write_indexes(collection, &found, &mut fields);
         fields.bool("valid", found.is_sound());
         fields.bool("repaired", false);
+        fields.timestamp("readTimestamp", snapshot.cluster_time());
+        write_faults(&found, &mut fields);
         fields.open_array("errors");
         for error in found.errors() {
             fields.push_string(&error);
@@ -91,4 +95,27 @@ fn write_indexes(
         fields.close();
     }
     fields.close();
+}
+
+/// One element for each faulty index, where MongoDB has one for each entry. `errors` describes the
+/// first entries, and the corrupt documents.
+fn write_faults(found: &IndexVerification, fields: &mut DocumentWriter) {
+    for (name, indexes) in [
+        ("extraIndexEntries", &found.superfluous),
+        ("missingIndexEntries", &found.missing),
+    ] {
+        fields.open_array(name);
+        for (index, entries) in indexes {
+            fields.push_open_document();
+            fields.string("indexName", index);
+            write_count(fields, "count", *entries);
+            fields.close();
+        }
+        fields.close();
+    }
+    // The check keeps no record ids, so only the empty list would be true.
+    if found.misfiled == 0 {
+        fields.open_array("corruptRecords");
+        fields.close();
+    }
 }

@@ -30,6 +30,7 @@ const VOLATILE: &[&str] = &[
     "fsUsedSize",
     "fsTotalSize",
     "numFiles",
+    "readTimestamp",
     "queryShapeHash",
     "bytesFreed",
     "estimatedBytesFreed",

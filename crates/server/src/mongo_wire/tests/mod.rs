@@ -28,6 +28,7 @@ mod sessions;
 mod slow_clients;
 mod slow_operations;
 mod upkeep;
+mod work_totals;
 mod writes;
 mod wrong_uses;
 use node::{Membership, NodeId, NodeStatus, RoleName, Term};

@@ -294,9 +294,12 @@ fn pipeline<'a>(request: &Request<'a>) -> Result<Vec<&'a RawDocument>, Failure> 
         .field("pipeline")?
         .ok_or_else(|| request.missing("pipeline"))?;
     match listed {
-        RawBsonRef::Array(_) => Ok(values::documents("pipeline", listed)?),
+        RawBsonRef::Array(_) => values::documents("pipeline", listed).map_err(|error| {
+            let rule = "Each element of the 'pipeline' array must be an object";
+            Failure::type_mismatch(format!("{rule}: {}", error.message))
+        }),
         _ => Err(Failure::type_mismatch(
-            "'pipeline' option must be specified as an array",
+            "A pipeline must be an array of objects",
         )),
     }
 }

@@ -2,12 +2,14 @@
 
 use node::MemoryBudget;
 
-use super::{DocumentWriter, Source, number};
+use super::{DocumentWriter, Source};
+use crate::mongo_wire::commands::count::write_count;
 
 pub(super) fn write_engine(_: &Source<'_>, fields: &mut DocumentWriter) {
     fields.string("name", "cstore");
     fields.bool("supportsCommittedReads", true);
     fields.bool("supportsSnapshotReadConcern", true);
+    fields.bool("readOnly", false);
     fields.bool("persistent", true);
 }
 
@@ -22,20 +24,21 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
         .saturating_add(limit("block_cache").unwrap_or_default());
     let dirty = MemoryBudget::memtables_bytes(engine.memtable_bytes + engine.sealed_bytes);
     fields.open_document("cache");
-    fields.i64(
+    write_count(
+        fields,
         "bytes currently in the cache",
-        number(engine.cache_bytes + dirty),
+        engine.cache_bytes + dirty,
     );
-    fields.i64("maximum bytes configured", number(most));
-    fields.i64("tracked dirty bytes in the cache", number(dirty));
-    fields.i64("bytes written from cache", number(engine.flushed_bytes));
+    write_count(fields, "maximum bytes configured", most);
+    write_count(fields, "tracked dirty bytes in the cache", dirty);
+    write_count(fields, "bytes written from cache", engine.flushed_bytes);
     fields.close();
     fields.open_document("transaction");
-    fields.i64("transaction checkpoints", number(engine.flushes));
+    write_count(fields, "transaction checkpoints", engine.flushes);
     fields.close();
     fields.open_document("log");
-    fields.i64("log sync operations", number(log.syncs));
-    fields.i64("log bytes written", number(log.written_bytes));
+    write_count(fields, "log sync operations", log.syncs);
+    write_count(fields, "log bytes written", log.written_bytes);
     fields.close();
     // There are no tickets: every active client counts as holding one.
     let active = source.active;
@@ -46,7 +49,7 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
         ("read", active.readers),
     ] {
         fields.open_document(name);
-        fields.i64("out", number(out));
+        write_count(fields, "out", out as u64);
         fields.close();
     }
     fields.close();

@@ -5,6 +5,7 @@
 //! something else here, the section's function documents it.
 
 mod engine;
+mod metrics;
 mod operations;
 mod process;
 mod replication;
@@ -57,12 +58,13 @@ const SECTIONS: &[(&str, WriteSection)] = &[
     ("opLatencies", operations::write_latencies),
     ("opcounters", operations::write_counters),
     ("opcountersRepl", replication::write_counters),
+    ("oplogTruncation", replication::write_truncation),
     ("repl", replication::write_members),
     ("storageEngine", engine::write_engine),
     ("transactions", operations::write_transactions),
     ("wiredTiger", engine::write_counterparts),
     ("mem", process::write_memory),
-    ("metrics", operations::write_metrics),
+    ("metrics", metrics::write),
 ];
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -138,6 +140,9 @@ fn write_catalog(source: &Source<'_>, fields: &mut DocumentWriter) {
     let collections = snapshot.catalog().collections();
     let time_series = collections.filter(|it| it.time_series().is_some()).count();
     write_count(fields, "timeseries", time_series as u64);
+    let collections = snapshot.catalog().collections();
+    let clustered = collections.filter(|it| it.options.get_document("clusteredIndex").is_ok());
+    write_count(fields, "clustered", clustered.count() as u64);
     write_count(fields, "views", count(true, false));
     write_count(fields, "internalCollections", count(false, true));
     write_count(fields, "internalViews", count(true, true));

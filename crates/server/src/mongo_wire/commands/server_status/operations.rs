@@ -7,12 +7,13 @@ use crate::mongo_wire::commands::count::write_count;
 /// `regular` counts commands that panicked, and `user` the other failed commands.
 pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counters = &source.server.diagnostics.counters;
-    let faults = read(&counters.faults);
-    fields.i64("regular", faults);
-    fields.i64("warning", 0);
-    fields.i64("msg", 0);
-    fields.i64("user", read(&counters.failures).saturating_sub(faults));
-    fields.i64("rollovers", 0);
+    let faults = Counters::read(&counters.faults);
+    let failures = Counters::read(&counters.failures);
+    write_count(fields, "regular", faults);
+    fields.i32("warning", 0);
+    fields.i32("msg", 0);
+    write_count(fields, "user", failures.saturating_sub(faults));
+    fields.i32("rollovers", 0);
 }
 
 pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter) {
@@ -59,9 +60,9 @@ pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter
         ),
     ] {
         fields.open_document(name);
-        fields.i64("total", number(readers + writers));
-        fields.i64("readers", number(readers));
-        fields.i64("writers", number(writers));
+        write_count(fields, "total", (readers + writers) as u64);
+        write_count(fields, "readers", readers as u64);
+        write_count(fields, "writers", writers as u64);
         fields.close();
     }
 }
@@ -105,19 +106,4 @@ pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWrite
     ] {
         fields.i64(name, number(value));
     }
-}
-
-pub(super) fn write_metrics(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let server = source.server;
-    fields.open_document("cursor");
-    fields.i64("timedOut", number(server.database.cursors.timed_out()));
-    fields.open_document("open");
-    fields.i64("total", number(server.database.cursors.count()));
-    fields.close();
-    fields.close();
-    fields.open_document("ttl");
-    fields.i64("deletedDocuments", read(&server.database.ttl.deleted));
-    fields.i64("passes", read(&server.database.ttl.passes));
-    fields.i64("subPasses", read(&server.database.ttl.rounds));
-    fields.close();
 }

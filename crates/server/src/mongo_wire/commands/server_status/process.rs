@@ -3,14 +3,15 @@
 use platform::{process_memory, process_usage};
 
 use super::{DocumentWriter, Source, number};
+use crate::mongo_wire::commands::count::write_count;
 
 /// In MiB.
 pub(super) fn write_memory(_: &Source<'_>, fields: &mut DocumentWriter) {
     let memory = process_memory();
     fields.i32("bits", 64);
     if let Some(memory) = memory {
-        fields.i64("resident", number(memory.resident_bytes >> 20));
-        fields.i64("virtual", number(memory.virtual_bytes >> 20));
+        write_count(fields, "resident", memory.resident_bytes >> 20);
+        write_count(fields, "virtual", memory.virtual_bytes >> 20);
     }
     fields.bool("supported", memory.is_some());
 }

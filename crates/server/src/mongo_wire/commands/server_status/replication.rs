@@ -35,21 +35,25 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     }
 }
 
+/// The oplog is the change history, which is truncated by deleting its oldest segment.
+pub(super) fn write_truncation(source: &Source<'_>, fields: &mut DocumentWriter) {
+    let history = source.server.node.change_history();
+    fields.i64("truncateCount", number(history.truncations));
+}
+
 pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let view = server.database.topology.view();
     if view.is_member() {
-        fields.string("setName", &server.settings.replica_set);
+        hello::write_set(server, &view, fields);
+    } else {
+        hello::write_no_config(fields);
     }
+    server.write_topology_version(fields, &view);
     fields.bool("isWritablePrimary", view.is_primary());
     // The legacy name, which `mongostat` reads.
     fields.bool("ismaster", view.is_primary());
     fields.bool("secondary", view.kind == Kind::Secondary);
-    if view.is_member() {
-        hello::write_listing(&view, fields);
-    } else {
-        hello::write_no_config(fields);
-    }
     let replication = &source.metrics.replication;
     fields.open_document("commitLatency");
     fields.i64("totalMicros", number(replication.total_micros));

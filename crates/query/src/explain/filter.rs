@@ -1,0 +1,69 @@
+//! Filters as `explain` shows them: with explicit `$eq` and `$and`, and one comparison a clause.
+//! MongoDB also reorders clauses and rewrites negations; this module does not.
+
+use bson::{Bson, Document, doc};
+
+use super::stages::to_document;
+use crate::find::ParsedFind;
+use crate::request::QueryError;
+
+/// Operators that need no other operator beside them, unlike `$regex` with `$options`.
+const INDEPENDENT: &[&str] = &[
+    "$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$in", "$nin", "$exists", "$type",
+];
+
+/// The filter of `find`.
+pub(super) fn shown_filter(find: &ParsedFind) -> Result<Document, QueryError> {
+    Ok(explicit(to_document(&find.filter_document)?))
+}
+
+fn explicit(filter: Document) -> Document {
+    let mut clauses = Vec::new();
+    add_clauses(filter, &mut clauses);
+    if clauses.len() > 1 {
+        return doc! { "$and": clauses };
+    }
+    clauses.pop().unwrap_or_default()
+}
+
+fn add_clauses(filter: Document, clauses: &mut Vec<Document>) {
+    let documents = |array: Vec<Bson>| {
+        array.into_iter().filter_map(|member| match member {
+            Bson::Document(clause) => Some(clause),
+            _ => None,
+        })
+    };
+    for (name, value) in filter {
+        match (name.as_str(), value) {
+            ("$and", Bson::Array(parts)) => {
+                documents(parts).for_each(|part| add_clauses(part, clauses));
+            }
+            ("$or" | "$nor", Bson::Array(parts)) => {
+                let parts: Vec<Document> = documents(parts).map(explicit).collect();
+                clauses.push(doc! { name: parts });
+            }
+            (_, value) if name.starts_with('$') => clauses.push(doc! { name: value }),
+            (_, Bson::Document(operators)) if are_operators(&operators) => {
+                if operators
+                    .keys()
+                    .all(|it| INDEPENDENT.contains(&it.as_str()))
+                {
+                    let each = operators.into_iter();
+                    clauses.extend(each.map(|(operator, it)| doc! { &name: { operator: it } }));
+                } else {
+                    clauses.push(doc! { name: operators });
+                }
+            }
+            (_, value @ Bson::RegularExpression(_)) => {
+                clauses.push(doc! { name: { "$regex": value } });
+            }
+            (_, value) => clauses.push(doc! { name: { "$eq": value } }),
+        }
+    }
+}
+
+/// A DBRef is a value, although its names begin with `$`.
+fn are_operators(value: &Document) -> bool {
+    let first = value.keys().next().map(String::as_str);
+    first.is_some_and(|name| name.starts_with('$') && !matches!(name, "$ref" | "$id" | "$db"))
+}

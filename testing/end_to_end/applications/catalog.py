@@ -72,6 +72,10 @@ APPLICATIONS = {
         "LangGraph checkpointer", "langgraph-checkpoint-mongodb", "langgraph_checkpoints.py",
         "interrupt a workflow, resume it on another connection, list and fork its history",
     ),
+    "mcp": Application(
+        "MongoDB MCP Server", "mongodb-mcp-server", "mcp_tools.mjs",
+        "over stdio: queries, writes, indexes, schemas, statistics, `explain`, export; what its index check accepts and refuses",
+    ),
     "migrate": Application(
         "migrate-mongo", "migrate-mongo", "migrate_schema.mjs",
         "migrations up and down: pipeline updates, validators, indexes, renames, views; one that fails",
@@ -89,10 +93,13 @@ APPLICATIONS = {
         "Mongoose", "mongoose", "mongoose_shop.mjs",
         "population, discriminators, versioning, collations, transactions, a change stream, text search, `syncIndexes`",
     ),
+    "mongoose7": Application("Mongoose", "mongoose-7", "mongoose_shop.mjs", "as above"),
     "parse": Application(
         "Parse Server", "parse-server", "parse_places.mjs",
         "unsorted lists, `near`, `withinKilometers`, `withinGeoBox`, `withinPolygon`, `polygonContains`, `$geoNear`",
     ),
+    "parse8": Application("Parse Server", "parse-server-8", "parse_places.mjs", "as above"),
+    "parse7": Application("Parse Server", "parse-server-7", "parse_places.mjs", "as above"),
     "payload": Application(
         "Payload", "payload", "payload_content.mjs",
         "the local API: logins, localized drafts and versions, relationships, joins, geo queries, a rollback",

@@ -1,8 +1,8 @@
 // Mongoose: schemas with indexes, population, discriminators, versioning, transactions, cursors and change streams.
 import { once } from 'node:events';
-import mongoose from 'mongoose';
-import { failure, show, uri } from './scenario.mjs';
+import { failure, packageName, show, uri } from './scenario.mjs';
 
+const { default: mongoose } = await import(packageName);
 const { Schema } = mongoose;
 await mongoose.connect(uri);
 const customerSchema = new Schema({ email: String, name: String, credit: Schema.Types.Decimal128, tags: [String] });

@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import express from 'express';
 import { MongoClient } from 'mongodb';
-import { show, uri } from './scenario.mjs';
+import { packageName, show, uri } from './scenario.mjs';
 
-// The server initializes the CommonJS instance of the SDK.
+// The server initializes the CommonJS instance of its own version of the SDK.
 const require = createRequire(import.meta.url);
-const { ParseServer } = require('parse-server');
-const Parse = require('parse/node');
+const { ParseServer } = require(packageName);
+const Parse = createRequire(require.resolve(packageName))('parse/node');
 
 const app = express();
 const http = app.listen(0, '127.0.0.1');

@@ -15,7 +15,11 @@ _TIMEOUT_SECONDS = 120
 
 class Connection:
     def __init__(self, port: int) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), _TIMEOUT_SECONDS)
+        self._port = port
+        self._connect()
+
+    def _connect(self) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", self._port), _TIMEOUT_SECONDS)
         self._replies = self._socket.makefile("rb")
 
     def exchange(self, command: Document) -> Document:
@@ -25,6 +29,10 @@ class Connection:
         if len(header) < _HEADER.size:
             raise ConnectionError(f"the server closed the connection during {command}")
         return decode(self._replies.read(_HEADER.unpack(header)[0] - _HEADER.size))
+
+    def reconnect(self) -> None:
+        self.close()
+        self._connect()
 
     def close(self) -> None:
         self._replies.close()

@@ -111,7 +111,7 @@ def main() -> int:
     run.report.print_summary()
     total = run.report.total()
     passed = are_checks_good and total[Kind.WRONG_RESULT.value] == 0 and report.agreement(total) >= arguments.floor
-    print("passed" if passed else f"FAILED: requires no wrong result, no excessive plan, no other reply and {arguments.floor}% agreement")
+    print("passed" if passed else f"FAILED: requires no wrong result, plan or reply, and {arguments.floor}% agreement")
     return 0 if passed else 1
 
 

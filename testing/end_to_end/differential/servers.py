@@ -44,6 +44,9 @@ class Server:
     def run(self, command: Document, database: str = DATABASE) -> Document:
         return self._connection.exchange({**command, "$db": database})
 
+    def reconnect(self) -> None:
+        self._connection.reconnect()
+
     def require(self, command: Document, database: str = DATABASE) -> Document:
         """Runs a command of the harness itself, whose failure ends the run."""
         reply = self.run(command, database)

@@ -12,9 +12,17 @@ const INDEPENDENT: &[&str] = &[
     "$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$in", "$nin", "$exists", "$type",
 ];
 
+/// A larger filter is shown as it was sent. The explicit form can be ten times as large, and a reply
+/// repeats it for every plan.
+const EXPLICIT_BYTES_MAX: usize = 16 << 10;
+
 /// The filter of `find`.
 pub(super) fn shown_filter(find: &ParsedFind) -> Result<Document, QueryError> {
-    Ok(explicit(to_document(&find.filter_document)?))
+    let filter = to_document(&find.filter_document)?;
+    if find.filter_document.as_bytes().len() > EXPLICIT_BYTES_MAX {
+        return Ok(filter);
+    }
+    Ok(explicit(filter))
 }
 
 fn explicit(filter: Document) -> Document {

@@ -12,7 +12,12 @@ NAME = "members"
 
 
 def _states(server: Server) -> list[str]:
-    return [it["stateStr"] for it in server.run({"replSetGetStatus": 1}, "admin").get("members", [])]
+    try:
+        return [it["stateStr"] for it in server.run({"replSetGetStatus": 1}, "admin").get("members", [])]
+    except ConnectionError:
+        # cstore closes its connections when it joins a replica set.
+        server.reconnect()
+        return []
 
 
 @contextmanager

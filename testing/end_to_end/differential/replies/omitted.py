@@ -147,7 +147,7 @@ OMITTED_FIELDS = [
         _explain(r"indexBounds\.(start|end)Key\w*", r"transformBy\._id")
         + "|" + _under("explain view", r"command\.\w+")
         + "|" + _under("explain id", r"queryPlanner\.(queryHash|planCache\w+)"),
-        "cstore shows bounds as intervals, projections and commands as they were sent, and no cache key without a choice of plans",
+        "cstore shows bounds as intervals, projections and commands as sent, and no cache key for an _id lookup",
     ),
 ]
 

@@ -118,9 +118,15 @@ fn ids_that_cannot_identify_are_refused() {
         options: "".try_into().unwrap(),
     });
     for id in [Bson::Array(vec![]), regex, Bson::Undefined] {
-        let error = document(&raw(doc! { "_id": id })).unwrap_err();
-        assert_eq!(error.kind, ErrorKind::InvalidIdField);
-        assert!(error.message.starts_with("can't use a"), "{error}");
+        let refused = raw(doc! { "_id": id });
+        for (edition, text) in [
+            (Edition::CURRENT, "The '_id' value cannot be of type"),
+            (Edition::LAST_FROZEN, "can't use a"),
+        ] {
+            let error = document_in(&refused, edition).unwrap_err();
+            assert_eq!(error.kind, ErrorKind::InvalidIdField);
+            assert!(error.message.starts_with(text), "{error}");
+        }
     }
     assert_eq!(
         document(&raw(doc! { "_id": Bson::Null, "a": { "_id": [1] } })),

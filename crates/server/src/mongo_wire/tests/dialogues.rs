@@ -30,7 +30,6 @@ const VOLATILE: &[&str] = &[
     "fsUsedSize",
     "fsTotalSize",
     "numFiles",
-    "readTimestamp",
     "queryShapeHash",
     "bytesFreed",
     "estimatedBytesFreed",

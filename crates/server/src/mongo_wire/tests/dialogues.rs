@@ -35,9 +35,12 @@ const VOLATILE: &[&str] = &[
     "estimatedBytesFreed",
 ];
 
-/// Whether the field is a measured duration, rather than a filter on one.
+/// Whether the field is a measured time, rather than a filter on one or the name of its type.
 fn is_time(key: &str, value: &Bson) -> bool {
-    key == "millis" && matches!(value, Bson::Int32(_) | Bson::Int64(_))
+    matches!(
+        (key, value),
+        ("millis", Bson::Int32(_) | Bson::Int64(_)) | ("readTimestamp", Bson::Timestamp(_))
+    )
 }
 
 fn directory() -> PathBuf {

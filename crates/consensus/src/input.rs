@@ -237,6 +237,9 @@ pub enum Input {
     /// Whether this replica's disk is full. It then reports that to the leader and yields
     /// leadership to other voters. It still votes, and leads if no other voter can.
     DiskFull(bool),
+    /// Whether this replica declines leadership, as if its priority were 0. It reports that to the
+    /// leader, which then chooses other successors. It still votes and replicates.
+    Abstain(bool),
     /// The host was delayed and dropped ticks. Invalidates the current lease; has no effect without
     /// leases.
     TicksSkipped,

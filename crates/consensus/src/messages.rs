@@ -76,6 +76,8 @@ pub enum Message {
         read_round: u64,
         /// The sender's disk is full: it can store few or no entries, and should not lead.
         disk_full: bool,
+        /// The sender declines leadership; see [`crate::Input::Abstain`].
+        abstains: bool,
         /// The sender's applied index, for the host's write concerns; 0 from older versions.
         applied: LogIndex,
     },

@@ -66,6 +66,8 @@ pub struct Replica {
     pub(crate) patience: Patience,
     /// As reported by the host.
     pub(crate) disk_full: bool,
+    /// See [`Input::Abstain`].
+    pub(crate) abstains: bool,
     /// See [`Input::LogNeededAfter`].
     pub(crate) needed_after: LogIndex,
     /// With leases, on a non-leader: ticks since it heard from a leader or started, regardless of
@@ -85,6 +87,7 @@ impl Hash for Replica {
         (&self.log, &self.memberships, &self.durability).hash(state);
         (&self.role, &self.precedence, self.leader_heard_ticks).hash(state);
         self.disk_full.hash(state);
+        self.abstains.hash(state);
     }
 }
 
@@ -164,6 +167,7 @@ impl Replica {
             reply_times: ReplyTimes::default(),
             patience: Patience::default(),
             disk_full: false,
+            abstains: false,
             needed_after: log_start.index,
             leader_heard_ticks: 0,
             next_read_number,
@@ -255,6 +259,7 @@ impl Replica {
             Input::SendHeartbeats(to) => self.send_heartbeats(&to),
             Input::TicksSkipped => self.ticks_skipped(),
             Input::DiskFull(full) => self.disk_full = full,
+            Input::Abstain(abstains) => self.abstains = abstains,
         }
     }
 
@@ -326,6 +331,7 @@ impl Replica {
                 let reply = Message::HeartbeatReply {
                     read_round: 0,
                     disk_full,
+                    abstains: self.abstains,
                     applied: self.applied,
                 };
                 self.send_now(from, reply);
@@ -383,9 +389,11 @@ impl Replica {
             Message::HeartbeatReply {
                 read_round,
                 disk_full,
+                abstains,
                 applied: _,
             } => {
                 self.heard_of_disk(from, disk_full);
+                self.heard_of_abstention(from, abstains);
                 self.heartbeat_replied(from, read_round);
             }
             Message::ReadIndexRequest { request } => self.read_index_requested(from, request),

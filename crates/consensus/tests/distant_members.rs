@@ -194,6 +194,7 @@ fn a_probe_is_not_sent_again_before_its_answer_can_arrive() {
         let reply = Message::HeartbeatReply {
             read_round: 0,
             disk_full: false,
+            abstains: false,
             applied: LogIndex(0),
         };
         let sent = receive(&mut replica, THREE, 2, reply).send_now;

@@ -204,6 +204,10 @@ impl Script {
                 let full = words.plain(2) == "fills";
                 self.cluster.step(words.node(1), Input::DiskFull(full));
             }
+            "abstain" => {
+                let abstains = words.plain(2) == "on";
+                self.cluster.step(words.node(1), Input::Abstain(abstains));
+            }
             "disk" => {
                 let host = self.cluster.hosts.get_mut(&words.node(1)).expect("a node");
                 host.disk_stalled = words.plain(2) == "stalls";

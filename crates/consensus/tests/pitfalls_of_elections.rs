@@ -299,6 +299,7 @@ fn nothing_a_peer_says_panics() {
                 8 => Message::HeartbeatReply {
                     read_round: number(),
                     disk_full: number() % 2 == 0,
+                    abstains: false,
                     applied: LogIndex(0),
                 },
                 9 => Message::ReadIndexReply {

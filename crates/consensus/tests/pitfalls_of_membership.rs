@@ -44,6 +44,7 @@ fn heartbeat_reply(leader: &mut Replica, from: NodeId, read_round: u64) -> Effec
         Message::HeartbeatReply {
             read_round,
             disk_full: false,
+            abstains: false,
             applied: LogIndex(0),
         },
     )

@@ -37,6 +37,7 @@ fn no_read_is_served_before_the_leader_has_committed_an_entry_of_its_own_term() 
         Message::HeartbeatReply {
             read_round,
             disk_full: false,
+            abstains: false,
             applied: LogIndex(0),
         },
     );
@@ -83,6 +84,7 @@ fn the_answer_to_an_earlier_round_confirms_no_later_one() {
     let reply = |read_round| Message::HeartbeatReply {
         read_round,
         disk_full: false,
+        abstains: false,
         applied: LogIndex(0),
     };
     let effects = receive(&mut leader, TWO, 2, reply(first));

@@ -239,6 +239,7 @@ fn heartbeats_and_their_answers_never_wait_for_the_disk() {
         Message::HeartbeatReply {
             read_round: 9,
             disk_full: false,
+            abstains: false,
             applied: LogIndex(0),
         }
     );

@@ -290,6 +290,7 @@ pub(crate) enum Event {
         /// `None` lets consensus choose the target.
         to: Option<NodeId>,
     },
+    Abstain(bool),
     ChangeMembership {
         change: MembershipChange,
         done: MembershipDone,

@@ -253,10 +253,12 @@ fn message_to_wire(message: Message) -> wire::Message {
         Message::HeartbeatReply {
             read_round,
             disk_full,
+            abstains,
             applied,
         } => wire::Message::HeartbeatReply(wire::HeartbeatReply {
             read_round,
             disk_full,
+            abstains,
             applied: applied.0,
         }),
         Message::ReadIndexRequest { request } => {
@@ -328,6 +330,7 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {
             read_round: reply.read_round,
             disk_full: reply.disk_full,
+            abstains: reply.abstains,
             applied: LogIndex(reply.applied),
         },
         wire::Message::ReadIndexRequest(request) => Message::ReadIndexRequest {

@@ -253,6 +253,8 @@ pub struct HeartbeatReply {
     pub disk_full: bool,
     #[prost(uint64, tag = "3")]
     pub applied: u64,
+    #[prost(bool, tag = "4")]
+    pub abstains: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -136,7 +136,8 @@ impl Replica {
         } else {
             self.committed_membership()
         };
-        let willing = membership.priority(own) > 0 || self.precedence.is_needed();
+        let willing =
+            (membership.priority(own) > 0 && !self.abstains) || self.precedence.is_needed();
         membership.is_voter(own) && willing && !self.disk_is_stalled()
     }
 

@@ -216,6 +216,7 @@ impl Replica {
                     && latest.priority(**id) > own
                     && progress.is_recently_active(&self.config)
                     && progress.disk_full != Some(true)
+                    && !progress.abstains
                     && progress
                         .match_index()
                         .is_some_and(|index| index.0 >= needed)

@@ -71,7 +71,18 @@ impl Replica {
 
     pub(crate) fn can_succeed(&self, id: NodeId) -> bool {
         let latest = self.memberships.latest();
-        id != self.config.id && latest.voters.contains(&id) && latest.priority(id) > 0
+        let abstains = matches!(&self.role, Role::Leader(leader)
+            if leader.progress.get(&id).is_some_and(|progress| progress.abstains));
+        id != self.config.id && latest.voters.contains(&id) && latest.priority(id) > 0 && !abstains
+    }
+
+    /// Records whether a heartbeat reply declined leadership.
+    pub(crate) fn heard_of_abstention(&mut self, from: NodeId, abstains: bool) {
+        if let Role::Leader(leader) = &mut self.role
+            && let Some(progress) = leader.progress.get_mut(&from)
+        {
+            progress.abstains = abstains;
+        }
     }
 
     /// The best successor, preferring a voter that is recently active, has free disk space and all

@@ -119,6 +119,7 @@ impl Replica {
         let reply = Message::HeartbeatReply {
             read_round,
             disk_full,
+            abstains: self.abstains,
             applied: self.applied,
         };
         self.send_now(from, reply);

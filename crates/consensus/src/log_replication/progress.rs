@@ -91,6 +91,8 @@ pub(crate) struct Progress {
     pub(crate) commit_sent: LogIndex,
     /// The disk state from its last heartbeat reply.
     pub(crate) disk_full: Option<bool>,
+    /// Its last heartbeat reply declined leadership.
+    pub(crate) abstains: bool,
 }
 
 impl Progress {
@@ -113,6 +115,7 @@ impl Progress {
             departs_at: None,
             commit_sent: LogIndex(0),
             disk_full: None,
+            abstains: false,
         }
     }
 

@@ -68,6 +68,7 @@ impl Core {
             }
             Event::TransferLeadership { .. } if self.replica.role() != RoleName::Leader => return,
             Event::TransferLeadership { to } => Input::TransferLeadership { to },
+            Event::Abstain(abstains) => Input::Abstain(abstains),
 
             // Other members.
             Event::Received(envelopes) => return self.receive(envelopes, inputs),

@@ -192,6 +192,7 @@ fn agreed(core: &Core, out: &Outputs) -> Vec<Event> {
             Message::Heartbeat { read_round, .. } => Message::HeartbeatReply {
                 read_round: *read_round,
                 disk_full: false,
+                abstains: false,
                 applied: LogIndex(0),
             },
             _ => return None,
@@ -326,6 +327,7 @@ fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
             message: Message::HeartbeatReply {
                 read_round: 3,
                 disk_full: false,
+                abstains: false,
                 applied: LogIndex(0),
             },
             ..

@@ -92,6 +92,7 @@ fn message() -> impl Strategy<Value = Message> {
             Message::HeartbeatReply {
                 read_round,
                 disk_full,
+                abstains: !disk_full,
                 applied: LogIndex(7),
             }
         }),

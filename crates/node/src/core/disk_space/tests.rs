@@ -37,6 +37,7 @@ fn answers(core: &mut Core, from: NodeId, disk_full: bool) {
         envelope(Message::HeartbeatReply {
             read_round: 0,
             disk_full,
+            abstains: false,
             applied: LogIndex(0),
         }),
     ];
@@ -209,6 +210,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
         == Message::HeartbeatReply {
             read_round: 7,
             disk_full: true,
+            abstains: false,
             applied: LogIndex(0),
         }));
     step(&mut core, says(StoragePart::Engine, None), 0);

@@ -181,6 +181,7 @@ fn a_member_is_polled_only_while_it_has_an_awaited_entry_and_has_not_applied_it(
     let reply = Message::HeartbeatReply {
         read_round: 0,
         disk_full: false,
+        abstains: false,
         applied: index,
     };
     let event = from_other(&core, reply);

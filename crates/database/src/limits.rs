@@ -14,12 +14,16 @@ pub const CLIENT_THREADS_MAX: usize = 128;
 /// Spool files are written and read in pieces of this size.
 pub const SPOOL_CHUNK_BYTES: usize = 16 * 1024;
 
-/// A cursor unused for this long is closed.
+/// A cursor unused for this long is closed. The default of `cursorTimeoutMillis`.
 pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A transaction that is open for this long is aborted. The default of
 /// `transactionLifetimeLimitSeconds`.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
+/// The longest wait of a transaction's first statement for a document lock. A holder that is about to
+/// commit has done so by then; any other may be waiting for this same client. Also the default of
+/// `maxTransactionLockRequestTimeoutMillis`.
+pub const DOCUMENT_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit on open transactions.
 pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
 /// The part of that limit which is reserved for clients with few open transactions.

@@ -85,11 +85,16 @@ impl Output {
         }
     }
 
-    /// Fails if the operation is in a transaction.
+    /// Fails if the operation is in a transaction, or has a read concern that excludes writing.
     pub fn check_allowed(context: &OperationContext<'_>) -> Result<(), Error> {
         if context.transaction.is_some() {
             let message = "$out and $merge cannot be used in a transaction".to_owned();
             return Err(ErrorKind::NotInTransaction(message).into());
+        }
+        if context.read_concern.level == Some(ReadLevel::Linearizable) {
+            return Err(Error::invalid_options(
+                "$out and $merge cannot be used with a 'linearizable' read concern level",
+            ));
         }
         Ok(())
     }
@@ -218,12 +223,6 @@ pub async fn run<E: From<Error>>(
     rows: impl FnOnce(&Snapshot) -> Result<Rows, E> + Send,
 ) -> Result<(), E> {
     Output::check_allowed(context)?;
-    if context.read_concern.level == Some(ReadLevel::Linearizable) {
-        return Err(Error::invalid_options(
-            "$out and $merge cannot be used with a 'linearizable' read concern level",
-        )
-        .into());
-    }
     let snapshot = read_point::leader_snapshot(context.database).await?;
     let rows = rows(&snapshot)?;
     let terms = WriteTerms {

@@ -81,6 +81,9 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
     if !primary && !secondary_allowed {
         return Err(ErrorKind::NotLeaderForRead.into());
     }
+    if view.kind == Kind::Maintenance {
+        return Err(not_readable(&view));
+    }
     if concern.level == Some(ReadLevel::Snapshot) {
         return as_of(context, secondary_allowed).await;
     }
@@ -162,6 +165,7 @@ pub fn not_readable(view: &View) -> Error {
         Kind::Recovering => {
             "it has not caught up since it started, which requires a majority of the members to be up"
         }
+        Kind::Maintenance => "it is in maintenance mode; run replSetMaintenance: false",
         Kind::Learner => "initial sync is in progress",
         Kind::Uninitiated => "the replica set is not initiated; run rs.initiate()",
         Kind::Removed => "it was removed from the replica set",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use node::{NodeStatus, RoleName, Tags};
+use node::{Node, NodeStatus, RoleName, Tags};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -26,6 +26,8 @@ pub enum Kind {
     Secondary,
     /// Such a member that has not caught up since it started: neither primary nor secondary.
     Recovering,
+    /// A secondary that an operator has taken out of service. Drivers see it as recovering.
+    Maintenance,
     /// Catching up, to be promoted; not listed to drivers.
     Learner,
     /// Not a member yet.
@@ -85,6 +87,17 @@ pub struct Topology {
     changes: AtomicU64,
     /// The time since which this member has known no leader.
     leaderless_since: Mutex<Instant>,
+    /// The requests for maintenance mode that have not been ended. Locked before `view`.
+    maintenance: Mutex<u32>,
+}
+
+/// Why maintenance mode cannot be changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MaintenanceRefusal {
+    /// This member is the primary, or is not ready to serve reads anyway.
+    NotSecondary(Kind),
+    /// It is not in maintenance mode.
+    NotEntered,
 }
 
 /// How long a reply may wait for an election to finish. An election takes a few election timeouts
@@ -117,6 +130,7 @@ impl Topology {
             view: watch::Sender::new(Arc::new(outside)),
             changes: AtomicU64::new(0),
             leaderless_since: Mutex::new(runtime.now()),
+            maintenance: Mutex::new(0),
             runtime,
         }
     }
@@ -146,11 +160,39 @@ impl Topology {
 
     /// Applies the node's status, and publishes a new view if the change is visible to drivers.
     pub fn update(&self, status: &NodeStatus) {
+        let requests = self.maintenance.lock();
+        let view = self.view_of(status);
         self.replace(|old| View {
             counter: old.counter,
             stopping: old.stopping,
-            ..self.view_of(status)
+            kind: view.kind.in_maintenance(*requests > 0),
+            ..view
         });
+    }
+
+    /// Adds or ends one request for maintenance mode. While there is one, the member serves no
+    /// reads and declines leadership, but it still replicates and votes.
+    pub fn request_maintenance(&self, node: &Node, enters: bool) -> Result<(), MaintenanceRefusal> {
+        let mut requests = self.maintenance.lock();
+        let kind = self.view().kind;
+        let is_secondary = matches!(kind, Kind::Secondary | Kind::Recovering | Kind::Maintenance);
+        // A member that had to lead despite its maintenance mode can still leave that mode.
+        if !is_secondary && (enters || *requests == 0) {
+            return Err(MaintenanceRefusal::NotSecondary(kind));
+        }
+        *requests = if enters {
+            requests.saturating_add(1)
+        } else {
+            requests
+                .checked_sub(1)
+                .ok_or(MaintenanceRefusal::NotEntered)?
+        };
+        node.abstain(*requests > 0);
+        self.replace(|old| View {
+            kind: old.kind.in_maintenance(*requests > 0),
+            ..old.clone()
+        });
+        Ok(())
     }
 
     /// Announces the shutdown to clients.
@@ -278,6 +320,16 @@ pub fn set_version(status: &NodeStatus) -> i32 {
     let offset = configured.map_or(0, |it| it.version_offset);
     let version = membership_version(status).saturating_add(offset).max(1);
     i32::try_from(version).unwrap_or(i32::MAX)
+}
+
+impl Kind {
+    fn in_maintenance(self, is_on: bool) -> Kind {
+        match self {
+            Kind::Secondary if is_on => Kind::Maintenance,
+            Kind::Maintenance if !is_on => Kind::Secondary,
+            other => other,
+        }
+    }
 }
 
 impl View {

@@ -1,5 +1,5 @@
-//! The TTL monitor: a background task that deletes expired documents (indexes and time series
-//! collections with `expireAfterSeconds`).
+//! The TTL monitor: a background task that deletes expired documents (indexes, time series and
+//! clustered collections with `expireAfterSeconds`).
 //!
 //! It runs in passes, on the leader only. It finds small batches in a snapshot and proposes them as
 //! commands that check each document again, so all members delete the same documents. Expiry uses
@@ -9,6 +9,7 @@
 //! Between batches it pauses for a multiple of the last batch's duration. That leaves most of the
 //! machine to clients, and slows the monitor further under load.
 
+mod clustered;
 mod legacy_measurements;
 mod measurements;
 
@@ -119,8 +120,11 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         .map(|index_id| (index_id, None))
         .collect();
     let mut series = Expiry::of_all(database)?;
+    let mut clustered = clustered::Expiry::of_all(database);
     let mut batches = 0;
-    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
+    while !(places.is_empty() && series.is_empty() && clustered.is_empty())
+        && batches < BATCHES_PER_PASS_MAX
+    {
         batches += 1;
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
@@ -147,6 +151,14 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
             if let Some(deleted) = expiry.step(database).await? {
                 monitor.deleted.fetch_add(deleted, Ordering::Relaxed);
                 series.push(expiry);
+                pause(database, database.runtime.since(start)).await;
+            }
+        }
+        for mut expiry in std::mem::take(&mut clustered) {
+            let start = database.runtime.now();
+            if let Some(deleted) = expiry.step(database).await? {
+                monitor.deleted.fetch_add(deleted, Ordering::Relaxed);
+                clustered.push(expiry);
                 pause(database, database.runtime.since(start)).await;
             }
         }

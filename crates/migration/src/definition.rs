@@ -186,6 +186,9 @@ impl Definition {
         if let Ok(series) = self.options.get_document("timeseries") {
             rules.extend(expired(series.get_str("timeField")?, &self.options));
         }
+        if self.options.contains_key("clusteredIndex") {
+            rules.extend(expired("_id", &self.options));
+        }
         if rules.is_empty() {
             return Ok(None);
         }

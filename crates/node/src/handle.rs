@@ -13,6 +13,7 @@ use state_machine::{Reader, WriteSet};
 use crate::archive::ArchiveStatus;
 use crate::change_history::{
     ChangeBatch, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener, ReadChanges,
+    RetentionChange,
 };
 use crate::cluster::inbound::RequestHandler;
 use crate::cluster::member_context::MemberContext;
@@ -20,6 +21,7 @@ use crate::cluster::peers::Peers;
 use crate::config::StartMode;
 use crate::directory::space::Space;
 use crate::error::ExitReason;
+use crate::error::StartError;
 use crate::events::{
     AppliedByDone, BeginDone, BlockedWrite, Event, HoldDone, HoldOutcome, MembershipDone,
     MembershipOutcome, ProposeDone, ProposeOutcome, ReadCondition, ReadDone, ReadError,
@@ -383,6 +385,11 @@ impl Node {
         self.parts.history.size()
     }
 
+    /// Changes the retention of this member's change history, durably. Blocks on disk I/O.
+    pub fn resize_change_history(&self, change: RetentionChange) -> Result<(), StartError> {
+        self.parts.history.resize(change)
+    }
+
     /// At most `bytes_max` bytes of the change history from `at` on, however large its records are.
     pub fn change_part(
         &self,
@@ -532,6 +539,11 @@ impl Node {
             .inboxes
             .core
             .push(Event::TransferLeadership { to });
+    }
+
+    /// Sets whether this member declines leadership; see [`consensus::Input::Abstain`].
+    pub fn abstain(&self, abstains: bool) {
+        self.parts.inboxes.core.push(Event::Abstain(abstains));
     }
 
     /// Changes the membership; `done` is called exactly once, when the change is applied here or

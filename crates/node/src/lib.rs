@@ -42,7 +42,7 @@ pub use backup::{
 };
 pub use change_history::{
     ChangeBatch, ChangeHistory, HistoryError, HistoryLimits, HistoryPart, HistoryPosition,
-    HistorySize, Listener, ReadChanges,
+    HistorySize, Listener, ReadChanges, RetentionChange,
 };
 pub use cluster::announce::Announcement;
 pub use cluster::configured::Configured;

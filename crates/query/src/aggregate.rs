@@ -116,7 +116,7 @@ pub fn check_pipeline(
         namespace: namespace.clone(),
         pipeline: pipeline.to_owned(),
         hint: None,
-        context: Context::checking(),
+        context: Context::checking().with_user_roles(Arc::default()),
         interrupt: Interrupt::never(),
     };
     let request = with_collections(state, request, &InputFailure::default());

@@ -27,6 +27,10 @@ pub struct MongodSettings {
     pub is_ttl_enabled: bool,
     /// `transactionLifetimeLimitSeconds`, if given.
     pub transaction_lifetime: Option<Duration>,
+    /// `maxTransactionLockRequestTimeoutMillis`, if given.
+    pub lock_timeout_ms: Option<i32>,
+    /// `cursorTimeoutMillis`, if given.
+    pub cursor_timeout_ms: Option<i64>,
     /// `--slowOpSampleRate`, from 0 to 1.
     pub slow_sample_rate: f64,
     /// The announcement to log once the server accepts commands.

@@ -3,6 +3,9 @@
 //! Unsupported options that would change a command's meaning are rejected with an explicit error.
 //! Harmless ones (comments, client metadata) are accepted.
 
+use std::sync::Arc;
+
+use bson::RawArrayBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
 use database::{ReadLevel, WriteConcern, values};
@@ -41,6 +44,8 @@ pub(crate) struct Request<'a> {
     pub statements_max: usize,
     /// The member that runs the command; `None` until it is dispatched, and in a dry run.
     pub node: Option<&'a Node>,
+    /// The value of `$$USER_ROLES`; `None` until the command is dispatched.
+    pub user_roles: Option<Arc<RawArrayBuf>>,
 }
 
 /// Initial capacity of the field list, enough for most commands.
@@ -270,6 +275,7 @@ impl<'a> Request<'a> {
             is_silent: false,
             statements_max: usize::MAX,
             node: None,
+            user_roles: None,
         })
     }
 

@@ -61,6 +61,12 @@ impl RunningServer {
             if let Some(lifetime) = mongod.transaction_lifetime {
                 database.transactions.set_lifetime(lifetime);
             }
+            if let Some(timeout_ms) = mongod.lock_timeout_ms {
+                database.transactions.set_lock_timeout_ms(timeout_ms);
+            }
+            if let Some(timeout_ms) = mongod.cursor_timeout_ms {
+                database.cursors.set_timeout_ms(timeout_ms);
+            }
             diagnostics
                 .slow_log
                 .set_sample_rate(mongod.slow_sample_rate);

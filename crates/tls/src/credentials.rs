@@ -93,6 +93,11 @@ impl Credentials {
     pub fn current(&self) -> Arc<Loaded> {
         self.0.current()
     }
+
+    /// Loads the files now, or returns why they cannot be used.
+    pub fn reload(&self) -> Result<Arc<Loaded>, String> {
+        self.0.reload()
+    }
 }
 
 impl fmt::Debug for Credentials {

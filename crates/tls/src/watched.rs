@@ -85,6 +85,16 @@ impl<T> Watched<T> {
         &self.paths
     }
 
+    /// Reloads the value even if the files look unchanged. After an error, the last valid one stays
+    /// in use.
+    pub fn reload(&self) -> Result<Arc<T>, String> {
+        let mut held = self.held.lock();
+        let stamps = settled(stamps(&self.paths));
+        held.value = Arc::new((self.make)()?);
+        (held.stamps, held.trouble) = (stamps, None);
+        Ok(Arc::clone(&held.value))
+    }
+
     /// Reloads the value if the files have changed, and returns the last valid one.
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.paths);

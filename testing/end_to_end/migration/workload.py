@@ -23,7 +23,7 @@ _IDS: list[Any] = [
     datetime.datetime(2020, 1, 1), Timestamp(5, 5), MinKey(), MaxKey(), {"b": 1, "a": 2}, {"a": 2, "b": 1}, {},
 ]  # fmt: skip
 # What the report must name. All of it is in the database `legacy`.
-UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.expiring", "legacy.system.js", "legacy.french", "legacy.pinned"]
+UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.system.js", "legacy.french", "legacy.pinned"]
 
 
 def _now() -> datetime.datetime:
@@ -92,7 +92,6 @@ def fill(client: Client, documents: int) -> None:
     legacy.create_collection("recursive", validator={"a": {"$regex": "<(?R)?>"}})
     function = {"$function": {"body": "function() {return 1}", "args": [], "lang": "js"}}
     legacy.create_collection("computed", viewOn="recursive", pipeline=[{"$set": {"x": function}}])
-    legacy.create_collection("expiring", clusteredIndex={"key": {"_id": 1}, "unique": True}, expireAfterSeconds=60)
     deep: dict[str, object] = {}
     for _ in range(110):
         deep = {"a": deep}

@@ -39,6 +39,7 @@ mod regions;
 mod released;
 mod replica_set;
 mod rules;
+mod secondaries;
 mod security;
 mod serial_replay;
 mod small_memory;

@@ -12,10 +12,12 @@ use super::yaml;
 /// Read by `translate` and `security`.
 const MAPPED: &[&str] = &[
     "authenticationMechanisms",
+    "cursorTimeoutMillis",
     "enableLocalhostAuthBypass",
     "enableTestCommands",
     "logComponentVerbosity",
     "logLevel",
+    "maxTransactionLockRequestTimeoutMillis",
     "transactionLifetimeLimitSeconds",
     "ttlMonitorEnabled",
     "ttlMonitorSleepSecs",

@@ -201,6 +201,7 @@ fn options_are_translated() {
         --slowOpSampleRate 0.5 --logappend --logRotate reopen --auditDestination file --auditFormat JSON --auditPath a \
         --storageEngine ephemeralForTest --journal --quiet --syncdelay 0 -v --log-level storage=debug \
         --setParameter ttlMonitorSleepSecs=2 --setParameter ttlMonitorEnabled=false --setParameter notablescan=0 \
+        --setParameter cursorTimeoutMillis=8 --setParameter maxTransactionLockRequestTimeoutMillis=-1 \
         --setParameter transactionLifetimeLimitSeconds=7 --setParameter diagnosticDataCollectionEnabled=false \
         --setParameter logComponentVerbosity={replication:{election:{verbosity:4}}}";
     let file = "systemLog.component:\n  accessControl: {verbosity: 2}\n  geo: {verbosity: 1}\n";
@@ -239,6 +240,8 @@ fn options_are_translated() {
         (false, 0.5)
     );
     assert_eq!(mongod.transaction_lifetime.map(|it| it.as_secs()), Some(7));
+    assert_eq!(mongod.cursor_timeout_ms, Some(8));
+    assert_eq!(mongod.lock_timeout_ms, Some(-1));
     assert_eq!(
         ignored.join(", "),
         "--syncdelay, --setParameter diagnosticDataCollectionEnabled, --storageEngine, systemLog.component.geo.verbosity"

@@ -18,6 +18,7 @@ const DESTINATION: &str = "systemLog.destination";
 const ENGINE: &str = "storage.engine";
 const CACHE: &str = "storage.wiredTiger.engineConfig.cacheSizeGB";
 const SAMPLE_RATE: &str = "operationProfiling.slowOpSampleRate";
+const MILLISECONDS: &str = "a number of milliseconds";
 const SECONDS: &str = "a positive number of seconds";
 
 /// The log components that exist here, by their names in mongod and in `--log-level`.
@@ -70,6 +71,12 @@ pub(super) fn translate(given: &Given, argv: Vec<String>) -> Result<Translation,
         has_localhost_exception: security::has_localhost_exception(given)?,
         is_ttl_enabled: parameters::switch(given, "ttlMonitorEnabled")?.unwrap_or(true),
         transaction_lifetime: lifetime.map(|seconds| Duration::from_secs(seconds.get().into())),
+        lock_timeout_ms: parameters::number(
+            given,
+            "maxTransactionLockRequestTimeoutMillis",
+            MILLISECONDS,
+        )?,
+        cursor_timeout_ms: parameters::number(given, "cursorTimeoutMillis", MILLISECONDS)?,
         slow_sample_rate,
         readiness: Readiness {
             addresses: Vec::new(),

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use node::{MemoryBudget, Node};
 use parking_lot::Mutex;
@@ -112,6 +112,7 @@ pub struct Cursors {
     hasher: RandomState,
     issued: AtomicU64,
     timed_out: AtomicU64,
+    timeout_ms: AtomicI64,
     pub(super) budget: CursorBudget,
     /// Permits for spooled rows. Idle cursors must not use up those of their client's messages.
     pub(super) spool_files: Arc<Semaphore>,
@@ -129,6 +130,7 @@ impl Cursors {
             hasher: RandomState::new(),
             issued: AtomicU64::new(0),
             timed_out: AtomicU64::new(0),
+            timeout_ms: AtomicI64::new(CURSOR_TIMEOUT.as_millis() as i64),
             budget: CursorBudget::new(memory, query_memory),
             spool_files: Arc::new(Semaphore::new(SPOOLED_ROWS_MAX)),
         }
@@ -142,6 +144,16 @@ impl Cursors {
     /// Bytes in use of the memory budget's `cursors` part.
     pub fn small_bytes(&self) -> usize {
         self.budget.small_bytes()
+    }
+
+    /// How long a cursor may be idle, in milliseconds.
+    pub fn timeout_ms(&self) -> i64 {
+        self.timeout_ms.load(Ordering::Relaxed)
+    }
+
+    /// Sets the idle timeout, also for open cursors. As in MongoDB, a negative one acts like 0.
+    pub fn set_timeout_ms(&self, timeout_ms: i64) {
+        self.timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
     /// Cursors closed for being idle, since the start.
@@ -254,8 +266,10 @@ impl Cursors {
     /// Closes the cursors whose idle timeout has expired. Called periodically.
     pub fn close_timed_out(&self) {
         let now = self.runtime.now();
+        let timeout = std::time::Duration::from_millis(self.timeout_ms().try_into().unwrap_or(0));
+        let is_expired = |used| now.saturating_duration_since(used) >= timeout;
         let closed = self.close_idle(None, |cursor| {
-            !cursor.no_timeout && cursor.used.is_some_and(|used| now >= used + CURSOR_TIMEOUT)
+            !cursor.no_timeout && cursor.used.is_some_and(is_expired)
         });
         self.timed_out.fetch_add(closed, Ordering::Relaxed);
     }

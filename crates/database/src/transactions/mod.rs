@@ -20,7 +20,7 @@ mod statement;
 mod strict;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ use node::TransactionId;
 use parking_lot::Mutex;
 
 use crate::limits::{
-    ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX, RESERVED_TRANSACTIONS,
-    TRANSACTION_LIFETIME,
+    DOCUMENT_LOCK_TIMEOUT, ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX,
+    RESERVED_TRANSACTIONS, TRANSACTION_LIFETIME,
 };
 use crate::write_path::HOLDER_PATIENCE;
 use crate::{ClientId, Database, Error, ErrorKind, OperationContext, Principal, Resource, Runtime};
@@ -51,6 +51,7 @@ pub struct Transactions {
     on_end: OnceLock<EndObserver>,
     issued: AtomicU64,
     lifetime_s: AtomicU64,
+    lock_timeout_ms: AtomicI32,
     /// The number of sessions in the table. While it is 0, lookups skip the lock.
     known: AtomicU64,
     /// Transactions begun since the start.
@@ -92,6 +93,7 @@ impl Transactions {
             table: Mutex::default(),
             issued: AtomicU64::new(0),
             lifetime_s: AtomicU64::new(TRANSACTION_LIFETIME.as_secs()),
+            lock_timeout_ms: AtomicI32::new(DOCUMENT_LOCK_TIMEOUT.as_millis() as i32),
             known: AtomicU64::new(0),
             started: AtomicU64::new(0),
             committed: AtomicU64::new(0),
@@ -123,6 +125,29 @@ impl Transactions {
     /// Sets the lifetime limit, also for transactions that are already open.
     pub fn set_lifetime(&self, lifetime: Duration) {
         self.lifetime_s.store(lifetime.as_secs(), Ordering::Relaxed);
+    }
+
+    /// How long a first statement waits for a lock, in milliseconds. If it is negative, the limit is
+    /// the transaction's lifetime.
+    pub fn lock_timeout_ms(&self) -> i32 {
+        self.lock_timeout_ms.load(Ordering::Relaxed)
+    }
+
+    /// Sets [`Transactions::lock_timeout_ms`].
+    pub fn set_lock_timeout_ms(&self, timeout_ms: i32) {
+        self.lock_timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    }
+
+    /// How long a first statement waits for `holder`. A large timeout applies only to collection
+    /// locks: MongoDB never waits for a document, so clients expect such a conflict promptly.
+    fn lock_timeout(&self, holder: TransactionId) -> Duration {
+        let timeout =
+            u64::try_from(self.lock_timeout_ms()).map_or(Duration::MAX, Duration::from_millis);
+        if self.table.lock().collection_locks.contains(&holder) {
+            timeout.min(self.lifetime())
+        } else {
+            timeout.min(DOCUMENT_LOCK_TIMEOUT)
+        }
     }
 
     /// The open transactions, oldest first.
@@ -344,4 +369,30 @@ fn committed(number: i64) -> Error {
 
 fn write_conflict() -> Error {
     ErrorKind::WriteConflict.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_long_lock_timeout_applies_only_to_collection_locks() {
+        let transactions = Transactions::new(crate::testing::runtime());
+        let (document, collection) = (transactions.next_id(), transactions.next_id());
+        transactions
+            .table
+            .lock()
+            .collection_locks
+            .insert(collection);
+        for (set, expected) in [
+            (0, [0, 0]),
+            (20, [20, 20]),
+            (5_000, [500, 5_000]),
+            (-1, [500, 60_000]),
+        ] {
+            transactions.set_lock_timeout_ms(set);
+            let waits = [document, collection].map(|it| transactions.lock_timeout(it).as_millis());
+            assert_eq!(waits, expected, "{set}");
+        }
+    }
 }

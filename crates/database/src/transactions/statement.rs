@@ -28,9 +28,6 @@ use crate::{Database, Error, ErrorKind, OperationContext, Resource, write_path};
 /// The longest time that a write conflict is withheld from the client while the winning transaction
 /// is still open. An immediate retry would only conflict again.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a first statement waits for one lock holder. A holder that is about to commit has done
-/// so by then; any other may be waiting for this same client.
-const FIRST_PATIENCE: Duration = Duration::from_millis(500);
 /// How long a first statement yields to a slow write outside transactions.
 const FIRST_YIELD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a first statement retries to acquire its locks.
@@ -188,7 +185,8 @@ async fn lock_and_restart(
             }
             HoldOutcome::HeldBy(holder) => {
                 let transactions = &database.transactions;
-                if !transactions.await_end(holder, FIRST_PATIENCE).await {
+                let timeout = transactions.lock_timeout(holder);
+                if !transactions.await_end(holder, timeout).await {
                     return Ok(Written::Lost(None));
                 }
             }

@@ -8,9 +8,18 @@ use rust_stemmers::{Algorithm, Stemmer};
 
 use super::stop_words::{StopWords, WordSet};
 
-/// A text search language, with the stop words of one text index.
+/// A text search language, with the stop words and the version of one text index.
 #[derive(Clone, Copy)]
-pub struct Language(&'static KnownLanguage, StopWords);
+pub struct Language(&'static KnownLanguage, StopWords, TextVersion);
+
+/// MongoDB's `textIndexVersion`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TextVersion {
+    /// Only ASCII characters delimit words or have a case, and diacritics are significant.
+    Ascii = 2,
+    /// The default.
+    Unicode = 3,
+}
 
 struct KnownLanguage {
     /// MongoDB's name.
@@ -67,7 +76,7 @@ impl Language {
         };
         let mut all = LANGUAGES.iter().chain(std::iter::once(&NONE));
         all.find(is_named)
-            .map(|known| Language(known, StopWords::Nltk))
+            .map(|known| Language(known, StopWords::Nltk, TextVersion::Unicode))
     }
 
     /// The default language.
@@ -82,7 +91,22 @@ impl Language {
 
     /// The same language with other lists of stop words.
     pub fn with_stop_words(self, lists: StopWords) -> Language {
-        Language(self.0, lists)
+        Language(self.0, lists, self.2)
+    }
+
+    /// The same language in an index of this version.
+    pub fn with_version(self, version: TextVersion) -> Language {
+        Language(self.0, self.1, version)
+    }
+
+    /// The version of its index.
+    pub fn version(self) -> TextVersion {
+        self.2
+    }
+
+    /// The same language in the index whose default language is `default`.
+    pub(super) fn in_index_of(self, default: Language) -> Language {
+        Language(self.0, default.1, default.2)
     }
 
     /// Its lists of stop words.
@@ -92,7 +116,7 @@ impl Language {
 
     /// Whether a lowercase word is a stop word.
     pub(super) fn is_stop_word(self, word: &str) -> bool {
-        let Language(known, lists) = self;
+        let Language(known, lists, _) = self;
         let code = known.code;
         let words = if lists.has_mongo_list(code) {
             known.mongo_stop_words.get_or_init(|| WordSet::mongo(code))
@@ -131,7 +155,7 @@ impl Language {
             return text.into();
         }
         let turkish = self.0.code == "tr";
-        if !turkish && text.is_ascii() {
+        if self.2 == TextVersion::Ascii || (!turkish && text.is_ascii()) {
             return text.to_ascii_lowercase().into();
         }
         let mut lower = String::with_capacity(text.len());

@@ -1,6 +1,8 @@
 //! Full-text search: term extraction, `$text` parsing, matching and scoring.
 //!
-//! Follows MongoDB's text index version 3. Text is split into words at delimiters; stop words are
+//! Follows MongoDB's text index version 3; see [`TextVersion`] for version 2.
+//!
+//! Text is split into words at delimiters; stop words are
 //! dropped and the others are stemmed; case and diacritics are ignored unless the search is
 //! sensitive to them. A search matches documents with any of its terms, all of its phrases, and
 //! none of its negations. Scores follow MongoDB's formula.
@@ -20,7 +22,7 @@ mod term_set;
 mod tests;
 mod tokens;
 
-pub use language::Language;
+pub use language::{Language, TextVersion};
 pub use query::{TextExpression, TextQuery};
 pub use rules::TextRules;
 pub use stemming::{STEMMING_COST_MAX, Stemming};
@@ -47,6 +49,11 @@ impl TextSearch {
             query: TextQuery::new(expression, rules.default_language()),
             rules: Arc::clone(rules),
         }
+    }
+
+    /// The version of the searched index.
+    pub fn version(&self) -> TextVersion {
+        self.rules.default_language().version()
     }
 
     /// The parsed query.

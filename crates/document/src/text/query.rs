@@ -107,7 +107,7 @@ struct Parts {
 impl TextQuery {
     pub(super) fn new(expression: &TextExpression, default_language: Language) -> TextQuery {
         let language = expression.language.unwrap_or(default_language);
-        let language = language.with_stop_words(default_language.stop_words());
+        let language = language.in_index_of(default_language);
         let sensitivity = expression.sensitivity;
         let parts = Parts::of(&expression.search);
         let terms = |words: &str, sensitivity| {

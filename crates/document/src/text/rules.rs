@@ -254,7 +254,7 @@ impl TextRules {
         match raw::sound_field(document, &self.language_field) {
             None => Ok(None),
             Some(RawBsonRef::String(name)) => match Language::named(name) {
-                Some(language) => Ok(Some(language.with_stop_words(self.stop_words()))),
+                Some(language) => Ok(Some(language.in_index_of(self.default_language))),
                 None => Err(DocumentError::location(
                     17262,
                     format!("language override unsupported: {name}"),

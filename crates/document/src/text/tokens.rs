@@ -6,7 +6,7 @@ use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed}
 use md5::{Digest, Md5};
 
 use super::stemming::{SHORT_WORD_BYTES_MAX, UNSTEMMED_SUFFIX};
-use super::{Language, Stemming};
+use super::{Language, Stemming, TextVersion};
 
 /// The distinctions that a search is sensitive to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -140,7 +140,10 @@ fn is_delimiter(character: char, keeps_apostrophes: bool) -> bool {
 /// The words between delimiters.
 pub(super) fn words(text: &str, language: Language) -> impl Iterator<Item = &str> {
     let keeps_apostrophes = language.keeps_apostrophes();
-    let words = text.split(move |character| is_delimiter(character, keeps_apostrophes));
+    let is_unicode = language.version() == TextVersion::Unicode;
+    let words = text.split(move |character| {
+        is_delimiter(character, keeps_apostrophes) && (is_unicode || character.is_ascii())
+    });
     words.filter(|word| !word.is_empty())
 }
 
@@ -173,7 +176,7 @@ pub(super) fn term(
     }
     // Stemmers depend on diacritics, so those are removed after stemming.
     let stem = language.stem(if sensitivity.case { word.into() } else { lower });
-    Some(if sensitivity.diacritics {
+    Some(if keeps_diacritics(language, sensitivity) {
         stem
     } else {
         without_diacritics(stem)
@@ -191,10 +194,14 @@ pub(super) fn folded(text: &str, language: Language, sensitivity: Sensitivity) -
         true => text.into(),
         false => language.lower(text),
     };
-    match sensitivity.diacritics {
+    match keeps_diacritics(language, sensitivity) {
         true => text,
         false => without_diacritics(text),
     }
+}
+
+fn keeps_diacritics(language: Language, sensitivity: Sensitivity) -> bool {
+    sensitivity.diacritics || language.version() == TextVersion::Ascii
 }
 
 fn without_diacritics(text: Cow<'_, str>) -> Cow<'_, str> {

@@ -127,7 +127,11 @@ impl<D: Disk> ChangeHistory<D> {
         }
         let bytes =
             |segments: &VecDeque<Segment<D>>| segments.iter().map(Segment::bytes).sum::<u64>();
-        let room = self.limits.bytes.saturating_sub(bytes(&state.segments));
+        let room = self
+            .retention
+            .limits()
+            .bytes
+            .saturating_sub(bytes(&state.segments));
         while backfill.segments.len() > 1 && bytes(&backfill.segments) > room {
             self.discard(backfill, ..1);
         }

@@ -14,6 +14,7 @@
 mod backfill;
 mod block;
 mod reader;
+mod retention;
 mod segment;
 
 use std::collections::VecDeque;
@@ -27,8 +28,11 @@ use platform::Disk;
 
 use backfill::Backfill;
 use block::{Block, damaged};
+use retention::Retention;
+pub use retention::RetentionChange;
 use segment::{RecordWriter, Segment, SegmentName};
 
+use crate::error::StartError;
 use crate::monitoring::notices::{Notices, Part};
 
 /// Upper bound of the buffered bytes at which a block is written.
@@ -189,6 +193,8 @@ pub trait ReadChanges: Send + Sync {
     fn before(&self, time_ms: i64) -> u64;
     /// The extent of the retained history.
     fn size(&self) -> HistorySize;
+    /// See [`crate::Node::resize_change_history`].
+    fn resize(&self, change: RetentionChange) -> Result<(), StartError>;
     /// Replaces the listener.
     fn listen(&self, listener: Listener);
     /// Enables or disables the listener.
@@ -207,7 +213,7 @@ pub struct ChangeHistory<D: Disk> {
     disk: D,
     directory: PathBuf,
     cluster_id: [u8; 16],
-    limits: HistoryLimits,
+    retention: Retention,
     notices: Notices,
     state: Mutex<State<D>>,
     listener: RwLock<Option<Listener>>,
@@ -249,10 +255,10 @@ impl<D: Disk> ChangeHistory<D> {
             VecDeque::new()
         });
         let history = ChangeHistory {
+            retention: Retention::load(&disk, &directory, limits, &notices),
             disk,
             directory,
             cluster_id,
-            limits,
             notices,
             state: Mutex::new(State {
                 since: segments.front().map_or(durable, Segment::since),
@@ -301,7 +307,7 @@ impl<D: Disk> ChangeHistory<D> {
                 state.until
             )));
         }
-        if record.len() >= self.limits.block_bytes() {
+        if record.len() >= self.retention.limits().block_bytes() {
             let writer = RecordWriter::new(index, time_ms, record.len())?;
             self.write_block(state)?;
             self.newest(state)?.write_fragment(writer, record)?;
@@ -309,7 +315,7 @@ impl<D: Disk> ChangeHistory<D> {
             state.block.push(index, time_ms, record);
         }
         state.until = index;
-        if state.block.bytes() >= self.limits.block_bytes() {
+        if state.block.bytes() >= self.retention.limits().block_bytes() {
             self.write_block(state)?;
         }
         Ok(())
@@ -384,7 +390,7 @@ impl<D: Disk> ChangeHistory<D> {
         segments: &'a mut VecDeque<Segment<D>>,
         since: u64,
     ) -> io::Result<&'a mut Segment<D>> {
-        let is_full = |last: &Segment<D>| last.bytes() >= self.limits.segment_bytes();
+        let is_full = |last: &Segment<D>| last.bytes() >= self.retention.limits().segment_bytes();
         if segments.back().is_none_or(is_full) {
             let name = SegmentName {
                 cluster_id: self.cluster_id,
@@ -406,12 +412,18 @@ impl<D: Disk> ChangeHistory<D> {
     /// Deletes the oldest segments while they exceed the retention limits.
     fn trim(&self, state: &mut State<D>) {
         let newest_ms = state.segments.back().map_or(0, Segment::last_ms);
-        let age_ms = i64::try_from(self.limits.age.as_millis()).unwrap_or(i64::MAX);
+        let age_ms = i64::try_from(self.retention.limits().age.as_millis()).unwrap_or(i64::MAX);
         while state.segments.len() > 1 {
             let total: u64 = state.segments.iter().map(Segment::bytes).sum();
             let next = &state.segments[1];
             let is_old = next.first_ms() != 0 && newest_ms.saturating_sub(next.first_ms()) > age_ms;
-            if total <= self.limits.bytes && !is_old {
+            if total <= self.retention.limits().bytes && !is_old {
+                return;
+            }
+            if self
+                .retention
+                .protects(newest_ms, state.segments[0].last_ms())
+            {
                 return;
             }
             state.since = next.since();
@@ -500,10 +512,16 @@ impl<D: Disk> ReadChanges for ChangeHistory<D> {
             until: state.until,
             since_ms: first_ms.unwrap_or(state.block.first_ms()),
             bytes: state.segments.iter().map(Segment::bytes).sum(),
-            bytes_max: self.limits.bytes,
+            bytes_max: self.retention.limits().bytes,
             is_partial: state.backfill.is_some(),
             fetched_until: state.backfill.as_ref().and_then(Backfill::fetched_until),
         }
+    }
+
+    fn resize(&self, change: RetentionChange) -> Result<(), StartError> {
+        self.retention.change(&self.disk, &self.directory, change)?;
+        self.trim(&mut self.state.lock());
+        Ok(())
     }
 
     fn add_earlier(&self, donor_since: u64, at: HistoryPosition, part: &HistoryPart) -> bool {

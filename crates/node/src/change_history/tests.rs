@@ -55,6 +55,41 @@ fn expected(after: u64, end: u64) -> Vec<(u64, Vec<u8>)> {
 }
 
 #[test]
+fn a_changed_retention_takes_effect_and_survives_a_restart() {
+    let disk = SimulatedDisk::new(1);
+    let resize = |history: &ChangeHistory<_>, bytes, age_min| {
+        let change = RetentionChange { bytes, age_min };
+        history.resize(change).expect("the disk works");
+    };
+    let history = open(&disk, 0);
+    resize(&history, Some(8 << 20), None);
+    apply(&history, 1..=2_000);
+    history.sync(2_000);
+    assert!(history.size().bytes > 2 * SMALL.bytes);
+
+    let history = open(&disk, 2_000);
+    history.sync(2_000);
+    assert_eq!(
+        (history.size().since, history.size().bytes_max),
+        (0, 8 << 20)
+    );
+    // The time of each record is its index, in milliseconds.
+    resize(&history, Some(1 << 18), Some(Duration::from_secs(1)));
+    assert!((1..=1_000).contains(&history.size().since));
+    resize(&history, None, Some(Duration::ZERO));
+    assert!(history.size().bytes <= 1 << 18);
+
+    // A new configured size replaces the stored one.
+    let limits = HistoryLimits {
+        bytes: 3 << 20,
+        ..SMALL
+    };
+    let directory = PathBuf::from("/member/changes");
+    let history = ChangeHistory::open(disk, directory, CLUSTER, limits, Notices::default(), 2_000);
+    assert_eq!(history.size().bytes_max, 3 << 20);
+}
+
+#[test]
 fn after_a_crash_it_tells_what_it_told_before() {
     for seed in 0..20 {
         let mut random = seed;

@@ -240,7 +240,7 @@ fn text_stage(scan: &IndexScan, search: &TextSearch, fetch: Document) -> Documen
             "phrases": query.phrases().to_vec(),
             "negatedPhrases": query.negated_phrases().to_vec(),
         },
-        "textIndexVersion": 3,
+        "textIndexVersion": search.version() as i32,
         "inputStage": fetch,
     }
 }

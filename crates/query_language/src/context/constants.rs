@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bson::raw::{RawBson, RawBsonRef};
-use bson::{DateTime, Timestamp};
+use bson::{DateTime, RawArrayBuf, Timestamp};
 use document::{DocumentError, work};
 
 /// The constants of an evaluation.
@@ -14,6 +14,8 @@ pub(super) struct Constants {
     pub now: Option<DateTime>,
     /// The value of `$$CLUSTER_TIME`.
     pub cluster_time: Option<Timestamp>,
+    /// The value of `$$USER_ROLES`.
+    pub user_roles: Option<Arc<RawArrayBuf>>,
     pub random_numbers: Option<Arc<RandomSequence>>,
     /// `None` is a missing value.
     variables: Arc<Vec<(String, Option<RawBson>)>>,
@@ -34,6 +36,7 @@ impl Constants {
         Constants {
             now: Some(DateTime::from_millis(now_ms)),
             cluster_time: None,
+            user_roles: None,
             random_numbers: Some(RandomSequence::new(random_seed, false)),
             variables: Arc::default(),
         }

@@ -14,7 +14,7 @@ mod stop;
 use std::sync::Arc;
 
 use bson::raw::{RawArray, RawBson, RawBsonRef, RawDocument};
-use bson::{DateTime, RawDocumentBuf, Timestamp};
+use bson::{DateTime, RawArrayBuf, RawDocumentBuf, Timestamp};
 use document::path::Path;
 use document::text::TextRules;
 use document::value_order::ValueOrder;
@@ -30,6 +30,8 @@ pub(crate) use stop::StopSignal;
 
 /// In [`Context::constants`], precedes the name of a constant whose value is missing.
 const MISSING_PREFIX: char = '$';
+
+const USER_ROLES: &str = "USER_ROLES";
 
 /// The environment of an evaluation. Cheap to clone; clones share the random sequence.
 #[derive(Debug, Clone, Default)]
@@ -267,6 +269,31 @@ impl Context {
 
     pub(crate) fn cluster_time(&self) -> Option<Timestamp> {
         self.constants.cluster_time
+    }
+
+    /// Sets `$$USER_ROLES`. It is among the [`Context::constants`] only after
+    /// [`Context::exporting_user_roles`].
+    pub fn with_user_roles(mut self, roles: Arc<RawArrayBuf>) -> Context {
+        self.constants.user_roles = Some(roles);
+        self
+    }
+
+    /// Adds `$$USER_ROLES` to the [`Context::constants`], for a write that refers to it.
+    pub fn exporting_user_roles(self) -> Context {
+        let roles = self.constants.user_roles.as_deref().cloned();
+        let variable = roles.map(|roles| (USER_ROLES.to_owned(), RawBson::Array(roles)));
+        self.with_variables(Vec::from_iter(variable))
+    }
+
+    /// The value of `$$USER_ROLES`, which the frozen editions lack.
+    pub(crate) fn user_roles(&self) -> Option<RawBsonRef<'_>> {
+        if self.edition() < Edition::Fourth {
+            return None;
+        }
+        match &self.constants.user_roles {
+            Some(roles) => Some(RawBsonRef::Array(roles)),
+            None => self.variable(USER_ROLES).flatten(),
+        }
     }
 
     /// The random sequence, if there is one.

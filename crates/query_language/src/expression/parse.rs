@@ -170,7 +170,12 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
             let time = context.cluster_time().ok_or_else(|| unavailable(name))?;
             Ok(constant(follow(RawBsonRef::Timestamp(time), &names)))
         }
-        "USER_ROLES" | "SEARCH_META" | "JS_SCOPE" | "IS_MR" => Err(unavailable(name)),
+        "USER_ROLES" => {
+            let roles = context.user_roles().ok_or_else(|| unavailable(name))?;
+            resources::hold_copy(work::value_bytes(roles))?;
+            Ok(constant(follow(roles, &names)))
+        }
+        "SEARCH_META" | "JS_SCOPE" | "IS_MR" => Err(unavailable(name)),
         _ => match context.variable(name) {
             Some(value) => {
                 // Each reference copies the value.

@@ -38,7 +38,8 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         non_voting: recorded.non_voting,
         hidden: recorded.hidden,
         tags: recorded.tags,
-        recovering: !status.caught_up,
+        recovering: !status.caught_up
+            || diagnostics.database.topology.view().kind == database::topology::Kind::Maintenance,
         round_trip_ms: round_trip.map(|time| time.as_micros() as f64 / 1_000.0),
         priority: recorded.priority,
         feature_level: recorded.feature_level,

@@ -26,7 +26,7 @@ pub(crate) struct MemberStatus {
     /// It is not listed to drivers.
     pub hidden: bool,
     pub tags: BTreeMap<String, String>,
-    /// It has not caught up since it started, and serves no local reads.
+    /// It has not caught up since it started or is in maintenance mode, and serves no local reads.
     pub recovering: bool,
     /// Its last measured round trip to the leader; absent on the leader, and where unknown.
     #[serde(skip_serializing_if = "Option::is_none")]

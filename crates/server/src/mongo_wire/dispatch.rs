@@ -334,7 +334,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         Ok(answer) if command.access == Access::Write || answer.wrote => {
             match injected.write_concern_error {
                 Some(error) => Some(error),
-                None => write_concern::unmet(&invocation).await,
+                None => write_concern::unmet(server, &invocation.context).await,
             }
         }
         Ok(_) => injected.write_concern_error,
@@ -342,7 +342,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         Err(failure)
             if invocation.context.write.has_proposed() && !failure.code.is_state_change() =>
         {
-            write_concern::unmet(&invocation).await
+            write_concern::unmet(server, &invocation.context).await
         }
         Err(_) => None,
     };

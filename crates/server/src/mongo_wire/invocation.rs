@@ -10,7 +10,7 @@ use super::budget::Reservation;
 use super::early_read::EarlyRead;
 use super::server::Server;
 use super::session::Session;
-use crate::command_entry::Entry;
+use crate::command_entry::{Access, Entry};
 use crate::request::Request;
 use crate::security::{Clearance, Subject};
 
@@ -36,6 +36,11 @@ impl<'a> Invocation<'a> {
         deadline: Option<Instant>,
     ) -> Self {
         request.node = Some(&server.node);
+        if command.access != Access::Free {
+            let subject = server.security.subject(&session.operation.identity);
+            // After a storage fault the variable is unavailable, which fails any use of it.
+            request.user_roles = subject.user_roles().ok();
+        }
         let options = &request.options;
         let context = OperationContext {
             deadline,

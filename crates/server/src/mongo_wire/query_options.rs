@@ -1,9 +1,12 @@
 //! The options that all commands with a query share.
 
+use std::sync::LazyLock;
+
 use bson::oid::ObjectId;
 use bson::raw::{RawDocument, RawDocumentBuf};
 use database::{values, wall_ms};
 use document::Collation;
+use memchr::memmem::Finder;
 use query::Hint;
 use query::write::BulkStatement;
 use query_language::Context;
@@ -14,16 +17,35 @@ use super::system_version;
 use crate::failure::Failure;
 use crate::request::Request;
 
-/// The evaluation context of a command: the time, a random seed, its collation and its `let`.
+/// The evaluation context of a command: the time, a random seed, its collation, its user's roles
+/// and its `let`.
 pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
     let mut context = database::query_context(wall_ms(), ObjectId::new());
     if let Some(collation) = collation(request)? {
         context = context.with_collation(collation);
     }
+    if let Some(roles) = &request.user_roles {
+        context = context.with_user_roles(roles.clone());
+    }
     match request.document("let")? {
         Some(variables) => Ok(context.with_let(variables)?),
         None => Ok(context),
     }
+}
+
+/// [`context`] for a write, whose statements are evaluated with only its constants. `None` if it has
+/// no constants.
+pub(crate) fn write_context(request: &Request<'_>) -> Result<Option<Context>, Failure> {
+    static REFERENCE: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new("$$USER_ROLES"));
+    let statements = request.sequences.iter().flat_map(|it| it.documents());
+    let mut parts = statements.chain([request.body.as_bytes()]);
+    if request.name != "insert" && parts.any(|bytes| REFERENCE.find(bytes).is_some()) {
+        return Ok(Some(context(request)?.exporting_user_roles()));
+    }
+    request
+        .document("let")?
+        .map(|_| context(request))
+        .transpose()
 }
 
 /// Provides memory for sorts and groups, and spill space unless `allowDiskUse` is false. Also sets

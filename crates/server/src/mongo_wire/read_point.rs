@@ -3,6 +3,7 @@
 
 use database::ReadLevel;
 use database::read_point::{self, ReadView};
+use database::topology::Kind;
 use state_machine::Snapshot;
 
 use super::invocation::Invocation;
@@ -36,7 +37,12 @@ fn extended(invocation: &Invocation<'_>, snapshot: Snapshot) -> Result<ReadView,
 /// The snapshot that this request reads.
 pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Failure> {
     let concern = invocation.context.read_concern;
-    if invocation.request.database == "local" && replica_set::is_uninitiated(invocation.server) {
+    // These members serve no replicated data, but scripts and tools still read their own state.
+    let serves_only_local = || {
+        replica_set::is_uninitiated(invocation.server)
+            || invocation.server.database.topology.view().kind == Kind::Maintenance
+    };
+    if invocation.request.database == "local" && serves_only_local() {
         return Ok(invocation.server.node.reader().snapshot());
     }
     // The not-primary error takes precedence over this one.

@@ -19,6 +19,7 @@ use super::concern_defaults::ConcernDefaults;
 use super::connection_limit::ConnectionLimit;
 use super::encryption::Refusals;
 use super::fail_point::FailPoints;
+use super::forwarded_output::ForwardedOutputs;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::ProgramLog;
 use crate::security::Security;
@@ -39,6 +40,8 @@ pub(crate) struct Server {
     pub(super) fail_points: Option<FailPoints>,
     /// The defaults for commands that specify no read concern or write concern.
     pub(super) concern_defaults: ConcernDefaults,
+    /// The `$out` and `$merge` stages that a secondary has handed to its leader.
+    pub(super) forwarded_outputs: ForwardedOutputs,
     /// Logs rejected connections.
     pub(super) refusals: Refusals,
     pub(super) connections: Mutex<BTreeMap<i64, Weak<TcpStream>>>,
@@ -70,6 +73,7 @@ impl Server {
             clients: Clients::default(),
             fail_points: settings.enable_test_commands.then(FailPoints::new),
             concern_defaults: ConcernDefaults::new(),
+            forwarded_outputs: ForwardedOutputs::default(),
             refusals: Refusals::default(),
             connections: Mutex::new(BTreeMap::new()),
             connection_limit: Mutex::new(ConnectionLimit::new(settings.connections_max)),

@@ -12,12 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
-use database::{Acknowledgement, WriteConcern, read_point};
+use database::{Acknowledgement, OperationContext, WriteConcern, read_point};
 use document::raw::DocumentWriter;
 use node::{FEATURE_LEVEL_NON_VOTING, NodeId, NodeStatus, TagCounts, Tags};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::invocation::Invocation;
 use super::server::Server;
 use crate::diagnostics::cluster_status;
 use crate::failure::{Code, WriteConcernError};
@@ -101,12 +100,12 @@ impl Requirement {
     /// enough, because the client may read from any of them next.
     pub(crate) async fn wait(
         &self,
-        invocation: &Invocation<'_>,
+        server: &Arc<Server>,
+        context: &OperationContext<'_>,
         deadline: Option<Instant>,
     ) -> Result<(), WriteConcernError> {
-        let server = invocation.server;
         let index = server.node.reader().applied_index();
-        let is_max_time = deadline == invocation.context.deadline.map(Instant::from);
+        let is_max_time = deadline == context.deadline.map(Instant::from);
         let mut others = BTreeSet::new();
         loop {
             let status = server.node.status();
@@ -116,7 +115,7 @@ impl Requirement {
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(timed_out(is_max_time));
             }
-            if invocation.context.caller.is_killed() {
+            if context.caller.is_killed() {
                 return Err(WriteConcernError::new(
                     Code::Interrupted,
                     "operation was interrupted",
@@ -158,10 +157,12 @@ fn info(concern: &WriteConcern, code: Code) -> Option<RawDocumentBuf> {
 }
 
 /// Waits for the request's write concern. Returns the error if it is unsatisfiable or times out.
-pub(crate) async fn unmet(invocation: &Invocation<'_>) -> Option<WriteConcernError> {
-    let error = wait(invocation).await.err()?;
-    let concern = &invocation.request.options.write_concern;
-    let info = info(concern, error.code);
+pub(crate) async fn unmet(
+    server: &Arc<Server>,
+    context: &OperationContext<'_>,
+) -> Option<WriteConcernError> {
+    let error = wait(server, context).await.err()?;
+    let info = info(&context.write_concern, error.code);
     Some(WriteConcernError { info, ..error })
 }
 
@@ -182,13 +183,16 @@ fn stepped_down() -> WriteConcernError {
     )
 }
 
-async fn wait(invocation: &Invocation<'_>) -> Result<(), WriteConcernError> {
-    let concern = &invocation.request.options.write_concern;
-    if invocation.context.write.is_late() {
-        let remaining = invocation.context.remaining();
+async fn wait(
+    server: &Arc<Server>,
+    context: &OperationContext<'_>,
+) -> Result<(), WriteConcernError> {
+    let concern = &context.write_concern;
+    if context.write.is_late() {
+        let remaining = context.remaining();
         return Err(timed_out(remaining == Some(Duration::ZERO)));
     }
-    let Some(requirement) = Requirement::of(&concern.w, invocation.server)? else {
+    let Some(requirement) = Requirement::of(&concern.w, server)? else {
         return Ok(());
     };
     let deadline = concern
@@ -196,9 +200,9 @@ async fn wait(invocation: &Invocation<'_>) -> Result<(), WriteConcernError> {
         .map(|ms| Instant::now() + Duration::from_millis(ms));
     let deadline = deadline
         .into_iter()
-        .chain(invocation.context.deadline.map(Instant::from))
+        .chain(context.deadline.map(Instant::from))
         .min();
-    requirement.wait(invocation, deadline).await
+    requirement.wait(server, context, deadline).await
 }
 
 /// The members, this one included, that have applied `index`. Older versions do not report that in

@@ -148,6 +148,7 @@ const HOST_MANAGER: Actions = Actions::of(&[
     "killAnySession",
     "killop",
     "logRotate",
+    "replSetResizeOplog",
     "resync",
     "rotateCertificates",
     "setParameter",
@@ -270,8 +271,9 @@ fn of_admin(role: &str) -> Option<Vec<Privilege>> {
         ],
         "clusterManager" => vec![
             on_cluster(CLUSTER_MANAGER),
-            on("config", "", READ.and(write)),
-            on("local", "", write),
+            on("", "", actions!("splitVector")),
+            on("config", "", READ.and(write).and(actions!("splitVector"))),
+            on("local", "", write.and(actions!("splitVector"))),
             on("local", CONFIGURATION, READ),
         ],
         "hostManager" => vec![

@@ -21,6 +21,15 @@ pub(crate) struct Identity {
     pub(super) login_state: Mutex<LoginState>,
     /// The user's privileges, with the log index of the last change of users and roles.
     pub(super) grants: Mutex<Option<(u64, Arc<Grants>)>>,
+    pub(super) user_roles: Mutex<Option<UserRoles>>,
+}
+
+/// The cached value of `$$USER_ROLES`.
+#[derive(Debug)]
+pub(super) struct UserRoles {
+    /// The user's id, with the log index of the last change of users and roles.
+    pub version: Option<([u8; 16], u64)>,
+    pub roles: Arc<bson::RawArrayBuf>,
 }
 
 /// The authenticated user of a connection.
@@ -63,6 +72,7 @@ impl Identity {
             is_stranger: AtomicBool::new(is_stranger),
             login_state: Mutex::default(),
             grants: Mutex::default(),
+            user_roles: Mutex::default(),
         }
     }
 

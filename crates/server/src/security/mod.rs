@@ -20,6 +20,7 @@ pub(crate) mod privileges;
 pub(crate) mod roles;
 mod scram;
 pub(crate) mod store;
+mod user_roles;
 pub(crate) mod users;
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use super::{Stop, uniqueness};
 use crate::catalog::Cap;
 use crate::catalog::{
     CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
-    Shadow, describe, new_collection, option_versions, parse_index_spec, validate_namespace,
+    Shadow, describe, new_collection, option_versions, parse_index_spec, validate_namespace_in,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -39,7 +39,7 @@ fn create(
     namespace: Namespace,
     options: RawDocumentBuf,
 ) -> Result<Arc<CollectionEntry>, Stop> {
-    validate_namespace(&namespace)?;
+    validate_namespace_in(&namespace, overlay.edition)?;
     put_new(overlay, namespace, options)
 }
 
@@ -321,7 +321,7 @@ pub(super) fn rename_collection(
     drop_target: bool,
 ) -> Result<CatalogReply, Stop> {
     let collection = existing_collection(overlay, from)?;
-    validate_namespace(&to)?;
+    validate_namespace_in(&to, overlay.edition)?;
     if *from == to {
         return Err(CommandError::IllegalOperation {
             message: "Can't rename a collection to itself".to_owned(),

@@ -5,8 +5,8 @@ use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::DocumentError;
 
-use super::IndexEntry;
 use super::spec::{cannot_create, describe};
+use super::{CollectionEntry, IndexEntry};
 use crate::CommandError;
 
 pub(crate) const OPTION: &str = "expireAfterSeconds";
@@ -71,6 +71,14 @@ pub(super) fn of_specification(spec: &RawDocument) -> Option<i32> {
     match spec.get(OPTION) {
         Ok(Some(value)) => parse_seconds(value).ok(),
         _ => None,
+    }
+}
+
+impl CollectionEntry {
+    /// The TTL of a clustered collection, counted from the date in a document's `_id`.
+    pub fn id_expiry_seconds(&self) -> Option<i64> {
+        self.options.get_document("clusteredIndex").ok()?;
+        self.options.get_i64(OPTION).ok()
     }
 }
 

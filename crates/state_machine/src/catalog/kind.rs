@@ -64,7 +64,8 @@ pub(super) fn is_of_format_3(spec: &RawDocument) -> bool {
 
 /// Whether a specification asks for a compound wildcard index.
 pub(super) fn is_compound_wildcard(spec: &RawDocument) -> bool {
-    !text::is_asked_for(spec) && spec.get_document("key").is_ok_and(wildcard::is_compound)
+    let key = spec.get_document("key").ok();
+    !text::has_text_field(key) && key.is_some_and(wildcard::is_compound)
 }
 
 impl IndexKind {

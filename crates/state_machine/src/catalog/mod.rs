@@ -54,6 +54,7 @@ pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
 pub use layout::{IdKey, Layout, StoredDocument};
+pub(crate) use names::validate_namespace_in;
 pub use names::{validate_database_name, validate_namespace};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
 pub use partial::PartialFilter;

@@ -1,5 +1,7 @@
 //! Validation of database and collection names, and the special namespaces.
 
+use document::Edition;
+
 use super::Namespace;
 use crate::CommandError;
 use crate::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
@@ -31,7 +33,15 @@ impl Namespace {
 
 /// Whether a collection of this name may be created.
 pub fn validate_namespace(namespace: &Namespace) -> Result<(), CommandError> {
-    let reason = database_fault(&namespace.database)
+    validate_namespace_in(namespace, Edition::CURRENT)
+}
+
+/// [`validate_namespace`] under the rules of `edition`.
+pub(crate) fn validate_namespace_in(
+    namespace: &Namespace,
+    edition: Edition,
+) -> Result<(), CommandError> {
+    let reason = database_fault(&namespace.database, edition)
         .or_else(|| collection_fault(&namespace.collection))
         .or_else(|| {
             let bytes = namespace.database.len() + 1 + namespace.collection.len();
@@ -42,7 +52,8 @@ pub fn validate_namespace(namespace: &Namespace) -> Result<(), CommandError> {
 
 /// Whether a database of this name may exist.
 pub fn validate_database_name(database: &str) -> Result<(), CommandError> {
-    refuse(Namespace::new(database, ""), database_fault(database))
+    let reason = database_fault(database, Edition::CURRENT);
+    refuse(Namespace::new(database, ""), reason)
 }
 
 fn refuse(namespace: Namespace, reason: Option<&'static str>) -> Result<(), CommandError> {
@@ -52,11 +63,14 @@ fn refuse(namespace: Namespace, reason: Option<&'static str>) -> Result<(), Comm
     }
 }
 
-fn database_fault(database: &str) -> Option<&'static str> {
+fn database_fault(database: &str, edition: Edition) -> Option<&'static str> {
     if database.is_empty() {
         Some("database names cannot be empty")
     } else if database.len() > DATABASE_NAME_BYTES_MAX {
         Some("database names are at most 63 bytes long")
+    } else if edition >= Edition::Fourth {
+        let is_invalid = database.contains(['/', '\\', '.', ' ', '"', '$', '\0']);
+        is_invalid.then_some("database names cannot contain any of /\\. \"$ or the null character")
     } else if database.contains([
         '/', '\\', '.', ' ', '"', '$', '*', '<', '>', ':', '|', '?', '\0',
     ]) {

@@ -12,7 +12,7 @@ use super::spec::{parse_fields, reference_path};
 use super::{
     ArrayPaths, Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind,
     IndexState, Layout, Namespace, PartialFilter, Rules, Shadow, ShadowState, collation, expiry,
-    kind, option_versions,
+    kind, option_versions, text,
 };
 use crate::command::{DecodeError, Input, Output};
 use crate::keyspace;
@@ -35,7 +35,7 @@ const VERSION_OF_LONG_KEYS: u8 = 6;
 /// for a time series.
 pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
 /// A collection with an index that has a build id, array paths, or MongoDB's stop words for all
-/// languages.
+/// languages, with text options on an index of another type, or with expiry by `_id`.
 const VERSION_OF_BUILDS: u8 = 8;
 
 /// Tags an index's shadow, which precedes its state.
@@ -126,6 +126,7 @@ fn version_of(collection: &CollectionEntry) -> u8 {
     indexes
         .chain(options)
         .chain(journal)
+        .chain(collection.id_expiry_seconds().map(|_| VERSION_OF_BUILDS))
         .chain(collection.has_long_keys.then_some(VERSION_OF_LONG_KEYS))
         .chain((collection.layout != Layout::Clustered).then_some(VERSION_OF_LAYOUTS))
         .max()
@@ -137,6 +138,7 @@ fn version_for(index: &IndexEntry) -> u8 {
     if index.build.is_some()
         || index.array_paths != ArrayPaths::Unrecorded
         || stop_words(index) == StopWords::Mongo
+        || !text::unused_options(&index.kind, &index.spec).is_empty()
     {
         return VERSION_OF_BUILDS;
     }

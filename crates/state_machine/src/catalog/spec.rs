@@ -66,6 +66,8 @@ pub(crate) struct IndexRequest {
     pub(crate) sparse: bool,
     /// Whether `listIndexes` shows `sparse` even if it is false.
     pub(crate) shows_sparse: bool,
+    /// Text options on an index of another type, which `listIndexes` shows.
+    pub(crate) unused_options: RawDocumentBuf,
     pub(crate) partial: Option<PartialFilter>,
     pub(crate) collation: Option<Collation>,
     /// If false, the index inherits the collection's default collation.
@@ -164,6 +166,11 @@ pub(crate) fn parse_index_spec(
     }
     let key = key.ok_or_else(|| missing("key", spec))?;
     let kind = IndexKind::parse(&key, spec)?.with_stop_words(StopWords::of_new_index(edition));
+    text::check_edition(&kind, spec, edition)?;
+    let unused_options = match edition {
+        Edition::First | Edition::Second | Edition::Third => RawDocumentBuf::new(),
+        Edition::Fourth => text::unused_options(&kind, spec),
+    };
     let key = match &kind {
         IndexKind::Text(text) => text.key().to_owned(),
         _ => key,
@@ -205,6 +212,7 @@ pub(crate) fn parse_index_spec(
         prepare_unique,
         sparse,
         shows_sparse: edition >= Edition::Fourth && document::raw::field(spec, "sparse").is_some(),
+        unused_options,
         partial,
         collation,
         collation_given,
@@ -345,6 +353,7 @@ impl IndexRequest {
             prepare_unique: false,
             sparse: false,
             shows_sparse: false,
+            unused_options: RawDocumentBuf::new(),
             partial: None,
             collation: None,
             collation_given: true,
@@ -391,7 +400,8 @@ impl IndexRequest {
             IndexKind::Geo(geo) => Some(geo.options()),
             _ => None,
         };
-        for (name, value) in options.iter().flat_map(|options| options.iter().flatten()) {
+        let options = options.iter().flat_map(|options| options.iter());
+        for (name, value) in self.unused_options.iter().chain(options).flatten() {
             spec.append(CString::from(name), value);
         }
         if let Some(partial) = &self.partial {

@@ -13,8 +13,8 @@ use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
 use document::key_encoding;
 use document::path::{KeySet, LongKeyBudget, Path, each_index_tuple};
-use document::text::{Language, Stemming, StopWords, TextRules, key_of};
-use document::{DocumentError, key_encoding::Direction};
+use document::text::{Language, Stemming, StopWords, TextRules, TextVersion, key_of};
+use document::{DocumentError, Edition, key_encoding::Direction};
 
 use super::spec::{cannot_create, describe};
 use super::{CollectionEntry, IndexEntry, IndexKind, IndexRequest};
@@ -38,8 +38,8 @@ pub(super) const OPTIONS: &[&str] = &[
 ];
 /// Weights must be greater than 0 and less than this.
 const WEIGHT_END: f64 = 1e9;
-/// The only supported `textIndexVersion`, MongoDB's newest.
-const VERSION: i32 = 3;
+/// The options that an index of another type may have too. They are listed, and have no effect.
+const LANGUAGE_OPTIONS: [&str; 2] = ["default_language", "language_override"];
 
 /// A parsed text index.
 #[derive(Debug, Clone)]
@@ -55,7 +55,10 @@ pub struct TextIndex {
 
 impl PartialEq for TextIndex {
     fn eq(&self, other: &Self) -> bool {
-        self.key == other.key && self.options == other.options
+        // As in MongoDB, a request for another version finds the existing index.
+        let is_compared = |(name, _): &(&bson::raw::CStr, _)| name.as_str() != "textIndexVersion";
+        let [own, others] = [self, other].map(|it| it.options.iter().flatten().filter(is_compared));
+        self.key == other.key && own.eq(others)
     }
 }
 
@@ -68,7 +71,41 @@ pub(super) fn is_asked_for(spec: &RawDocument) -> bool {
             .any(|(name, _)| OPTIONS.contains(&name.as_str()))
 }
 
-fn has_text_field(key: Option<&RawDocument>) -> bool {
+/// Rejects what only the fourth edition accepts: version 2, and text options on another type.
+pub(super) fn check_edition(
+    kind: &IndexKind,
+    spec: &RawDocument,
+    edition: Edition,
+) -> Result<(), CommandError> {
+    if edition >= Edition::Fourth {
+        return Ok(());
+    }
+    let mut names = spec.iter().flatten().map(|(name, _)| name.as_str());
+    let what = match kind {
+        IndexKind::Text(text) if text.version() == TextVersion::Ascii => {
+            "a text index of version 2".to_owned()
+        }
+        IndexKind::Text(_) | IndexKind::Geo(_) => return Ok(()),
+        _ => match names.find(|name| OPTIONS.contains(name)) {
+            Some(option) => format!("the option '{option}' on a non-text index"),
+            None => return Ok(()),
+        },
+    };
+    Err(CommandError::NotSupported { what })
+}
+
+/// The language options in the specification of an index of another type.
+pub(super) fn unused_options(kind: &IndexKind, spec: &RawDocument) -> RawDocumentBuf {
+    let mut options = RawDocumentBuf::new();
+    for (name, value) in spec.iter().flatten() {
+        if LANGUAGE_OPTIONS.contains(&name.as_str()) && !matches!(kind, IndexKind::Text(_)) {
+            options.append(name, value);
+        }
+    }
+    options
+}
+
+pub(super) fn has_text_field(key: Option<&RawDocument>) -> bool {
     let mut fields = key.into_iter().flatten().flatten();
     fields.any(|(_, kind)| kind == RawBsonRef::String(TEXT))
 }
@@ -94,14 +131,10 @@ impl TextIndex {
         specification: &RawDocument,
     ) -> Result<Option<TextIndex>, CommandError> {
         if !has_text_field(Some(key)) {
-            let mut names = specification
-                .iter()
-                .flatten()
-                .map(|(name, _)| name.as_str());
-            return match names.find(|name| OPTIONS.contains(name)) {
+            return match document::raw::field(specification, "weights") {
                 None => Ok(None),
-                Some(option) => Err(CommandError::NotSupported {
-                    what: format!("the option '{option}' on a non-text index"),
+                Some(_) => Err(CommandError::NotSupported {
+                    what: "the option 'weights' on a non-text index".to_owned(),
                 }),
             };
         }
@@ -113,7 +146,8 @@ impl TextIndex {
         let weights = weights(named, specification)?;
         let language = default_language(specification)?;
         let language_field = language_field(specification)?;
-        check_version(specification)?;
+        let version = version(specification)?;
+        let language = language.with_version(version);
 
         let mut options = RawDocumentBuf::new();
         let mut shown = RawDocumentBuf::new();
@@ -127,7 +161,7 @@ impl TextIndex {
         options.append(cstr!("weights"), shown);
         options.append(cstr!("default_language"), language.name());
         options.append(cstr!("language_override"), language_field.as_str());
-        options.append(cstr!("textIndexVersion"), VERSION);
+        options.append(cstr!("textIndexVersion"), version as i32);
 
         let mut weights = weights;
         let others = weights.remove(EVERY_FIELD);
@@ -144,6 +178,10 @@ impl TextIndex {
             rules: Arc::new(TextRules::clone(&self.rules).with_stop_words(lists)),
             ..self.clone()
         }
+    }
+
+    fn version(&self) -> TextVersion {
+        self.rules.default_language().version()
     }
 
     /// The rules for extracting terms.
@@ -372,20 +410,21 @@ fn language_field(specification: &RawDocument) -> Result<String, CommandError> {
     }
 }
 
-fn check_version(specification: &RawDocument) -> Result<(), CommandError> {
+fn version(specification: &RawDocument) -> Result<TextVersion, CommandError> {
     let value = specification
         .get("textIndexVersion")
         .map_err(DocumentError::from)?;
     let version = match value {
-        None => VERSION,
+        None => TextVersion::Unicode as i32,
         Some(RawBsonRef::Int32(version)) => version,
         Some(RawBsonRef::Double(version)) => version as i32,
         Some(RawBsonRef::Int64(version)) => i32::try_from(version).unwrap_or(0),
         Some(_) => 0,
     };
     match version {
-        VERSION => Ok(()),
-        1 | 2 => Err(CommandError::NotSupported {
+        3 => Ok(TextVersion::Unicode),
+        2 => Ok(TextVersion::Ascii),
+        1 => Err(CommandError::NotSupported {
             what: format!("a text index of version {version}"),
         }),
         _ => Err(DocumentError::location(17730, format!("bad textIndexVersion: {version}")).into()),

@@ -30,6 +30,27 @@ fn a_validator_has_the_limits_of_the_edition_that_evaluates_it() {
 }
 
 #[test]
+fn entries_before_format_7_still_reject_what_released_members_rejected() {
+    let commands = [
+        create_index(doc! { "a": "text" }, "a", doc! { "textIndexVersion": 2 }),
+        create_index(doc! { "a": 1 }, "a", doc! { "default_language": "en" }),
+        create_index(doc! { "a": 1 }, "a", doc! { "textIndexVersion": 3 }),
+        crate::Command::CreateCollection {
+            namespace: crate::Namespace::new("tenant:1", "c"),
+            options: bson::RawDocumentBuf::new(),
+        },
+    ];
+    for command in &commands {
+        for (edition, count) in [(Edition::Third, 0), (Edition::Fourth, 1)] {
+            let mut host = Host::new();
+            host.apply_in(edition, command);
+            let created = host.snapshot().catalog().collections().count();
+            assert_eq!(created, count, "{edition:?}: {command:?}");
+        }
+    }
+}
+
+#[test]
 fn an_explicit_sparse_false_is_listed_from_format_7_on() {
     for (edition, listed) in [(Edition::Third, None), (Edition::Fourth, Some(false))] {
         let mut host = Host::new();

@@ -249,7 +249,7 @@ fn what_a_text_index_cannot_be() {
     ] {
         assert_eq!(code(&host.refused(&text(options))), Some(expected));
     }
-    let older = host.refused(&text(doc! { "textIndexVersion": 2 }));
+    let older = host.refused(&text(doc! { "textIndexVersion": 1 }));
     assert!(
         matches!(older, CommandError::NotSupported { .. }),
         "{older:?}"

@@ -89,7 +89,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let limits = capped::limits(request, "cappedSize", "cappedMax")?;
         capped::append_all(&mut changes, &limits)?;
         if let Some(collection) = collection {
-            time_series_options::add_changes(request, collection, &mut changes)?;
+            time_series_options::add_changes(request, collection, edition, &mut changes)?;
         }
         let command = Replicated::ModifyCollection {
             changes,

@@ -16,6 +16,7 @@ use super::count::write_count;
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::member_collections::is_oplog;
 use crate::mongo_wire::server::Server;
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
@@ -50,6 +51,17 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "compact slows down other operations and this member is the primary: run it on a \
                  secondary, or pass force: true",
             ));
+        }
+        if is_oplog(&namespace.database, &namespace.collection) {
+            // The change history frees its space as soon as it is resized.
+            let mut fields = DocumentWriter::new();
+            let name = if only_estimate {
+                "estimatedBytesFreed"
+            } else {
+                "bytesFreed"
+            };
+            write_count(&mut fields, name, 0);
+            return Ok(fields.into());
         }
         check_collection(server, &namespace)?;
         // Recent deletions must reach the SSTables first.

@@ -129,7 +129,7 @@ pub(super) fn plan(
         options.append(cstr!("collation"), collation.document());
     }
     storage_options::add(request, &mut options)?;
-    time_series_options::add(request, &mut options)?;
+    time_series_options::add(request, edition, &mut options)?;
     if edition < Edition::Fourth {
         // An older leader compares a repeated `create` with these options.
         options = with_validation_defaults(&options);

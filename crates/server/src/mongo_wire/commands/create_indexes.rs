@@ -112,7 +112,9 @@ impl<'a> CommitQuorum<'a> {
             return Ok(());
         };
         let deadline = invocation.context.deadline.map(Into::into);
-        let outcome = requirement.wait(invocation, deadline).await;
+        let outcome = requirement
+            .wait(invocation.server, &invocation.context, deadline)
+            .await;
         outcome.map_err(|missed| {
             let message = format!(
                 "the indexes are built on a majority, but not yet on the commit quorum: {}",

@@ -3,8 +3,9 @@
 use std::time::Instant;
 
 use bson::RawDocumentBuf;
-use bson::raw::{CString, RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument};
 use database::values;
+use document::number::Numeric;
 use document::raw::DocumentWriter;
 use query::{FindRequest, Hint};
 use state_machine::{CommandError, Namespace, Snapshot};
@@ -21,7 +22,7 @@ use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 
 /// The error of a query whose `min` is not below its `max`.
-const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);
+pub(super) const MIN_NOT_BELOW_MAX: Code = Code::Location(51175);
 
 pub(super) static COMMAND: Command = Command {
     aliases: &["datasize"],
@@ -139,8 +140,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
 }
 
 /// Parses the command's `database.collection` value.
-fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
-    let name = values::string("dataSize", request.target)?;
+pub(super) fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
+    let name = values::string(request.name, request.target)?;
     match name.split_once('.') {
         Some((database, collection)) if !database.is_empty() && !collection.is_empty() => {
             Ok(Namespace::new(database, collection))
@@ -183,10 +184,9 @@ fn narrow(
         if !fields.starts_with(&wanted) {
             continue;
         }
-        let rest = &fields[wanted.len()..];
         find.hint = Some(Hint::Name(index.name.clone()));
-        find.min = Some(extended(min, rest)?);
-        find.max = Some(extended(max, rest)?);
+        find.min = Some(extended(min, &index.key)?);
+        find.max = Some(extended(max, &index.key)?);
         return Ok(());
     }
     Err(Failure::new(
@@ -195,14 +195,23 @@ fn narrow(
     ))
 }
 
-/// Extends a bound with `MinKey` for each remaining field of the index.
-fn extended(bound: &RawDocument, rest: &[String]) -> Result<RawDocumentBuf, Failure> {
+/// Extends a bound on a prefix of an index's `key` with the first value of each remaining field.
+pub(super) fn extended(bound: &RawDocument, key: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut extended = bound.to_owned();
-    for name in rest {
-        let name = CString::try_from(name.clone())?;
-        extended.append(name, RawBsonRef::MinKey);
+    for element in key.iter().skip(bound.iter().count()) {
+        let (name, direction) = element?;
+        if is_descending(direction) {
+            extended.append(name, RawBsonRef::MaxKey);
+        } else {
+            extended.append(name, RawBsonRef::MinKey);
+        }
     }
     Ok(extended)
+}
+
+/// Whether a value of a key pattern is a negative number.
+pub(super) fn is_descending(direction: RawBsonRef<'_>) -> bool {
+    Numeric::of(direction).is_some_and(|number| number.as_double() < 0.0)
 }
 
 fn count(snapshot: &Snapshot, find: FindRequest, limits: &Limits) -> Result<Size, Failure> {

@@ -22,6 +22,7 @@ use super::{
 use crate::command_entry::{Access, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::query_options;
 use crate::mongo_wire::server::Server;
 use crate::request::{Fields, Request, Type};
 use crate::security::Need;
@@ -55,6 +56,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let command = values::document("explain", request.target)?;
     let mut inner = Request::parse(command, &[], Some(request.database), false)?;
     inner.node = request.node;
+    inner.user_roles = request.user_roles.clone();
     let (explained, need) = explained(invocation.server, inner)?;
     Ok(Prepared::new(need, async move {
         explain_reply::answer(invocation, command, explained, verbosity).await
@@ -80,8 +82,7 @@ fn explained(
     match command.name {
         "find" => {
             let mut find = find::parse(&request)?.0;
-            find.context =
-                crate::mongo_wire::query_options::spilling(server, &request, find.context)?;
+            find.context = query_options::spilling(server, &request, find.context)?;
             if crate::mongo_wire::tailable::is_requested(&request)? {
                 find.make_tailable(&server.node.reader().snapshot())?;
             }
@@ -156,7 +157,7 @@ fn of_statement(
         &namespace,
         insert::actions_of([&statement]).bypassing(bypass),
     );
-    let has_variables = request.document("let")?.is_some();
+    let has_variables = query_options::write_context(request)?.is_some();
     if !has_variables {
         let options = WriteOptions::new(namespace.clone());
         check(WritePlanner::bulk(options, vec![statement.clone()]))?;
@@ -182,7 +183,7 @@ fn of_statement(
         }
     };
     find.limit = (!multi).then_some(1);
-    find.context = crate::mongo_wire::query_options::context(request)?;
+    find.context = query_options::context(request)?;
     request.resolve_collation(&find.namespace, &mut collation);
     if let Some(collation) = collation {
         find.context = find.context.with_collation(Collation::parse(&collation)?);
@@ -203,7 +204,7 @@ fn of_find_and_modify(request: &Request<'_>) -> Result<(ExplainedCommand, Need),
         &namespace,
         find_and_modify::actions_of(&modify).bypassing(bypass),
     );
-    if request.document("let")?.is_none() {
+    if query_options::write_context(request)?.is_none() {
         let options = WriteOptions::new(namespace.clone());
         check(WritePlanner::find_and_modify(options, modify.clone()))?;
     }
@@ -217,7 +218,7 @@ fn of_find_and_modify(request: &Request<'_>) -> Result<(ExplainedCommand, Need),
         sort: modify.sort,
         limit: Some(1),
         hint: modify.hint,
-        context: crate::mongo_wire::query_options::context(request)?,
+        context: query_options::context(request)?,
         ..FindRequest::new(namespace, modify.filter)
     };
     let write = ExplainedWrite {

@@ -35,6 +35,8 @@ const NAMES: &[&str] = &[
     "localLogicalSessionTimeoutMinutes",
     "ttlMonitorEnabled",
     "ttlMonitorSleepSecs",
+    set_parameter::CURSOR_TIMEOUT,
+    set_parameter::LOCK_TIMEOUT,
     log_verbosity::LEVEL,
     log_verbosity::VERBOSITY,
 ];
@@ -151,6 +153,10 @@ fn write(
         log_verbosity::LEVEL => fields.i32(key, server.diagnostics.log.levels().all().verbosity()),
         log_verbosity::VERBOSITY => {
             log_verbosity::write(key, server.diagnostics.log.levels(), fields)
+        }
+        set_parameter::CURSOR_TIMEOUT => fields.i64(key, server.database.cursors.timeout_ms()),
+        set_parameter::LOCK_TIMEOUT => {
+            fields.i32(key, server.database.transactions.lock_timeout_ms());
         }
         "requireApiVersion" => fields.bool(key, false),
         "ttlMonitorEnabled" => fields.bool(key, server.database.ttl.pace().enabled),

@@ -13,7 +13,7 @@ use crate::failure::{Code, Failure};
 use crate::limits::WRITE_BATCH_MAX;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::oplog;
-use crate::mongo_wire::query_options::context;
+use crate::mongo_wire::query_options::write_context;
 use crate::request::{Fields, Type};
 use crate::security::Need;
 use crate::security::actions;
@@ -125,8 +125,8 @@ pub(super) fn options_on(
     };
     options.keeps_empty_timestamps = request.boolean("bypassEmptyTsReplacement")?;
     options.terms.bypass_validation = request.boolean("bypassDocumentValidation")?;
-    if request.document("let")?.is_some() {
-        options.terms.variables = context(request)?.constants(invocation.server.database.edition());
+    if let Some(context) = write_context(request)? {
+        options.terms.variables = context.constants(invocation.server.database.edition());
     }
     options.interrupt = invocation.context.interrupt();
     Ok(options)

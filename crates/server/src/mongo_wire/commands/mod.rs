@@ -39,6 +39,7 @@ mod drop_indexes;
 mod dry_run;
 mod explain;
 mod explain_reply;
+mod file_md5;
 mod find;
 mod find_and_modify;
 mod foreign_collation;
@@ -70,15 +71,19 @@ mod rename_collection;
 mod repl_set_freeze;
 mod repl_set_get_config;
 mod repl_set_get_status;
+mod repl_set_maintenance;
 mod repl_set_reconfig;
+mod repl_set_resize_oplog;
 mod repl_set_step_down;
 mod roles;
+mod rotate_certificates;
 mod sasl;
 mod server_status;
 mod sessions;
 mod set_feature_compatibility_version;
 mod set_parameter;
 mod shutdown;
+mod split_vector;
 mod storage_options;
 mod time_series_options;
 mod top;
@@ -191,6 +196,7 @@ pub(super) static COMMANDS: &[&Command] = &[
     &drop_database::COMMAND,
     &drop_indexes::COMMAND,
     &explain::COMMAND,
+    &file_md5::COMMAND,
     &fsync::COMMAND,
     &fsync::UNLOCK,
     &get_cmd_line_opts::COMMAND,
@@ -214,13 +220,17 @@ pub(super) static COMMANDS: &[&Command] = &[
     &repl_set_freeze::COMMAND,
     &repl_set_get_config::COMMAND,
     &repl_set_get_status::COMMAND,
+    &repl_set_maintenance::COMMAND,
     &repl_set_reconfig::INITIATE,
     &repl_set_reconfig::RECONFIG,
+    &repl_set_resize_oplog::COMMAND,
     &repl_set_step_down::COMMAND,
+    &rotate_certificates::COMMAND,
     &server_status::COMMAND,
     &set_feature_compatibility_version::COMMAND,
     &set_parameter::COMMAND,
     &shutdown::COMMAND,
+    &split_vector::COMMAND,
     &top::COMMAND,
     &validate::COMMAND,
     &validate_db_metadata::COMMAND,

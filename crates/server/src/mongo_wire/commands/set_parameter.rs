@@ -25,7 +25,11 @@ pub(super) static COMMAND: Command = Command {
 const TTL_PERIOD: &str = "ttlMonitorSleepSecs";
 const TTL_ENABLED: &str = "ttlMonitorEnabled";
 const TRANSACTION_LIFETIME: &str = "transactionLifetimeLimitSeconds";
-pub(super) const PARAMETERS: [&str; 5] = [
+pub(super) const CURSOR_TIMEOUT: &str = "cursorTimeoutMillis";
+pub(super) const LOCK_TIMEOUT: &str = "maxTransactionLockRequestTimeoutMillis";
+pub(super) const PARAMETERS: [&str; 7] = [
+    CURSOR_TIMEOUT,
+    LOCK_TIMEOUT,
     TTL_PERIOD,
     TTL_ENABLED,
     TRANSACTION_LIFETIME,
@@ -51,6 +55,9 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         // Validate all parameters before changing any.
         let period = period_of(request, TTL_PERIOD)?;
         let lifetime = period_of(request, TRANSACTION_LIFETIME)?;
+        let cursors = &invocation.server.database.cursors;
+        let cursor_timeout = milliseconds(request, CURSOR_TIMEOUT)?;
+        let lock_timeout = milliseconds(request, LOCK_TIMEOUT)?;
         let enabled = request.field(TTL_ENABLED)?;
         let enabled = enabled.map(|value| values::boolean(TTL_ENABLED, value));
         let enabled = enabled.transpose()?;
@@ -66,6 +73,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             fields.bool("was", before.enabled);
         } else if lifetime.is_some() {
             fields.i32("was", seconds(transactions.lifetime()));
+        } else if cursor_timeout.is_some() {
+            fields.i64("was", cursors.timeout_ms());
+        } else if lock_timeout.is_some() {
+            fields.i32("was", transactions.lock_timeout_ms());
         } else if level.is_some() {
             fields.i32("was", levels.all().verbosity());
         } else if verbosity.is_some() {
@@ -83,8 +94,25 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if let Some(lifetime) = lifetime {
             transactions.set_lifetime(lifetime);
         }
+        if let Some(timeout_ms) = cursor_timeout {
+            cursors.set_timeout_ms(timeout_ms);
+        }
+        if let Some(timeout_ms) = lock_timeout {
+            transactions.set_lock_timeout_ms(timeout_ms);
+        }
         Ok(fields.into())
     })
+}
+
+/// A parameter in milliseconds. A fraction is dropped.
+fn milliseconds<T: TryFrom<i64>>(request: &Request<'_>, name: &str) -> Result<Option<T>, Failure> {
+    let Some(value) = request.field(name)? else {
+        return Ok(None);
+    };
+    let invalid = |reason| Failure::bad_value(format!("Failed validating {name}: {reason}"));
+    let number = values::coerced(name, value).map_err(|_| invalid("expected a number"))?;
+    let number = T::try_from(number).map_err(|_| invalid("the value is out of range"))?;
+    Ok(Some(number))
 }
 
 /// A parameter in whole seconds, at least one.

@@ -153,6 +153,9 @@ fn read_clustered_index(given: &RawDocument) -> Result<RawDocumentBuf, Failure> 
 pub(super) fn clustered_index(collection: &CollectionEntry) -> Option<RawDocumentBuf> {
     let index = collection.options.get_document(CLUSTERED_INDEX).ok()?;
     let mut index = index.to_owned();
+    if let Some(seconds) = collection.id_expiry_seconds() {
+        index.append(cstr!("expireAfterSeconds"), seconds);
+    }
     index.append(cstr!("clustered"), true);
     Some(index)
 }

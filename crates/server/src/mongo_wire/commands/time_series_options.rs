@@ -3,8 +3,10 @@
 use bson::raw::cstr;
 use bson::{RawBsonRef, RawDocumentBuf};
 use database::{time_series, values, wall_ms};
+use document::Edition;
 use state_machine::{CollectionEntry, OWN_OPTIONS};
 
+use super::storage_options;
 use crate::failure::{Code, Failure};
 use crate::request::Request;
 
@@ -38,14 +40,19 @@ pub(super) fn check_create(request: &Request<'_>) -> Result<(), Failure> {
 }
 
 /// Adds the time series options to those of a new collection.
-pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result<(), Failure> {
+pub(super) fn add(
+    request: &Request<'_>,
+    edition: Edition,
+    options: &mut RawDocumentBuf,
+) -> Result<(), Failure> {
     let expiry = request.field(EXPIRY)?;
     let Some(given) = request.document("timeseries")? else {
-        return expiry.map_or(Ok(()), |_| {
-            Err(without_time_series(
-                request.field("clusteredIndex")?.is_some(),
-            ))
-        });
+        if let Some(value) = expiry {
+            check_id_expiry(storage_options::is_clustered(request)?, edition)?;
+            let seconds = time_series::expire_after_seconds(EXPIRY, value, wall_ms())?;
+            options.append(cstr!("expireAfterSeconds"), seconds);
+        }
+        return Ok(());
     };
     let series = time_series::options("create.timeseries", given)?;
     if let Some(value) = expiry {
@@ -60,6 +67,7 @@ pub(super) fn add(request: &Request<'_>, options: &mut RawDocumentBuf) -> Result
 pub(super) fn add_changes(
     request: &Request<'_>,
     collection: &CollectionEntry,
+    edition: Edition,
     changes: &mut RawDocumentBuf,
 ) -> Result<(), Failure> {
     // Null does not stand for a missing value here.
@@ -75,10 +83,24 @@ pub(super) fn add_changes(
                 return Err(Failure::new(Code::InvalidOptions, message));
             }
         }
-        let is_clustered = collection.options.get_document("clusteredIndex").is_ok();
-        return expiry.map_or(Ok(()), |_| Err(without_time_series(is_clustered)));
+        if expiry.is_some() {
+            let is_clustered = collection.options.get_document("clusteredIndex").is_ok();
+            check_id_expiry(is_clustered, edition)?;
+        }
+        return change_expiry(expiry, changes);
     };
     check_excluded(request)?;
+    change_expiry(expiry, changes)?;
+    if let Some(given) = request.document("timeseries")? {
+        changes.append(cstr!("timeseries"), time_series::modified(current, given)?);
+    }
+    Ok(())
+}
+
+fn change_expiry(
+    expiry: Option<RawBsonRef<'_>>,
+    changes: &mut RawDocumentBuf,
+) -> Result<(), Failure> {
     match expiry {
         None => {}
         Some(RawBsonRef::String("off")) => {
@@ -92,9 +114,6 @@ pub(super) fn add_changes(
             let seconds = time_series::expire_after_seconds(EXPIRY, value, wall_ms())?;
             changes.append(cstr!("expireAfterSeconds"), seconds);
         }
-    }
-    if let Some(given) = request.document("timeseries")? {
-        changes.append(cstr!("timeseries"), time_series::modified(current, given)?);
     }
     Ok(())
 }
@@ -113,11 +132,17 @@ fn not_allowed(option: &str) -> Failure {
     Failure::new(Code::InvalidOptions, message)
 }
 
-/// The error for `expireAfterSeconds` on any other collection.
-fn without_time_series(is_clustered: bool) -> Failure {
-    if is_clustered {
-        return Failure::not_supported(format!("'{EXPIRY}' on a clustered collection"));
+/// Checks `expireAfterSeconds` on a collection that is not a time series.
+fn check_id_expiry(is_clustered: bool, edition: Edition) -> Result<(), Failure> {
+    if !is_clustered {
+        let message =
+            format!("'{EXPIRY}' is only supported on time-series and clustered collections");
+        return Err(Failure::new(Code::InvalidOptions, message));
     }
-    let message = format!("'{EXPIRY}' is only supported on time-series collections");
-    Failure::new(Code::InvalidOptions, message)
+    // An older leader would never delete the documents.
+    if edition < Edition::Fourth {
+        let what = format!("below feature level 9, '{EXPIRY}' on a clustered collection");
+        return Err(Failure::not_supported(what));
+    }
+    Ok(())
 }

@@ -42,7 +42,8 @@ impl<'a> ViewDefinition<'a> {
     pub(super) fn need(&self, view: &Namespace) -> Result<Need, Failure> {
         let mut sources = Vec::from_iter(self.on.map(str::to_owned));
         if let Some(pipeline) = self.pipeline {
-            sources.extend(foreign_reads(pipeline, &Context::checking())?);
+            let context = Context::checking().with_user_roles(Default::default());
+            sources.extend(foreign_reads(pipeline, &context)?);
         }
         // Another view can be defined on this one, so the user must not be able to read that
         // either. This would not restrain a user who can grant roles on the database.

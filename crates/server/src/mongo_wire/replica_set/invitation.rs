@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::discovery::Discovered;
+use crate::mongo_wire::forwarded_output;
 use crate::mongo_wire::server::Server;
 use crate::security::{DATABASE, ROLES, USERS};
 
@@ -167,6 +168,7 @@ pub(crate) fn answer_members(server: &Arc<Server>) {
             DESCRIBE => encode(&describe(&server)),
             REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
             INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
+            forwarded_output::REQUEST => forwarded_output::answer(&server, body),
             _ => server.diagnostics.answer_member(kind, body),
         }
     }));

@@ -120,7 +120,7 @@ pub(crate) async fn log_transitions(server: Arc<Server>) {
         let new = match kind {
             Kind::Primary => "PRIMARY",
             Kind::Secondary => "SECONDARY",
-            Kind::Recovering => "RECOVERING",
+            Kind::Recovering | Kind::Maintenance => "RECOVERING",
             Kind::Learner => "STARTUP2",
             Kind::Outside | Kind::Uninitiated => "STARTUP",
             Kind::Removed => "REMOVED",

@@ -185,6 +185,34 @@ async fn a_new_certificate_is_shown_to_who_comes_next() {
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn rotate_certificates_reports_invalid_files_and_loads_valid_ones() {
+    let files = Files::new();
+    let server = files.server(false).await;
+    let mut client = server.connect().await;
+    let rotate = doc! {"rotateCertificates": 1, "$db": "admin"};
+    let path = files.write("own.pem", "half a file");
+    let reply = client.command(&rotate).await;
+    assert_eq!(reply.get_i32("code").ok(), Some(140), "{reply}");
+    let replies = converse(&server.address, files.client(None), vec![ping()]).await;
+    assert!(is_ok(&replies.expect("the previous certificate works")[0]));
+
+    let renewed = files
+        .authority
+        .issue("CN=renewed,O=members", &["localhost"]);
+    std::fs::write(path, renewed).expect("written");
+    assert!(is_ok(&client.command(&rotate).await));
+    let encryption = server
+        .server
+        .settings
+        .encryption
+        .as_ref()
+        .expect("it has TLS");
+    let loaded = encryption.credentials.current();
+    assert!(loaded.subject.as_str().contains("CN=renewed"));
+    server.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_shows_a_certificate_is_the_user_of_its_name() {
     let files = Files::new();

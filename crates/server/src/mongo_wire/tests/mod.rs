@@ -3,6 +3,7 @@
 mod absent_arguments;
 mod activity;
 mod admin_port;
+mod administration;
 mod any_values;
 mod authorization;
 mod capped;

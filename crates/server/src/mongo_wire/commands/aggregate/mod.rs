@@ -25,9 +25,9 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::{self, Shape};
 use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::mongo_wire::member_collections::is_oplog;
-use crate::mongo_wire::query_options::{context, hint, spilling};
+use crate::mongo_wire::query_options::{context, hint, spilling, write_context};
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{member_collections, oplog, read_point};
+use crate::mongo_wire::{forwarded_output, member_collections, oplog, read_point};
 use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 use crate::security::actions;
@@ -171,9 +171,17 @@ async fn write_output(
     source: Namespace,
     rows: impl FnOnce(&Snapshot) -> Result<Rows, Failure> + Send,
 ) -> Result<Answer, Failure> {
-    let evaluation = context(&invocation.request)?;
-    pipeline_output::run(&invocation.context, output, &source, &evaluation, rows).await?;
-    let mut fields = DocumentWriter::new();
+    let request = &invocation.request;
+    let evaluation = write_context(request)?.map_or_else(|| context(request), Ok)?;
+    let is_forwarded = forwarded_output::is_forwarded(invocation);
+    let mut fields = if is_forwarded {
+        let stage = pipeline(request)?.pop().expect("it has an output stage");
+        let rows = rows(&database::read_point::snapshot(&invocation.context).await?)?;
+        forwarded_output::forward(invocation, stage, &source, &evaluation, rows).await?
+    } else {
+        pipeline_output::run(&invocation.context, output, &source, &evaluation, rows).await?;
+        DocumentWriter::new()
+    };
     fields.open_document("cursor");
     fields.open_array("firstBatch");
     fields.close();
@@ -181,7 +189,8 @@ async fn write_output(
     fields.string("ns", &source.to_string());
     fields.close();
     Ok(Answer {
-        wrote: true,
+        // The leader has waited for the write concern of a forwarded stage.
+        wrote: !is_forwarded,
         ..Answer::from(fields)
     })
 }

@@ -1,0 +1,53 @@
+//! `rotateCertificates`: loads the certificate and CA files for new connections.
+//!
+//! Changed files are also loaded without it, but only this command tells its client whether they are
+//! valid.
+
+use database::containment::blocking;
+use document::raw::DocumentWriter;
+use node::Part;
+
+use super::{Command, CommandFuture};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::invocation::Invocation;
+use crate::request::{Fields, bounded_name};
+use crate::security::{Needs, actions};
+
+pub(super) static COMMAND: Command = Command {
+    fields: Some(Fields {
+        known: &["message"],
+        refused: &[],
+    }),
+    admin_only: true,
+    is_audited: true,
+    ..Command::new(
+        "rotateCertificates",
+        "reload the TLS certificate and CA files",
+        Needs::Cluster(actions!("rotateCertificates")),
+        run,
+    )
+};
+
+fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
+    Box::pin(async move {
+        let server = invocation.server;
+        let message = invocation.request.string("message")?;
+        // As in MongoDB, the command succeeds without TLS.
+        if let Some(encryption) = &server.settings.encryption {
+            let credentials = encryption.credentials.clone();
+            let reload = move || credentials.reload();
+            let loaded = blocking(&server.database, "loading certificates", reload).await?;
+            let loaded = loaded.map_err(|reason| {
+                let message = format!("{reason}; the previous certificates stay in use");
+                Failure::new(Code::InvalidSSLConfiguration, message)
+            })?;
+            let note = message.map_or(String::new(), |it| format!(": {:?}", bounded_name(it)));
+            let text = format!(
+                "certificates rotated, now {}{note}",
+                loaded.subject.as_str()
+            );
+            server.diagnostics.notices.say(Part::Network, text);
+        }
+        Ok(DocumentWriter::new().into())
+    })
+}

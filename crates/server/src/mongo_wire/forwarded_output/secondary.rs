@@ -1,0 +1,178 @@
+//! The secondary's side: runs the pipeline in the client's command, and offers its rows.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::oid::ObjectId;
+use bson::{RawDocument, rawdoc};
+use database::cursors::Rows;
+use database::{ErrorKind, read_point};
+use document::Edition;
+use document::raw::DocumentWriter;
+use query_language::Context;
+use state_machine::Namespace;
+
+use super::{END_OF_ROWS, Job, Outcome, PENDING, Partner, Slot, Source, Step, decode, encode};
+use crate::failure::{Code, Failure};
+use crate::mongo_wire::batches::long;
+use crate::mongo_wire::invocation::Invocation;
+use crate::mongo_wire::server::Server;
+use crate::request::write_w;
+
+/// Bytes of rows after which a batch is full.
+const BATCH_BYTES: usize = 4 << 20;
+/// How long the reply waits until this member has applied the writes.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether this member runs the pipeline for its leader.
+pub(crate) fn is_forwarded(invocation: &Invocation<'_>) -> bool {
+    let preference = invocation.request.options.read_preference;
+    preference.is_some_and(|mode| mode != "primary")
+        && !invocation.server.database.topology.view().is_primary()
+}
+
+/// Has the leader write `rows` as `stage` says. Returns the reply's `writeConcernError`, if any.
+pub(crate) async fn forward(
+    invocation: &Invocation<'_>,
+    stage: &RawDocument,
+    source: &Namespace,
+    evaluation: &Context,
+    rows: Rows,
+) -> Result<DocumentWriter, Failure> {
+    let server = invocation.server;
+    let (status, id) = (server.node.status(), ObjectId::new());
+    let leader = status.leader.and_then(|it| Partner::new(server, it, id));
+    let leader = leader.ok_or(ErrorKind::NotLeader)?;
+    let source = Arc::new(Source {
+        job: encode(&job(invocation, stage, source, evaluation)?).map_err(lost)?,
+        rows: Slot::default(),
+    });
+    let _registered = Registration::new(server, id, source.clone());
+    // Nothing can be written before rows are offered. An older leader rejects the request.
+    let started = leader.request(server, Step::Start).await;
+    started.map_err(|_| ErrorKind::NotLeader)?;
+    let mut views = server.database.topology.subscribe();
+    let outcome = tokio::select! {
+        biased;
+        outcome = outcome(invocation, &leader) => outcome?,
+        Err(failure) = offer(invocation, rows, &source.rows) => return Err(failure),
+        _ = views.wait_for(|view| view.term > status.term.0 || view.stopping) => {
+            return Err(lost("the primary has changed, or this member is stopping".to_owned()));
+        }
+    };
+    // The reply's `operationTime` must cover the writes, for the client's next causal read.
+    let applied = read_point::wait_applied(&server.database, outcome.applied_index);
+    let applied = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
+    if let Some(error) = &outcome.error {
+        return Err(Failure::of_write_error(error)?);
+    }
+    applied.map_err(|_| lost("this member has not applied the results in time".to_owned()))??;
+    let mut fields = DocumentWriter::new();
+    for (name, value) in outcome.fields.iter().flatten() {
+        fields.value(name.as_str(), value);
+    }
+    Ok(fields)
+}
+
+fn job(
+    invocation: &Invocation<'_>,
+    stage: &RawDocument,
+    source: &Namespace,
+    evaluation: &Context,
+) -> Result<Job, Failure> {
+    let concern = &invocation.context.write_concern;
+    let mut write_concern = DocumentWriter::new();
+    write_w(&concern.w, &mut write_concern);
+    if let Some(timeout_ms) = concern.timeout_ms {
+        write_concern.i64("wtimeout", i64::try_from(timeout_ms).unwrap_or(i64::MAX));
+    }
+    let collation = || match evaluation.collation() {
+        Some(collation) => collation.document().to_owned(),
+        None => rawdoc! { "locale": "simple" },
+    };
+    let remaining = invocation.context.remaining();
+    Ok(Job {
+        database: source.database.clone(),
+        collection: source.collection.clone(),
+        stage: stage.to_owned(),
+        constants: evaluation.constants(Edition::CURRENT),
+        collation: evaluation.is_collation_given().then(collation),
+        bypass_validation: invocation.request.boolean("bypassDocumentValidation")?,
+        write_concern: write_concern.finish(),
+        remaining_ms: remaining.and_then(|time| time.as_millis().try_into().ok()),
+    })
+}
+
+/// Offers all rows, and then stays pending unless the pipeline has failed.
+async fn offer(
+    invocation: &Invocation<'_>,
+    rows: Rows,
+    slot: &Slot,
+) -> Result<Infallible, Failure> {
+    let mut rows: Rows = Box::new(rows.fuse());
+    loop {
+        let batch = long(true, || next_batch(&mut rows))?;
+        // An interrupted filter evaluates to false, so rows may be missing.
+        if invocation.context.caller.is_cut_short() {
+            return Err(Failure::interrupted());
+        }
+        if batch.is_empty() {
+            slot.offer(END_OF_ROWS.to_vec()).await;
+            return std::future::pending().await;
+        }
+        slot.offer(batch).await;
+    }
+}
+
+fn next_batch(rows: &mut Rows) -> Result<Vec<u8>, Failure> {
+    let mut batch = Vec::new();
+    while batch.len() < BATCH_BYTES
+        && let Some(row) = rows.next()
+    {
+        batch.extend_from_slice(row?.as_bytes());
+    }
+    Ok(batch)
+}
+
+async fn outcome(invocation: &Invocation<'_>, leader: &Partner) -> Result<Outcome, Failure> {
+    loop {
+        let reply = leader.request(invocation.server, Step::Outcome).await;
+        let reply = reply.map_err(lost)?;
+        if reply != PENDING {
+            return decode(&reply).map_err(lost);
+        }
+        if invocation.context.caller.is_killed() {
+            return Err(Failure::interrupted());
+        }
+    }
+}
+
+fn lost(reason: String) -> Failure {
+    Failure::new(
+        Code::InterruptedDueToReplStateChange,
+        format!(
+            "the results were being written by the primary, and the outcome is unknown: {reason}"
+        ),
+    )
+}
+
+/// Makes a source available to the leader until the command ends or is dropped.
+struct Registration<'a> {
+    server: &'a Server,
+    id: ObjectId,
+}
+
+impl<'a> Registration<'a> {
+    fn new(server: &'a Server, id: ObjectId, source: Arc<Source>) -> Self {
+        server.forwarded_outputs.sources.lock().insert(id, source);
+        Registration { server, id }
+    }
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        let sources = &self.server.forwarded_outputs.sources;
+        sources.lock().remove(&self.id);
+    }
+}

@@ -29,6 +29,17 @@ APPLICATIONS = {
         "Agenda", "agenda", "agenda_jobs.mjs",
         "two workers compete for 40 jobs, woken by a change stream; failing, repeating and unique jobs",
     ),
+    "ansible": Application(
+        "Ansible", "ansible", "ansible_modules.py",
+        "`community.mongodb`, three members: initiation, users, roles, indexes, parameters, oplog, maintenance, stepdown",
+        environment="venv-ansible",
+        starts_servers=True,
+    ),
+    "beam": Application(
+        "Apache Beam", "apache-beam", "beam_partitions.py",
+        "partitions from `splitVector` and `$bucketAuto`, for three types of `_id`; filters, projections, writes",
+        environment="venv-beam",
+    ),
     "beanie": Application(
         "Beanie", "beanie", "beanie_garden.py",
         "links, revisions, inheritance, text search, bulk writes, a transaction, a view of a time series",

@@ -20,14 +20,17 @@ import servers
 from catalog import APPLICATIONS, Application
 
 _SCENARIO_SECONDS_MAX = 600
-# Lines where MongoDB's result is wrong, and the result that cstore must print instead.
+# Lines where MongoDB's result is wrong or does not apply, and the result that cstore must print instead.
 _CORRECTIONS = {
     # `$nearSphere` on a `2d` index misses points beyond the antimeridian, which `$centerSphere` finds.
     'withinMiles across the antimeridian ["Apia"]': 'withinMiles across the antimeridian ["Suva","Apia"]',
+    # There is no sharding, and so no role for it.
+    'info roles ["clerk", "dbAdmin", "dbOwner", "enableSharding", "read", "readWrite", "userAdmin"]':
+        'info roles ["clerk", "dbAdmin", "dbOwner", "read", "readWrite", "userAdmin"]',
 }
 # Options that name a storage format or library version, and options that the servers list differently when they have their default.
 _VERSION_OPTIONS = ("v", "2dsphereIndexVersion", "textIndexVersion", "version")
-_DEFAULT_OPTIONS = (("sparse", False), ("validationLevel", "strict"), ("validationAction", "error"))
+_DEFAULT_OPTIONS = (("validationLevel", "strict"), ("validationAction", "error"))
 
 
 @dataclass(frozen=True)

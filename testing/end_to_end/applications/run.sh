@@ -13,11 +13,11 @@ mkdir -p "$work"
 . "$here/../differential/mongod.sh"
 
 # The copy of a manifest records that its installation succeeded.
-for suffix in '' -fiftyone; do
+for suffix in '' -ansible -beam -fiftyone; do
   manifest=requirements$suffix
   cmp -s "$here/$manifest.txt" "$work/$manifest.installed" && continue
-  # FiftyOne is large, so it is installed only for a run that includes it.
-  [[ -z $suffix || $# -eq 0 || $* == *fiftyone* ]] || continue
+  # These applications are large, so each is installed only for a run that includes it.
+  [[ -z $suffix || $# -eq 0 || $* == *"${suffix#-}"* ]] || continue
   python3 -m venv "$work/venv$suffix"
   "$work/venv$suffix/bin/pip" install --quiet --disable-pip-version-check --no-compile --requirement "$here/$manifest.txt"
   cp "$here/$manifest.txt" "$work/$manifest.installed"

@@ -15,6 +15,7 @@ mod dispatch;
 mod early_read;
 mod encryption;
 mod fail_point;
+mod forwarded_jobs;
 mod forwarded_output;
 mod invocation;
 pub(crate) mod listener;

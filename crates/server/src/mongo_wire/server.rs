@@ -19,7 +19,7 @@ use super::concern_defaults::ConcernDefaults;
 use super::connection_limit::ConnectionLimit;
 use super::encryption::Refusals;
 use super::fail_point::FailPoints;
-use super::forwarded_output::ForwardedOutputs;
+use super::forwarded_jobs::ForwardedOutputs;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::ProgramLog;
 use crate::security::Security;

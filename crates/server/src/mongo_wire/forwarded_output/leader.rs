@@ -16,8 +16,9 @@ use platform::panics;
 use query::{QueryError, Row};
 use state_machine::Namespace;
 
-use super::{END_OF_ROWS, Job, Outcome, Partner, Slot, Step, decode, encode};
+use super::{END_OF_ROWS, Job, Outcome, Partner, Step, decode, encode};
 use crate::failure::{Code, Failure};
+use crate::mongo_wire::forwarded_jobs::Slot;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::write_concern;
 use crate::request;

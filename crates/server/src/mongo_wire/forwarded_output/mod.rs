@@ -11,16 +11,13 @@
 mod leader;
 mod secondary;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
 use bson::oid::ObjectId;
 use node::NodeId;
-use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 
 use super::server::Server;
 
@@ -28,12 +25,8 @@ pub(super) use secondary::{forward, is_forwarded};
 
 /// The request kind on the peer transport.
 pub(super) const REQUEST: u8 = 8;
-/// How long a request waits for rows or for the outcome, before it is answered with [`PENDING`].
-const POLL_TIME: Duration = Duration::from_secs(1);
 /// For each step of a connection, including the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The reply that means "ask again".
-const PENDING: &[u8] = &[];
 /// The reply after the last rows. Any other is a sequence of documents.
 const END_OF_ROWS: &[u8] = &[0];
 
@@ -78,46 +71,6 @@ struct Outcome {
     fields: RawDocumentBuf,
     /// All writes of the job precede this log index, or are at it.
     applied_index: u64,
-}
-
-/// The jobs in progress on one member.
-#[derive(Default)]
-pub(super) struct ForwardedOutputs {
-    /// On a secondary.
-    sources: Mutex<BTreeMap<ObjectId, Arc<Source>>>,
-    /// On the leader.
-    outcomes: Mutex<BTreeMap<ObjectId, Arc<Slot>>>,
-}
-
-struct Source {
-    /// An encoded [`Job`].
-    job: Vec<u8>,
-    rows: Slot,
-}
-
-/// Hands one reply at a time from a task to the thread of a peer connection.
-#[derive(Default)]
-struct Slot {
-    reply: Mutex<Option<Vec<u8>>>,
-    filled: Condvar,
-    emptied: Notify,
-}
-
-impl Slot {
-    /// Returns once the reply has been taken.
-    async fn offer(&self, reply: Vec<u8>) {
-        *self.reply.lock() = Some(reply);
-        self.filled.notify_one();
-        self.emptied.notified().await;
-    }
-
-    fn take(&self) -> Vec<u8> {
-        let mut reply = self.reply.lock();
-        let filled = &self.filled;
-        filled.wait_while_for(&mut reply, |reply| reply.is_none(), POLL_TIME);
-        let taken = reply.take().inspect(|_| self.emptied.notify_one());
-        taken.unwrap_or_else(|| PENDING.to_vec())
-    }
 }
 
 /// Answers another member's request, on the thread of its connection.

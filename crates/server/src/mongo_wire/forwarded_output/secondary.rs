@@ -13,9 +13,10 @@ use document::raw::DocumentWriter;
 use query_language::Context;
 use state_machine::Namespace;
 
-use super::{END_OF_ROWS, Job, Outcome, PENDING, Partner, Slot, Source, Step, decode, encode};
+use super::{END_OF_ROWS, Job, Outcome, Partner, Step, decode, encode};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
+use crate::mongo_wire::forwarded_jobs::{PENDING, Slot, Source};
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::request::write_w;

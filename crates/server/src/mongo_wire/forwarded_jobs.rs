@@ -1,0 +1,54 @@
+//! The state that forwarded `$out` and `$merge` stages share with the threads of peer connections.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bson::oid::ObjectId;
+use parking_lot::{Condvar, Mutex};
+use tokio::sync::Notify;
+
+/// How long a request waits for rows or for the outcome, before it is answered with [`PENDING`].
+const POLL_TIME: Duration = Duration::from_secs(1);
+/// The reply that means "ask again".
+pub(super) const PENDING: &[u8] = &[];
+
+/// The jobs in progress on one member.
+#[derive(Default)]
+pub(super) struct ForwardedOutputs {
+    /// On a secondary.
+    pub sources: Mutex<BTreeMap<ObjectId, Arc<Source>>>,
+    /// On the leader.
+    pub outcomes: Mutex<BTreeMap<ObjectId, Arc<Slot>>>,
+}
+
+pub(super) struct Source {
+    /// The encoded description of the job.
+    pub job: Vec<u8>,
+    pub rows: Slot,
+}
+
+/// Hands one reply at a time from a task to the thread of a peer connection.
+#[derive(Default)]
+pub(super) struct Slot {
+    reply: Mutex<Option<Vec<u8>>>,
+    filled: Condvar,
+    emptied: Notify,
+}
+
+impl Slot {
+    /// Returns once the reply has been taken.
+    pub async fn offer(&self, reply: Vec<u8>) {
+        *self.reply.lock() = Some(reply);
+        self.filled.notify_one();
+        self.emptied.notified().await;
+    }
+
+    pub fn take(&self) -> Vec<u8> {
+        let mut reply = self.reply.lock();
+        let filled = &self.filled;
+        filled.wait_while_for(&mut reply, |reply| reply.is_none(), POLL_TIME);
+        let taken = reply.take().inspect(|_| self.emptied.notify_one());
+        taken.unwrap_or_else(|| PENDING.to_vec())
+    }
+}

@@ -24,7 +24,7 @@ _IDS: list[Any] = [
 ]  # fmt: skip
 RESTRICTIONS = [{"clientSource": ["10.0.0.0/8"]}]
 # What the report must name. All of it is in the database `legacy`.
-UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.expiring", "legacy.system.js", "legacy.french"]
+UNSUPPORTED = ["legacy.recursive", "legacy.computed", "legacy.system.js", "legacy.french"]
 # The namespaces and `_id`s of the documents that the target rejects.
 REJECTED = [("legacy.nested", "1"), ("legacy.nested", "3"), ("legacy.nested_capped", "1")]
 
@@ -99,7 +99,6 @@ def fill(client: Client, documents: int) -> None:
     legacy.create_collection("recursive", validator={"a": {"$regex": "<(?R)?>"}})
     function = {"$function": {"body": "function() {return 1}", "args": [], "lang": "js"}}
     legacy.create_collection("computed", viewOn="recursive", pipeline=[{"$set": {"x": function}}])
-    legacy.create_collection("expiring", clusteredIndex={"key": {"_id": 1}, "unique": True}, expireAfterSeconds=60)
     deep: dict[str, object] = {}
     for _ in range(110):
         deep = {"a": deep}

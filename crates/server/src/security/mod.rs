@@ -21,6 +21,7 @@ pub(crate) mod restrictions;
 pub(crate) mod roles;
 mod scram;
 pub(crate) mod store;
+mod user_roles;
 pub(crate) mod users;
 
 use std::sync::Arc;

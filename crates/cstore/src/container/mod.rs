@@ -1,11 +1,12 @@
-//! The entry points of the container images, which have no shell: `cstore entrypoint` in the default
-//! image, and this program under the name `docker-entrypoint.sh` in the `mongo` target.
+//! The entry points of the container images: `cstore entrypoint` in the default image, and this
+//! program under the name `docker-entrypoint.sh` in the `mongo` target.
 //!
 //! Both choose a command and replace themselves with it, so that it becomes PID 1. Only the second
 //! changes owners and drops root. The first initialization is the server's job (`serve::initdb`).
 
 mod account;
 mod neighbors;
+mod wrapper;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
@@ -16,10 +17,12 @@ use std::process::{Command, ExitCode};
 
 use account::USER;
 
-use crate::mongod::{MONGO_IMAGE_VARIABLE, Summary};
+use crate::mongod::{MONGO_IMAGE_VARIABLE, Summary, is_mongo_image};
 use crate::serve::initdb::SCRIPTS_VARIABLE;
 
 const SCRIPT_NAME: &str = "docker-entrypoint.sh";
+/// The `mongo` target's link to this program.
+const MONGOD: &str = "/usr/bin/mongod";
 const SCRIPTS: &str = "/docker-entrypoint-initdb.d";
 /// The `mongo` image also gives this volume to its user, and setups keep keyfiles there.
 const CONFIG_VOLUME: &str = "/data/configdb";
@@ -70,10 +73,10 @@ enum EntryError {
     )]
     Ownership { path: PathBuf, source: io::Error },
     #[error(
-        "{0} is neither a cstore subcommand nor a program in this image, which has no shell and no \
-         MongoDB tools; use another image for this container, or a derived one"
+        "{} is neither a cstore subcommand nor a program in this image; {}",
+        .1, remedy(*.0, .1)
     )]
-    NotFound(String),
+    NotFound(Image, String),
     #[error(
         "cannot switch to user {USER} and run the command: {0}; without the capabilities SETUID \
          and SETGID, set --user {USER}:{USER}"
@@ -83,15 +86,30 @@ enum EntryError {
     Exec(io::Error),
 }
 
+fn remedy(image: Image, missing: &str) -> &'static str {
+    match (image, missing.rsplit('/').next().unwrap_or_default()) {
+        (_, "mongos") => "sharding is not supported, so connect to one replica set instead",
+        (_, "mongoimport" | "mongoexport" | "mongodump" | "mongorestore") => {
+            "use `cstore import`, `export`, `dump` or `restore`, or run the tool from another image"
+        }
+        (Image::Default, _) => "for sh and mongosh, build the Containerfile with `--target mongo`",
+        (Image::Mongo, _) => "use another image for this container, or a derived one",
+    }
+}
+
 /// Runs the container's command if the process was started as an entry point. Returns an exit code
 /// only if the command cannot be started.
 pub(crate) fn enter() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    let (image, arguments) = after_entry_point(&words)?;
-    let error = prepare(image, arguments).map_or_else(|error| error, exec);
+    let error = match after_entry_point(&words) {
+        Some((image, arguments)) => {
+            prepare(image, arguments).map_or_else(|error| error, |launch| exec(image, launch))
+        }
+        None => EntryError::Exec(wrapper::without_root_user(&words)?.exec()),
+    };
     eprintln!("cstore: {error}");
     Some(ExitCode::from(match error {
-        EntryError::NotFound(_) => 127,
+        EntryError::NotFound(..) => 127,
         EntryError::Ownership { .. }
         | EntryError::Create(_)
         | EntryError::Switch(_)
@@ -100,10 +118,19 @@ pub(crate) fn enter() -> Option<ExitCode> {
     }))
 }
 
-/// The admin port of the container's main process, if that runs in mongod mode, whose `--port`
-/// determines it.
+/// The admin port of the container's server, if that runs in mongod mode, whose `--port` determines
+/// it.
 pub(crate) fn admin_address() -> Option<String> {
-    admin_address_of(&std::fs::read_to_string("/proc/1/cmdline").ok()?)
+    let mut processes = vec![1_u32];
+    // In this image, PID 1 may be a script that started the server.
+    if is_mongo_image(|name| std::env::var(name).ok()) {
+        let names = account::names_in(Path::new("/proc")).unwrap_or_default();
+        processes = names.iter().filter_map(|name| name.parse().ok()).collect();
+        processes.sort_unstable();
+    }
+    processes.into_iter().find_map(|id| {
+        admin_address_of(&std::fs::read_to_string(format!("/proc/{id}/cmdline")).ok()?)
+    })
 }
 
 fn admin_address_of(line: &str) -> Option<String> {
@@ -131,7 +158,8 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
     let mut drops_root = image == Image::Mongo && rustix::process::geteuid().is_root();
     match (mongod_arguments(image, arguments), arguments.split_first()) {
         (Some(arguments), _) => {
-            command.arg("mongod").args(arguments);
+            command = mongod(image)?;
+            command.args(arguments);
             // Without a summary, mongod mode prints the help or reports the error.
             if let Some(summary) = Summary::of(arguments) {
                 add_mongod_defaults(&mut command, image, &summary)?;
@@ -155,10 +183,6 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
             command = Command::new(first);
             command.args(rest);
         }
-    }
-    // Also for a shell, which may start mongod itself.
-    if image == Image::Mongo {
-        command.env(MONGO_IMAGE_VARIABLE, "1");
     }
     Ok(Launch {
         command,
@@ -242,7 +266,24 @@ fn this_program() -> Result<Command, EntryError> {
     Ok(command)
 }
 
-fn exec(launch: Launch) -> EntryError {
+/// This program in mongod mode, if possible through the link, so that `pgrep mongod` finds it.
+fn mongod(image: Image) -> Result<Command, EntryError> {
+    let mut command = this_program()?;
+    let target = Path::new(MONGOD).canonicalize();
+    if target.is_ok_and(|target| target == command.get_program()) {
+        command = Command::new(MONGOD);
+        command.arg0("mongod").env(SCRIPTS_VARIABLE, SCRIPTS);
+    } else {
+        command.arg("mongod");
+    }
+    // An image with another base lacks the variable.
+    if image == Image::Mongo {
+        command.env(MONGO_IMAGE_VARIABLE, "1");
+    }
+    Ok(command)
+}
+
+fn exec(image: Image, launch: Launch) -> EntryError {
     let mut command = launch.command;
     if launch.drops_root {
         account::take_output_pipes();
@@ -252,7 +293,8 @@ fn exec(launch: Launch) -> EntryError {
         error if error.kind() == ErrorKind::NotFound => {
             // A quoted command line is one word, and may contain a password.
             let program = command.get_program().to_string_lossy();
-            EntryError::NotFound(program.split(' ').next().unwrap_or_default().to_owned())
+            let name = program.split(' ').next().unwrap_or_default();
+            EntryError::NotFound(image, name.to_owned())
         }
         error => EntryError::Exec(error),
     }

@@ -14,7 +14,7 @@ use crate::serve::ServeOptions;
 /// Set in the `mongo` image, whose users expect it to start without credentials.
 pub(crate) const MONGO_IMAGE_VARIABLE: &str = "CSTORE_MONGO_IMAGE";
 
-pub(super) fn is_mongo_image(variable: impl Fn(&str) -> Option<String>) -> bool {
+pub(crate) fn is_mongo_image(variable: impl Fn(&str) -> Option<String>) -> bool {
     variable(MONGO_IMAGE_VARIABLE).as_deref() == Some("1")
 }
 

@@ -35,7 +35,7 @@ use std::sync::Arc;
 pub(crate) use container::Summary;
 use data_directory::DataDirectory;
 use error::Error;
-pub(crate) use exposure::MONGO_IMAGE_VARIABLE;
+pub(crate) use exposure::{MONGO_IMAGE_VARIABLE, is_mongo_image};
 use given::Given;
 pub(crate) use network::host_name;
 use node::{Notice, Part, Severity};
@@ -109,7 +109,7 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     if given.is_on("outputConfig") {
         return Ok(print(&help::yaml(&given.document(), 0)));
     }
-    let is_mongo_image = exposure::is_mongo_image(variable);
+    let is_mongo_image = is_mongo_image(variable);
     exposure::decide(&given, is_mongo_image, &mut translation.options);
     let plan = network::Plan::resolve(&given, &translation.options)?;
     if given.is_on("processManagement.fork") && variable(NO_FORK).as_deref() != Some("1") {
@@ -125,7 +125,7 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
         translation.mongod.readiness.then = daemon::detach(log_file);
     }
     // A container whose entry point was replaced still has the image's health check.
-    if std::process::id() == 1 {
+    if is_mongo_image || std::process::id() == 1 {
         let admin = container::admin_address(&given);
         translation.options.admin_listen.get_or_insert(admin);
     }

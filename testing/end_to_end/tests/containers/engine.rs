@@ -1,6 +1,7 @@
 //! A stand-in for a container engine. Each container has its own network, mount, PID and UTS
 //! namespaces, host name and `/etc/hosts`, and a root file system with only what the Containerfile
-//! adds and this machine's shared libraries. The host is one more machine, and the default gateway.
+//! adds, and this machine's shared libraries and shells. The host is one more machine, and the
+//! default gateway. `podman/run.sh` runs the real images.
 //!
 //! Needs root, iproute2 and util-linux. Does not emulate capabilities, seccomp or cgroups.
 
@@ -34,6 +35,7 @@ pub struct Run {
     environment: Vec<(String, String)>,
     mounts: Vec<(PathBuf, String)>,
     user: Option<String>,
+    entry_point: Option<Vec<String>>,
     is_default_image: bool,
 }
 
@@ -49,6 +51,11 @@ impl Run {
 
     pub fn arguments(mut self, arguments: &str) -> Run {
         self.arguments = words(arguments);
+        self
+    }
+
+    pub fn entry_point(mut self, command: &[&str]) -> Run {
+        self.entry_point = Some(command.iter().copied().map(str::to_owned).collect());
         self
     }
 
@@ -153,6 +160,9 @@ impl Engine {
         let shared = ["/lib", "/lib64", "/dev/null", "/dev/urandom"];
         let shared = shared.into_iter().filter(|path| Path::new(path).exists());
         mounts.extend(shared.map(|path| (path.into(), path.to_owned())));
+        if image.has_shell {
+            mounts.extend(["/bin/sh", "/bin/bash"].map(|path| (path.into(), path.to_owned())));
+        }
         for (index, target) in image.volumes.iter().enumerate() {
             let anonymous = self.volume(&format!("{number:032x}{index:032x}"), target);
             mounts.push((anonymous, target.clone()));
@@ -175,16 +185,17 @@ impl Engine {
         }
         let user = run.user.as_ref().unwrap_or(&image.user);
         script += &format!(r#"exec chroot --userspec={user} root "$@""#);
+        let entry_point = run.entry_point.as_ref().unwrap_or(&image.entry_point);
         let log = File::create(directory.join("log")).expect("writable");
         let namespace = self.network.namespace(self.machine(&run.host_name));
         let mut command = command_in(&namespace, "unshare");
         command
             .args(["--mount", "--uts", "--pid", "--fork", "--kill-child"])
             .args(["sh", "-ec", &script, "sh"])
-            .args(image.entry_point.iter().chain(&run.arguments))
+            .args(entry_point.iter().chain(&run.arguments))
             .env_clear()
             .env("PATH", PATH)
-            .envs(run.environment.iter().cloned())
+            .envs(image.environment.iter().chain(&run.environment).cloned())
             .current_dir(&directory)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a descriptor"))
@@ -260,10 +271,16 @@ impl Engine {
         for (path, owner) in &image.directories {
             make_directory(&root.join(&path[1..]), *owner);
         }
-        for (link, target) in &image.links {
+        for (target, link) in &image.links {
             let link = root.join(&link[1..]);
             make_directory(link.parent().expect("below the root"), 0);
             symlink(target, link).expect("writable");
+        }
+        for (path, text) in &image.scripts {
+            let path = root.join(&path[1..]);
+            make_directory(path.parent().expect("below the root"), 0);
+            fs::write(&path, text).expect("writable");
+            fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("root may");
         }
         let mut hosts = "127.0.0.1 localhost\n".to_owned();
         for name in &self.machines {
@@ -302,7 +319,8 @@ impl Container<'_> {
             .args(["--mount", "--uts", "--net", "--pid", "--root", "--wd"])
             .args(command)
             .env_clear()
-            .env("PATH", PATH);
+            .env("PATH", PATH)
+            .envs(self.image.environment.iter().cloned());
         Some(nsenter.output().expect("nsenter runs"))
     }
 

@@ -73,13 +73,14 @@ fn bad_input_leaves_the_volume_empty() {
     let data = engine.volume("data", "/data/db");
     let run = with_root(Run::new("db", "")).mount(&data, "/data/db");
     let password = |value| run.clone().env("MONGO_INITDB_ROOT_PASSWORD", value);
-    let file = engine.file("script", "", 0, 0o644);
-    let script = |name| run.clone().mount(&file, &format!("{SCRIPTS}/{name}"));
+    let script = |source: &Path, name| run.clone().mount(source, &format!("{SCRIPTS}/{name}"));
+    let (file, directory) = (engine.file("a", "", 0, 0o644), engine.directory("b", 0));
+    let without_shell = script(&file, "a.sh").default_image().user("999:999");
     for (run, expected) in [
         (password(""), "set both or neither"),
         (password("a\u{7}b"), "SCRAM-SHA-256"),
-        (script("a.js"), "mongosh is not on PATH"),
-        (script("a.sh"), "sh is not on PATH"),
+        (script(&directory, "a.js"), "is a directory"),
+        (without_shell.arguments("mongod"), "sh is not on PATH"),
     ] {
         assert_contains(&engine.run(&run, 2), expected);
         assert_eq!(data.read_dir().expect("readable").count(), 0, "{expected}");
@@ -100,6 +101,7 @@ fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
         "1.sh",
         r#"echo '{}' | cstore import -d "$MONGO_INITDB_DATABASE" -c c"#,
     );
+    script("1a.js", "db.c.insertOne({ after: db.c.findOne()._id })");
     script("2.sh", "false; echo unreachable");
     script(
         "3.sh",
@@ -107,7 +109,6 @@ fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
     );
     let run = with_root(Run::new("db", "--port 27020"))
         .env("MONGO_INITDB_DATABASE", "shop")
-        .mount(Path::new("/bin/sh"), "/usr/bin/sh")
         .mount(&scripts, SCRIPTS)
         .mount(&shared, "/shared")
         .mount(&engine.volume("data", "/data/db"), "/data/db");
@@ -133,8 +134,37 @@ fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
     );
     assert_eq!(
         count(engine.ask_as_neighbor(&shop, doc! { "count": "c" })),
-        1
+        2
     );
     let last = std::fs::read_to_string(shared.join("last"));
     assert_eq!(last.expect("the last script ran"), "admin\n");
+}
+
+#[test]
+fn only_a_mongod_that_a_script_starts_ignores_the_root_user() {
+    let Some(engine) = Engine::new(&["db"]) else {
+        return;
+    };
+    let anonymous = format!("mongodb://{}:27020", engine.address("db"));
+    let options = "--bind_ip_all --port 27020";
+    let run = |arguments| with_root(Run::new("db", arguments));
+    let script = |shell, text: String| run("").entry_point(&[shell, "-c", &text]);
+    for run in [
+        script("sh", format!("mongod {options}; exit")),
+        script("bash", format!("exec mongod {options}")),
+    ] {
+        let db = engine.start_healthy(&run);
+        assert_eq!(count(engine.ask_as_neighbor(&anonymous, insert())), 1);
+        assert_contains(&db.log(), "ignoring MONGO_INITDB_ROOT_*");
+        assert_contains(&db.log(), "any client with a loopback or private address");
+    }
+    for run in [
+        run(options).entry_point(&["mongod"]),
+        script("sh", format!("docker-entrypoint.sh mongod {options}; exit")),
+    ] {
+        let db = engine.start_healthy(&run);
+        let refusal = engine.ask_as_neighbor(&anonymous, insert());
+        assert_contains(&refusal.expect_err("no login"), "requires authentication");
+        assert_contains(&db.log(), "created the user admin");
+    }
 }

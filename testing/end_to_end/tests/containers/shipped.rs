@@ -12,13 +12,17 @@ pub struct Image {
     pub entry_point: Vec<String>,
     pub health_check: Vec<String>,
     pub user: String,
+    pub environment: Vec<(String, String)>,
     pub volumes: Vec<String>,
     /// Where the program is.
     pub program: String,
+    pub has_shell: bool,
     /// Empty directories and their owners.
     pub directories: Vec<(String, u32)>,
-    /// Symbolic links and their targets.
+    /// Targets and the symbolic links to them.
     pub links: Vec<(String, String)>,
+    /// Executable files and their text.
+    pub scripts: Vec<(String, String)>,
 }
 
 fn read(name: &str) -> String {
@@ -35,15 +39,9 @@ impl Image {
     pub fn read(target: Option<&str>) -> Image {
         let file = read("Containerfile").replace("\\\n", "");
         let stages: Vec<&str> = file.split("\nFROM ").collect();
-        let stage = |name: &str| {
-            let found = stages
-                .iter()
-                .find(|it| it.contains(&format!(" AS {name}\n")));
-            *found.expect(name)
-        };
-        let own = target.map_or(stages[stages.len() - 1], stage);
-        assert!(own.starts_with("base "), "not emulated");
-        let text = [stage("build"), stage("base"), own].join("\n");
+        let is_target =
+            |stage: &&&str| target.is_none_or(|name| stage.contains(&format!(" AS {name}\n")));
+        let text = *stages.iter().rfind(is_target).expect("a stage");
         let all =
             |keyword: &'static str| text.lines().filter_map(move |it| it.strip_prefix(keyword));
         let one = |keyword| all(keyword).next().expect(keyword);
@@ -51,25 +49,37 @@ impl Image {
             let start = line.find('[').expect("the exec form");
             serde_json::from_str(&line[start..]).expect("a JSON array")
         };
-        assert_eq!(all("CMD ").chain(all("ENV ")).count(), 0, "not emulated");
-        let link_root = all("COPY --from=build /links/ ").next();
-        let links = one("RUN ").split("&&").filter_map(|command| {
-            let (target, link) = command.trim().strip_prefix("ln -s ")?.split_once(' ')?;
-            Some((link.replace("/links/", link_root?), target.to_owned()))
+        let pair = |text: &str, separator| {
+            let (first, second) = text.split_once(separator).expect("two parts");
+            (first.to_owned(), second.to_owned())
+        };
+        assert_eq!(all("CMD ").count(), 0, "not emulated");
+        let commands = |prefix: &'static str| {
+            let commands = all("RUN ").flat_map(|line| line.split("&&"));
+            commands.filter_map(move |it| it.trim().strip_prefix(prefix))
+        };
+        let copied = all("COPY --from=program --chown=").map(|line| {
+            let (owner, path) = pair(line, " /empty ");
+            (path, pair(&owner, ":").0.parse().expect("a numeric user"))
         });
-        let directories = all("COPY --from=build --chown=").map(|line| {
-            let (owner, path) = line.split_once(" /empty ").expect("an empty directory");
-            let (user, _) = owner.split_once(':').expect("a user and a group");
-            (path.to_owned(), user.parse().expect("a numeric user"))
-        });
+        let created = commands("install -d -o 999 -g 999 ").flat_map(words);
+        let scripts = commands(r"printf '%s\n' '").map(|it| pair(it, "' >"));
         Image {
             entry_point: list(one("ENTRYPOINT ")),
             health_check: list(one("HEALTHCHECK ")),
             user: one("USER ").to_owned(),
+            environment: all("ENV ")
+                .flat_map(words)
+                .map(|it| pair(&it, "="))
+                .collect(),
             volumes: words(one("VOLUME ")),
-            program: one("COPY --from=build /source/target/release/cstore ").to_owned(),
-            directories: directories.collect(),
-            links: links.collect(),
+            program: one("COPY --from=program /out/cstore ").to_owned(),
+            has_shell: text.starts_with("${DEBIAN_IMAGE} "),
+            directories: copied.chain(created.map(|path| (path, 999))).collect(),
+            links: commands("ln -s ").map(|it| pair(it, " ")).collect(),
+            scripts: scripts
+                .map(|(lines, path)| (path, lines.replace("' '", "\n")))
+                .collect(),
         }
     }
 }

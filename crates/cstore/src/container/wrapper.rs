@@ -1,0 +1,45 @@
+//! A mongod that a shell script starts in the `mongo` image, without the entry point.
+//!
+//! In MongoDB's image only the entry point reads `MONGO_INITDB_ROOT_*`. Scripts rely on that: they
+//! start mongod without authentication, and create the user from the same variables. A mongod that
+//! the engine starts directly keeps the variables, because nothing else would create its user.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::Command;
+
+use crate::mongod::{Summary, is_mongo_image};
+use crate::serve::initdb::{SCRIPTS_VARIABLE, VARIABLES, has_root_user};
+
+/// If this process is such a mongod, the same command without the variables.
+pub(super) fn without_root_user(words: &[OsString]) -> Option<Command> {
+    let variable = |name: &str| std::env::var(name).ok();
+    let (program, arguments) = words.split_first()?;
+    let applies = super::has_name(program, "mongod")
+        && is_mongo_image(variable)
+        && has_root_user(variable)
+        && variable(SCRIPTS_VARIABLE).is_none()
+        && is_started_by_shell();
+    if !applies {
+        return None;
+    }
+    if Summary::of(arguments).is_some() {
+        eprintln!(
+            "cstore: ignoring MONGO_INITDB_ROOT_*, because a script started mongod; to create the \
+             user and enable authentication, run `docker-entrypoint.sh mongod ...` instead"
+        );
+    }
+    let mut command = Command::new(program);
+    command.args(arguments);
+    for name in VARIABLES {
+        command.env_remove(name);
+    }
+    Some(command)
+}
+
+/// A shell exports its working directory as `PWD`, and a container engine does not. Unlike the
+/// parent process, the variable survives `exec`.
+fn is_started_by_shell() -> bool {
+    let exported = std::env::var_os("PWD").and_then(|path| Path::new(&path).canonicalize().ok());
+    exported.is_some_and(|path| std::env::current_dir().is_ok_and(|current| current == path))
+}

@@ -1,4 +1,4 @@
-# A one-member replica set, written as it would be for MongoDB's image. run.sh changes only the lines with `image:`.
+# A one-member replica set, written as it would be for MongoDB's image. scenarios.sh changes only the lines with `image:`.
 services:
   db:
     image: mongo:8.0

@@ -6,8 +6,8 @@ shipped=$here/../../../deploy/container
 scratch=$(mktemp -d)
 ip link set lo up
 
-export DOCKER_HOST=unix://$scratch/podman.sock ROOT_PASSWORD=correct-horse CLUSTER_KEY=c2VjcmV0IG9mIHRoZSB0ZXN0IGNsdXN0ZXIsIGxvbmcgZW5vdWdo
-export DISABLE_HC_SYSTEMD=true
+export DOCKER_HOST=unix://$scratch/podman.sock DISABLE_HC_SYSTEMD=true
+export ROOT_PASSWORD=correct-horse CLUSTER_KEY=c2VjcmV0IG9mIHRoZSB0ZXN0IGNsdXN0ZXIsIGxvbmcgZW5vdWdo
 podman system service --time 0 "$DOCKER_HOST" &
 service=$!
 
@@ -79,7 +79,11 @@ shipped_cluster() {
 wrapper_and_init_scripts() {
     mkdir -m 755 "$scratch/scripts"
     echo 'db.items.insertOne({from: "js"})' >"$scratch/scripts/1.js"
-    echo "mongosh --quiet shop --eval 'db.items.insertOne({from: \"sh\"})'" >"$scratch/scripts/2.sh"
+    cat >"$scratch/scripts/2.sh" <<'END'
+jq --null-input '[{from: "sh"}]' | mongoimport --db seed --collection items --jsonArray
+mongodump --db seed --archive --gzip | mongorestore --archive --gzip --nsFrom 'seed.*' --nsTo 'shop.*'
+test "$(mongoexport mongodb://localhost/shop --collection items | wc -l)" = 2
+END
     podman run --detach --pull never --name db --volume "$scratch/scripts:/docker-entrypoint-initdb.d:ro" --entrypoint bash \
         --env MONGO_INITDB_ROOT_USERNAME=admin --env MONGO_INITDB_ROOT_PASSWORD="$ROOT_PASSWORD" --env MONGO_INITDB_DATABASE=shop \
         "$IMAGE-mongo" -ec 'openssl rand -base64 756 >/key; chmod 400 /key; chown mongodb:mongodb /key

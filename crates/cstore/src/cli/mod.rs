@@ -30,6 +30,7 @@ use client::{Access, Client, ClientError, ConnectionString, Login};
 use data_transfer::TransferError;
 use data_transfer::export::ExportOptions;
 use data_transfer::import::ImportOptions;
+pub(crate) use password::VARIABLE as PASSWORD_VARIABLE;
 
 /// The default addresses of `cstore dev`, which include that of a single `serve`.
 const URI_DEFAULT: &str = "mongodb://127.0.0.1:27017,127.0.0.1:27018,127.0.0.1:27019";

@@ -9,7 +9,7 @@ use client::Password;
 use super::CliError;
 
 /// Environment variable for the login password.
-const VARIABLE: &str = "CSTORE_PASSWORD";
+pub(crate) const VARIABLE: &str = "CSTORE_PASSWORD";
 /// A longer file was probably specified by mistake.
 const BYTES_MAX: u64 = 4096;
 

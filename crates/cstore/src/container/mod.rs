@@ -6,6 +6,7 @@
 
 mod account;
 mod neighbors;
+mod tools;
 mod wrapper;
 
 use std::ffi::{OsStr, OsString};
@@ -87,25 +88,31 @@ enum EntryError {
 }
 
 fn remedy(image: Image, missing: &str) -> &'static str {
-    match (image, missing.rsplit('/').next().unwrap_or_default()) {
-        (_, "mongos") => "sharding is not supported, so connect to one replica set instead",
-        (_, "mongoimport" | "mongoexport" | "mongodump" | "mongorestore") => {
-            "use `cstore import`, `export`, `dump` or `restore`, or run the tool from another image"
+    match image {
+        _ if has_name(missing.as_ref(), "mongos") => {
+            "sharding is not supported, so connect to one replica set instead"
         }
-        (Image::Default, _) => "for sh and mongosh, build the Containerfile with `--target mongo`",
-        (Image::Mongo, _) => "use another image for this container, or a derived one",
+        Image::Default => {
+            "for sh, mongosh and the tools, build the Containerfile with `--target mongo`"
+        }
+        Image::Mongo => "use another image for this container, or a derived one",
     }
 }
 
-/// Runs the container's command if the process was started as an entry point. Returns an exit code
-/// only if the command cannot be started.
+/// Runs the container's command if the process was started as an entry point, or through a link
+/// that needs another command. Returns an exit code only if the command cannot be started.
 pub(crate) fn enter() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    let error = match after_entry_point(&words) {
-        Some((image, arguments)) => {
-            prepare(image, arguments).map_or_else(|error| error, |launch| exec(image, launch))
-        }
-        None => EntryError::Exec(wrapper::without_root_user(&words)?.exec()),
+    let error = if let Some((image, arguments)) = after_entry_point(&words) {
+        prepare(image, arguments).map_or_else(|error| error, |launch| exec(image, launch))
+    } else if let Some(subcommand) = tools::subcommand(words.first()?) {
+        let run = |mut command: Command| {
+            tools::translate(&words[1..], command.arg(subcommand));
+            EntryError::Exec(command.exec())
+        };
+        this_program().map_or_else(|error| error, run)
+    } else {
+        EntryError::Exec(wrapper::without_root_user(&words)?.exec())
     };
     eprintln!("cstore: {error}");
     Some(ExitCode::from(match error {

@@ -99,7 +99,8 @@ fn scripts_run_in_order_before_clients_connect_and_resume_after_a_failure() {
     let script = |name, text| engine.file(&format!("scripts/{name}"), text, 0, 0o644);
     script(
         "1.sh",
-        r#"echo '{}' | cstore import -d "$MONGO_INITDB_DATABASE" -c c"#,
+        r#"echo '[{}]' | mongoimport -h localhost -u admin -p "$MONGO_INITDB_ROOT_PASSWORD" \
+           --authenticationDatabase admin -d "$MONGO_INITDB_DATABASE" -c c --jsonArray"#,
     );
     script("1a.js", "db.c.insertOne({ after: db.c.findOne()._id })");
     script("2.sh", "false; echo unreachable");

@@ -323,14 +323,9 @@ fn other_commands_run_or_are_reported_missing() {
         let run = Run::new(NEIGHBOR, option).default_image();
         assert_contains(&engine.run(&run, 0), expected);
     }
-    for shell in ["mongosh", "mongo"] {
-        assert_contains(
-            &output(&format!("{shell} --nodb --eval print(6*7)"), 0),
-            "42",
-        );
-    }
+    assert_contains(&output("mongosh --nodb --eval print(6*7)", 0), "42");
+    assert_contains(&output("mongo --nodb --eval print(6*7)", 0), "42");
     assert_contains(&output("mongos", 127), "sharding is not supported");
-    assert_contains(&output("mongoimport", 127), "cstore import");
     let shell = Run::new(NEIGHBOR, &format!("mongosh -p {PASSWORD}")).default_image();
     let missing = engine.run(&shell, 127);
     assert_contains(&missing, "mongosh is neither");

@@ -33,7 +33,7 @@ const returned = reply => (__host.legacy ? reply : checked(reply));
 
 /**
  * The result of a `print…` method. mongosh returns it, and only the legacy shell prints it.
- * @type {(entries: [string, any][]) => Doc | void}
+ * @type {(entries: [string, any][]) => any}
  */
 function report(entries) {
   const text = entries

@@ -9,7 +9,6 @@
 //! Between batches it pauses for a multiple of the last batch's duration. That leaves most of the
 //! machine to clients, and slows the monitor further under load.
 
-mod clustered;
 mod legacy_measurements;
 mod measurements;
 
@@ -120,11 +119,8 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
         .map(|index_id| (index_id, None))
         .collect();
     let mut series = Expiry::of_all(database)?;
-    let mut clustered = clustered::Expiry::of_all(database);
     let mut batches = 0;
-    while !(places.is_empty() && series.is_empty() && clustered.is_empty())
-        && batches < BATCHES_PER_PASS_MAX
-    {
+    while !(places.is_empty() && series.is_empty()) && batches < BATCHES_PER_PASS_MAX {
         batches += 1;
         for (index_id, after) in std::mem::take(&mut places) {
             let start = database.runtime.now();
@@ -151,14 +147,6 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
             if let Some(deleted) = expiry.step(database).await? {
                 monitor.deleted.fetch_add(deleted, Ordering::Relaxed);
                 series.push(expiry);
-                pause(database, database.runtime.since(start)).await;
-            }
-        }
-        for mut expiry in std::mem::take(&mut clustered) {
-            let start = database.runtime.now();
-            if let Some(deleted) = expiry.step(database).await? {
-                monitor.deleted.fetch_add(deleted, Ordering::Relaxed);
-                clustered.push(expiry);
                 pause(database, database.runtime.since(start)).await;
             }
         }

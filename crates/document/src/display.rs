@@ -21,6 +21,17 @@ pub fn element(name: &str, shown: RawBsonRef<'_>) -> String {
     format!("{name}: {}", value(shown))
 }
 
+/// Like [`value`], but omits the contents of a large document or array, whose text can be many times
+/// as long.
+pub fn excerpt(shown: RawBsonRef<'_>) -> String {
+    const BYTES_MAX: usize = 1024;
+    match shown {
+        RawBsonRef::Document(it) if it.as_bytes().len() > BYTES_MAX => "{ ... }".to_owned(),
+        RawBsonRef::Array(it) if it.as_bytes().len() > BYTES_MAX => "[ ... ]".to_owned(),
+        _ => value(shown),
+    }
+}
+
 /// Formats one value.
 pub fn value(value: RawBsonRef<'_>) -> String {
     match value {

@@ -29,6 +29,8 @@ pub struct Host {
     pub sockets: Option<usize>,
     /// The number of cores, without hardware threads.
     pub physical_cores: Option<usize>,
+    /// The CPUs of the machine, including those that this process may not use.
+    pub logical_cores: Option<usize>,
     /// The number of NUMA nodes.
     pub numa_nodes: Option<usize>,
 }
@@ -66,6 +68,11 @@ impl Host {
             cpu_model: of_cpu("model name"),
             cpu_mhz: of_cpu("cpu MHz"),
             cpu_features: of_cpu("flags").or_else(|| of_cpu("Features")),
+            logical_cores: known(
+                cpus.lines()
+                    .filter(|it| it.starts_with("processor"))
+                    .count(),
+            ),
             sockets: known(sockets.len()),
             physical_cores: known(cores.len()),
             numa_nodes: known(nodes.count()),
@@ -100,7 +107,7 @@ mod tests {
         let release = "PRETTY_NAME=\"Ubuntu 24.04\"\nNAME=\"Ubuntu\"\nVERSION_ID=24.04\n";
         write(root.join("etc/os-release"), release).unwrap();
         let cpus = [(0, 0), (0, 0), (0, 1), (1, 0)].map(|(socket, core)| {
-            format!("model\t: 1\nmodel name\t: X\nphysical id\t: {socket}\ncore id\t: {core}\n\n")
+            format!("processor\t: 0\nmodel\t: 1\nmodel name\t: X\nphysical id\t: {socket}\ncore id\t: {core}\n\n")
         });
         write(root.join("proc/cpuinfo"), cpus.concat()).unwrap();
         let expected = Host {
@@ -109,6 +116,7 @@ mod tests {
             cpu_model: Some("X".to_owned()),
             sockets: Some(2),
             physical_cores: Some(3),
+            logical_cores: Some(4),
             numa_nodes: Some(1),
             ..Host::default()
         };

@@ -200,13 +200,14 @@ impl Arguments {
                 distance if distance.is_finite() => Ok(Some(distance)),
                 _ => Err(DocumentError::bad_value(format!("{name} must be finite"))),
             };
-            let invalid = |mut error: DocumentError| {
+            let invalid = |error: DocumentError| {
                 if edition >= Edition::Fourth {
-                    error.message = format!(
+                    let message = format!(
                         "invalid point in geo near query $geometry argument: {}  {}",
-                        display::value(value),
+                        display::excerpt(value),
                         error.message
                     );
+                    return DocumentError::new(error.kind, message);
                 }
                 error
             };

@@ -96,10 +96,10 @@ export class Collection {
   /** @type {(filter?: Doc, projection?: Doc, options?: any, skip?: number) => FindCursor} */
   find(filter, projection, options, skip) {
     if (__host.legacy && typeof options === 'number') options = { limit: options, skip };
-    if (Array.isArray(projection)) projection = Object.fromEntries(projection.map(name => [name, 1]));
+    if (Array.isArray(projection)) projection = Object.fromEntries(['_id', ...projection].map(name => [name, 1]));
     const fields = pick({ ...options, ...(projection && { projection }) }, FIND_OPTIONS);
     const cursor = new FindCursor(this._db, { find: this._name, filter: filterOf(filter), ...fields }, options);
-    if (options?.explain) cursor._verbosity = options.explain === true ? 'queryPlanner' : options.explain;
+    if (options?.explain) throw invalid('the option explain is not supported; call explain() on the cursor');
     if (options?.sort) cursor.sort(options.sort);
     return options?.limit ? cursor.limit(options.limit) : cursor;
   }
@@ -223,7 +223,7 @@ export class Collection {
   /** @type {(options: Doc) => Doc} */
   _findAndModify(options) {
     // Without a filter, any document would match.
-    if (!__host.legacy || options.query !== undefined) requireDocument(options.query, 'The query');
+    if (!__host.legacy || options.query != null) requireDocument(options.query, 'The query');
     const { returnDocument, returnNewDocument, returnOriginal, sort, remove } = options;
     const isNew = returnDocument ? returnDocument === 'after' : (returnNewDocument ?? options.new ?? returnOriginal === false);
     return {

@@ -1,6 +1,7 @@
 // The BSON types that JavaScript lacks, and their conversion for src/codec.rs.
 
 import { invalid, named, noteUnknownNames } from './errors.js';
+import { bytesOf } from './buffer.js';
 
 /** The method that returns a value's BSON type number and parts. */
 export const PARTS = Symbol('parts');
@@ -29,7 +30,7 @@ export class ObjectId {
   /** @type {(date: Date) => ObjectId} */
   static fromDate = date => ObjectId.createFromTime(date.getTime() / 1000);
   get id() {
-    return Uint8Array.fromHex(this.#hex);
+    return bytesOf(this.#hex, 'hex');
   }
   get str() {
     return this.#hex;

@@ -50,7 +50,16 @@ export function modification(filter, update, options, mode) {
     ...pick(options, ['arrayFilters', 'collation', 'hint']),
     ...(options?.sort && { sort: sortOf(options.sort) }),
   };
-  return { kind: 'update', item: { q: filter, u: update, multi: mode === 'many', ...fields, upsert: Boolean(options?.upsert) } };
+  return {
+    kind: 'update',
+    item: {
+      q: filter,
+      u: update,
+      multi: mode === 'many',
+      ...fields,
+      upsert: __host.legacy ? Boolean(options?.upsert) : options?.upsert === true,
+    },
+  };
 }
 
 /** @type {(filter: Doc, options: Doc | undefined, mode: 'one' | 'many') => Operation} */

@@ -158,8 +158,8 @@ impl<'js> Codec<'js> {
             }
             Some(ElementType::Symbol) => RawBson::Symbol(text(&first)?),
             Some(ElementType::Timestamp) => RawBson::Timestamp(Timestamp {
-                time: first.get()?,
-                increment: second.get()?,
+                time: first.get::<f64>()? as u32,
+                increment: second.get::<f64>()? as u32,
             }),
             Some(ElementType::Int32) => RawBson::Int32(first.get()?),
             Some(ElementType::Int64) => RawBson::Int64(self.parse(&first)?),
@@ -207,7 +207,10 @@ impl<'js> Codec<'js> {
             RawBsonRef::JavaScriptCodeWithScope(code) => {
                 self.revived((kind, code.code, self.decode_document(code.scope, depth)?))
             }
-            RawBsonRef::Timestamp(time) => self.revived((kind, time.time, time.increment)),
+            RawBsonRef::Timestamp(time) => {
+                // As `u32`, a part of 2^31 or more would arrive negative.
+                self.revived((kind, f64::from(time.time), f64::from(time.increment)))
+            }
             RawBsonRef::Int64(value) => self.revived((kind, value.to_string())),
             RawBsonRef::Decimal128(value) => self.revived((kind, value.to_string())),
             RawBsonRef::MinKey | RawBsonRef::MaxKey => self.revived((kind,)),

@@ -18,8 +18,9 @@ macro_rules! modules {
 }
 
 /// Each module imports only those before it.
-const MODULES: [(&str, &str); 16] = modules![
+const MODULES: [(&str, &str); 17] = modules![
     "errors.js",
+    "buffer.js",
     "types.js",
     "ejson.js",
     "inspect.js",

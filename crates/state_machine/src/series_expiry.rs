@@ -1,10 +1,12 @@
 //! Expiry in a time series. The expired measurements are one key range at the start of each series.
+//! A clustered collection has a single range, of the `_id` values that are dates since 1970.
 //!
 //! The leader finds the first of them, and a [`Command::ExpireMeasurements`] deletes the ranges from
 //! there on. The log therefore holds one key per entry instead of one per measurement.
 
 use std::ops::Bound;
 
+use bson::{DateTime, RawBsonRef};
 use storage_engine::{Slice, StorageFault};
 
 use crate::catalog::time_series::MeasurementKey;
@@ -19,7 +21,8 @@ const SEARCH_STEPS: u32 = 32 * ENTRY_STEPS;
 
 /// A bounded walk over the expired measurements of a collection, in key order.
 pub(crate) struct ExpiredMeasurements {
-    cutoff_ms: i64,
+    /// `None` if every document before `end` has expired.
+    cutoff_ms: Option<i64>,
     /// The key at which the walk continues; `None` at the end of the collection.
     position: Option<Vec<u8>>,
     end: Bound<Vec<u8>>,
@@ -28,13 +31,29 @@ pub(crate) struct ExpiredMeasurements {
 }
 
 impl ExpiredMeasurements {
-    /// Starts at the id part `from`. `None` unless the collection is a time series that expires.
+    /// Starts at the id part `from`. `None` unless the collection's documents expire by their keys.
     pub fn new(collection: &CollectionEntry, from: &[u8], now_ms: i64, steps: u32) -> Option<Self> {
-        let seconds = collection.time_series()?.expire_after_seconds?;
+        let cutoff = |seconds: i64| now_ms.saturating_sub(seconds.saturating_mul(1_000));
+        let from = keyspace::document_key_from_id_part(collection.id, from);
+        let (cutoff_ms, position, end) = match collection.time_series() {
+            Some(series) => (
+                Some(cutoff(series.expire_after_seconds?)),
+                Some(from),
+                keyspace::prefix_end(&keyspace::documents_prefix(collection.id)),
+            ),
+            None => {
+                let [first, last] = [0, cutoff(collection.id_expiry_seconds()?)].map(|ms| {
+                    let date = RawBsonRef::DateTime(DateTime::from_millis(ms));
+                    keyspace::document_key(collection.id, date)
+                });
+                let position = Some(from.max(first)).filter(|it| *it <= last);
+                (None, position, keyspace::prefix_end(&last))
+            }
+        };
         Some(ExpiredMeasurements {
-            cutoff_ms: now_ms.saturating_sub(seconds.saturating_mul(1_000)),
-            position: Some(keyspace::document_key_from_id_part(collection.id, from)),
-            end: keyspace::prefix_end(&keyspace::documents_prefix(collection.id)),
+            cutoff_ms,
+            position,
+            end,
             entries: None,
             steps_left: steps,
         })
@@ -57,14 +76,18 @@ impl ExpiredMeasurements {
                 self.position = None;
                 break;
             };
-            let parts = MeasurementKey::parse(keyspace::id_part(&key))
-                .ok_or_else(|| damaged("expiring measurements", "an invalid key"))?;
-            if parts.time_ms <= self.cutoff_ms {
+            let parts = self.cutoff_ms.map(|cutoff_ms| {
+                let parts = MeasurementKey::parse(keyspace::id_part(&key));
+                let parts =
+                    parts.ok_or_else(|| damaged("expiring measurements", "an invalid key"))?;
+                Ok::<_, StorageFault>((parts.time_ms > cutoff_ms).then_some(parts))
+            });
+            let Some(parts) = parts.transpose()?.flatten() else {
                 self.steps_left = self.steps_left.saturating_sub(1);
                 (*key).clone_into(position);
                 position.push(0);
                 return Ok(Some((key, value)));
-            }
+            };
             self.entries = None;
             self.position =
                 match keyspace::prefix_end(&key[..keyspace::PREFIX_BYTES + parts.series.len()]) {

@@ -63,6 +63,36 @@ async fn a_secondary_forwards_its_results(cluster: &Cluster, secondary: usize) {
     assert_eq!(reply, Err(11000));
     assert_eq!(count(&primary, "copy", doc! { "mark": 7 }).await, 2);
 
+    // A killed stage writes nothing after its reply, even if it was waiting for a lock.
+    let mut session = primary.client().start_session().await.expect("a session");
+    session.start_transaction().await.expect("begins");
+    let copy = primary.collection::<Document>("copy");
+    let locking = copy.update_many(doc! {}, doc! { "$set": { "locked": true } });
+    locking.session(&mut session).await.expect("locks");
+    let late = bson!([few.clone(), { "$set": { "mark": 8 } }, { "$merge": "copy" }]);
+    let killing = async {
+        let running = doc! { "currentOp": 1, "command.comment": "late" };
+        loop {
+            let found = cluster
+                .command(secondary, running.clone())
+                .await
+                .expect("listed");
+            if let Some(operation) = found.get_array("inprog").expect("a list").first() {
+                let id = operation.as_document().and_then(|it| it.get("opid"));
+                break cluster
+                    .command(secondary, doc! { "killOp": 1, "op": id })
+                    .await;
+            }
+        }
+    };
+    let (reply, killed) = tokio::join!(aggregate(test, late, doc! { "comment": "late" }), killing);
+    assert_eq!((reply, killed.is_ok()), (Err(11601), true));
+    session.abort_transaction().await.expect("aborts");
+    // This waits behind any writer that the transaction has blocked.
+    let unlocked = copy.update_many(doc! {}, doc! { "$set": { "locked": false } });
+    unlocked.await.expect("updates");
+    assert_eq!(count(&primary, "copy", doc! { "mark": 8 }).await, 0);
+
     let options = doc! { "writeConcern": { "w": 4 } };
     let reply = aggregate(test, bson!([few, { "$out": "copy" }]), options).await;
     let unmet = reply.map(|it| {

@@ -152,7 +152,7 @@ impl Replica {
         if self.precedence.hand_overs > 0 {
             self.precedence.since_ticks = self.precedence.since_ticks.saturating_add(1);
         }
-        if self.precedence.outranked_by == 0 {
+        if self.precedence.outranked_by == 0 && !self.abstains {
             return;
         }
         let best = self.ready_superior();
@@ -174,13 +174,21 @@ impl Replica {
         }
     }
 
+    /// 0 while this replica abstains.
+    fn own_priority(&self) -> u32 {
+        if self.abstains {
+            return 0;
+        }
+        self.memberships.latest().priority(self.config.id)
+    }
+
     fn base_patience(&self) -> u32 {
         let timeout = self.config.election_ticks_max;
         timeout.saturating_mul(READY_ELECTION_TIMEOUTS)
     }
 
     fn hand_over_patience(&self) -> u32 {
-        if self.memberships.latest().priority(self.config.id) == 0 {
+        if self.own_priority() == 0 {
             return self.config.election_ticks_max;
         }
         self.base_patience()
@@ -207,7 +215,7 @@ impl Replica {
         if leader.transfer.is_some() || !settled {
             return None;
         }
-        let own = latest.priority(self.config.id);
+        let own = self.own_priority();
         let needed = self.commit.0.saturating_sub(READY_LAG_ENTRIES_MAX);
         let others = leader.progress.iter();
         others

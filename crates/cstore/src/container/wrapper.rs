@@ -8,8 +8,8 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
-use crate::mongod::{Summary, is_mongo_image};
-use crate::serve::initdb::{SCRIPTS_VARIABLE, VARIABLES, has_root_user};
+use crate::mongod::is_mongo_image;
+use crate::serve::initdb::{IGNORED_VARIABLE, SCRIPTS_VARIABLE, VARIABLES, has_root_user};
 
 /// If this process is such a mongod, the same command without the variables.
 pub(super) fn without_root_user(words: &[OsString]) -> Option<Command> {
@@ -23,14 +23,8 @@ pub(super) fn without_root_user(words: &[OsString]) -> Option<Command> {
     if !applies {
         return None;
     }
-    if Summary::of(arguments).is_some() {
-        eprintln!(
-            "cstore: ignoring MONGO_INITDB_ROOT_*, because a script started mongod; to create the \
-             user and enable authentication, run `docker-entrypoint.sh mongod ...` instead"
-        );
-    }
     let mut command = Command::new(program);
-    command.args(arguments);
+    command.args(arguments).env(IGNORED_VARIABLE, "1");
     for name in VARIABLES {
         command.env_remove(name);
     }

@@ -183,14 +183,15 @@ async fn insert(
     }
 }
 
-/// The source's options with the new size. A capped collection is never clustered.
+/// The source's options with the new size. A capped collection is never clustered, so its
+/// documents cannot expire by `_id`.
 fn capped_options(source: &CollectionEntry, size: RawBson) -> Result<RawDocumentBuf, Error> {
     let mut options = RawDocumentBuf::new();
     options.append(cstr!("capped"), true);
     options.append(cstr!("size"), size);
     for option in &source.options {
         let (name, value) = option?;
-        if !["capped", "size", "clusteredIndex"].contains(&name.as_str()) {
+        if !["capped", "size", "clusteredIndex", "expireAfterSeconds"].contains(&name.as_str()) {
             options.append(name, value);
         }
     }

@@ -1,4 +1,4 @@
-//! Expiry in time series collections with `expireAfterSeconds`.
+//! Expiry in time series and clustered collections with `expireAfterSeconds`.
 //!
 //! The leader searches a snapshot with one seek per series, and proposes a command that deletes key
 //! ranges (see [`SeriesSearch`]). A pass in which nothing has expired writes nothing.
@@ -22,7 +22,7 @@ pub(super) enum Expiry {
 }
 
 impl Expiry {
-    /// One for each collection whose measurements expire.
+    /// One for each collection whose documents expire.
     pub fn of_all(database: &Database) -> Result<Vec<Expiry>, Error> {
         let (snapshot, now_ms) = (
             database.node.reader().snapshot(),
@@ -33,6 +33,7 @@ impl Expiry {
             collection
                 .time_series()
                 .is_some_and(|it| it.expire_after_seconds.is_some())
+                || (has_ranges && collection.id_expiry_seconds().is_some())
         });
         let all = expiring.map(|collection| match has_ranges {
             true => Ok(Expiry::Ranges {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bson::oid::ObjectId;
+use database::Caller;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
@@ -19,7 +21,20 @@ pub(super) struct ForwardedOutputs {
     /// On a secondary.
     pub sources: Mutex<BTreeMap<ObjectId, Arc<Source>>>,
     /// On the leader.
-    pub outcomes: Mutex<BTreeMap<ObjectId, Arc<Slot>>>,
+    pub outcomes: Mutex<BTreeMap<ObjectId, Arc<Writer>>>,
+}
+
+/// The task that writes a job's rows.
+#[derive(Default)]
+pub(super) struct Writer {
+    pub outcome: Slot,
+    pub is_canceled: AtomicBool,
+}
+
+impl Caller for Writer {
+    fn is_killed(&self) -> bool {
+        self.is_canceled.load(Ordering::Relaxed)
+    }
 }
 
 pub(super) struct Source {

@@ -39,7 +39,8 @@ pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     }
     let mut names = spec.iter().flatten().map(|(name, _)| name);
     if geo::kind_in(spec).is_some()
-        || kind::is_compound_wildcard(spec)
+        // Older members rejected language options here, whatever the key.
+        || (kind::is_compound_wildcard(spec) && !text::is_asked_for(spec))
         || matches!(spec.get(shadow::PREPARE), Ok(Some(_)))
     {
         6

@@ -329,7 +329,7 @@ pub enum Command {
         /// The collection to scan.
         collection_id: u32,
     },
-    /// Delete the next expired measurements of a time series. (Version 7.)
+    /// Delete the next expired documents of a time series or a clustered collection. (Version 7.)
     ExpireMeasurements {
         /// The collection, whose current `expireAfterSeconds` applies.
         collection_id: u32,

@@ -30,6 +30,9 @@ use scripts::{Script, ScriptError};
 /// Names the directory of the scripts. Only the container's entry point sets it.
 pub(crate) const SCRIPTS_VARIABLE: &str = "CSTORE_INITDB_DIR";
 
+/// Set in place of `MONGO_INITDB_ROOT_*` if a script has started mongod in the `mongo` image.
+pub(crate) const IGNORED_VARIABLE: &str = "CSTORE_INITDB_IGNORED";
+
 /// The initialization to run before serving clients.
 #[derive(Default)]
 pub(crate) struct Initialization {
@@ -65,6 +68,12 @@ impl Initialization {
             credentials = RootCredentials::from_env()?;
         } else if has_root_user(|name| std::env::var(name).ok()) {
             let remark = "ignoring MONGO_INITDB_ROOT_*, because authentication is off (see --auth)";
+            plan.remarks.push(remark.to_owned());
+        }
+        if std::env::var_os(IGNORED_VARIABLE).is_some() {
+            let remark = "ignoring MONGO_INITDB_ROOT_*, because a script started mongod: they neither \
+                create a user nor enable authentication. Run `docker-entrypoint.sh mongod ...` \
+                instead, or create the user and pass --auth";
             plan.remarks.push(remark.to_owned());
         }
         if !is_first_start(options) {

@@ -26,7 +26,7 @@ pub(super) fn parse_size(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     let refused = |why: &str| {
         let mut message = format!("Failed to parse $size. {why}");
         if operand.edition >= Edition::Fourth {
-            message += &format!(" in: {}", display::element("$size", operand.value));
+            message += &format!(" in: $size: {}", display::excerpt(operand.value));
         }
         DocumentError::bad_value(message)
     };

@@ -47,7 +47,7 @@ fn write_system(host: &Host, name: &str, fields: &mut DocumentWriter) {
         }
     }
     for (name, count) in [
-        ("numCores", Some(cores)),
+        ("numCores", host.logical_cores.or(Some(cores))),
         ("numCoresAvailableToProcess", Some(cores)),
         ("numPhysicalCores", host.physical_cores),
         ("numCpuSockets", host.sockets),

@@ -8,7 +8,7 @@ use bson::oid::ObjectId;
 use bson::{RawBsonRef, RawDocumentBuf};
 use database::cursors::Rows;
 use database::pipeline_output::{self, Output};
-use database::{OperationContext, Uninterrupted, containment, wall_ms};
+use database::{OperationContext, containment, wall_ms};
 use document::raw::DocumentWriter;
 use document::{Collation, DocumentError};
 use node::NodeId;
@@ -18,7 +18,7 @@ use state_machine::Namespace;
 
 use super::{END_OF_ROWS, Job, Outcome, Partner, Step, decode, encode};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::forwarded_jobs::Slot;
+use crate::mongo_wire::forwarded_jobs::Writer;
 use crate::mongo_wire::server::Server;
 use crate::mongo_wire::write_concern;
 use crate::request;
@@ -32,14 +32,14 @@ pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result
         return Err("not the primary".to_owned());
     }
     let secondary = Partner::new(server, from, job).ok_or("the sender is not a member")?;
-    let slot = Arc::new(Slot::default());
+    let writer = Arc::new(Writer::default());
     let outcomes = &server.forwarded_outputs.outcomes;
-    outcomes.lock().insert(job, slot.clone());
+    outcomes.lock().insert(job, writer.clone());
     let (runtime, server) = (&server.database.runtime, server.clone());
     runtime.spawn(Box::pin(async move {
-        if let Ok(outcome) = encode(&outcome(&server, secondary).await) {
+        if let Ok(outcome) = encode(&outcome(&server, secondary, &writer).await) {
             // After the timeout, the secondary has given up.
-            let _ = tokio::time::timeout(OUTCOME_KEPT, slot.offer(outcome)).await;
+            let _ = tokio::time::timeout(OUTCOME_KEPT, writer.outcome.offer(outcome)).await;
         }
         server.forwarded_outputs.outcomes.lock().remove(&job);
     }));
@@ -47,9 +47,9 @@ pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result
 }
 
 /// Runs the job like a command: under a memory account, and with a panic as its error.
-async fn outcome(server: &Arc<Server>, secondary: Partner) -> Outcome {
+async fn outcome(server: &Arc<Server>, secondary: Partner, writer: &Writer) -> Outcome {
     let mut memory = server.database.operation_memory();
-    let mut writing = pin!(write(server, secondary));
+    let mut writing = pin!(write(server, secondary, writer));
     let accounted = std::future::poll_fn(|task| memory.during(|| writing.as_mut().poll(task)));
     let written = panics::catch_async(pin!(accounted))
         .await
@@ -73,7 +73,11 @@ async fn outcome(server: &Arc<Server>, secondary: Partner) -> Outcome {
 }
 
 /// Returns [`Outcome::fields`].
-async fn write(server: &Arc<Server>, secondary: Partner) -> Result<RawDocumentBuf, Failure> {
+async fn write(
+    server: &Arc<Server>,
+    secondary: Partner,
+    writer: &Writer,
+) -> Result<RawDocumentBuf, Failure> {
     let job = secondary.request(server, Step::Job).await;
     let job: Job = job.and_then(|job| decode(&job)).map_err(unreachable)?;
     let mut evaluation =
@@ -88,7 +92,7 @@ async fn write(server: &Arc<Server>, secondary: Partner) -> Result<RawDocumentBu
     let context = OperationContext {
         deadline: remaining.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms))),
         write_concern: request::write_concern(RawBsonRef::Document(&job.write_concern))?,
-        ..OperationContext::new(&server.database, &Uninterrupted)
+        ..OperationContext::new(&server.database, writer)
     };
     let rows: Rows = Box::new(FetchedRows {
         secondary,

@@ -5,13 +5,14 @@
 //! memory on both sides, and only replies can be large on the peer port. It also means that the
 //! leader writes only what it got from a member, at the address in its own membership.
 //!
-//! No request is repeated, so no row is lost or written twice. Once the secondary gives up, the next
-//! fetch fails, and the stage ends as after any other error of its input.
+//! No request is repeated, so no row is lost or written twice. After an error or a kill, the secondary
+//! cancels the job and waits for its end, so that nothing is written after the client's reply.
 
 mod leader;
 mod secondary;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bson::RawDocumentBuf;
@@ -36,6 +37,8 @@ enum Step {
     Start,
     /// To the leader, for an [`Outcome`].
     Outcome,
+    /// To the leader.
+    Cancel,
     /// To the secondary, for a [`Job`].
     Job,
     /// To the secondary.
@@ -79,11 +82,13 @@ pub(super) fn answer(server: &Arc<Server>, body: &[u8]) -> Result<Vec<u8>, Strin
     let jobs = &server.forwarded_outputs;
     let ended = || "the aggregation has ended".to_owned();
     let source = || jobs.sources.lock().get(&job).cloned().ok_or_else(ended);
+    let writer = || jobs.outcomes.lock().get(&job).cloned().ok_or_else(ended);
     match step {
         Step::Start => leader::start(server, job, NodeId(from)).map(|()| Vec::new()),
-        Step::Outcome => {
-            let outcome = jobs.outcomes.lock().get(&job).cloned();
-            Ok(outcome.ok_or_else(ended)?.take())
+        Step::Outcome => Ok(writer()?.outcome.take()),
+        Step::Cancel => {
+            writer()?.is_canceled.store(true, Ordering::Relaxed);
+            Ok(Vec::new())
         }
         Step::Job => Ok(source()?.job.clone()),
         Step::Rows => Ok(source()?.rows.take()),

@@ -1,8 +1,8 @@
 //! The secondary's side: runs the pipeline in the client's command, and offers its rows.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bson::oid::ObjectId;
 use bson::{RawDocument, rawdoc};
@@ -23,8 +23,6 @@ use crate::request::write_w;
 
 /// Bytes of rows after which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
-/// How long the reply waits until this member has applied the writes.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether this member runs the pipeline for its leader.
 pub(crate) fn is_forwarded(invocation: &Invocation<'_>) -> bool {
@@ -49,26 +47,34 @@ pub(crate) async fn forward(
         job: encode(&job(invocation, stage, source, evaluation)?).map_err(lost)?,
         rows: Slot::default(),
     });
-    let _registered = Registration::new(server, id, source.clone());
+    let registered = Registration::new(server, leader.clone(), source.clone());
     // Nothing can be written before rows are offered. An older leader rejects the request.
     let started = leader.request(server, Step::Start).await;
     started.map_err(|_| ErrorKind::NotLeader)?;
+    let finishing = async {
+        let mut ending = pin!(outcome(invocation, &leader));
+        let failure = tokio::select! {
+            biased;
+            outcome = &mut ending => return outcome,
+            Err(failure) = offer(invocation, rows, &source.rows) => failure,
+        };
+        drop(registered);
+        ending.await.and(Err(failure))
+    };
     let mut views = server.database.topology.subscribe();
     let outcome = tokio::select! {
         biased;
-        outcome = outcome(invocation, &leader) => outcome?,
-        Err(failure) = offer(invocation, rows, &source.rows) => return Err(failure),
+        outcome = finishing => outcome?,
         _ = views.wait_for(|view| view.term > status.term.0 || view.stopping) => {
             return Err(lost("the primary has changed, or this member is stopping".to_owned()));
         }
     };
     // The reply's `operationTime` must cover the writes, for the client's next causal read.
-    let applied = read_point::wait_applied(&server.database, outcome.applied_index);
-    let applied = tokio::time::timeout(APPLY_TIMEOUT, applied).await;
+    let applied = read_point::wait_applied(&server.database, outcome.applied_index).await;
     if let Some(error) = &outcome.error {
         return Err(Failure::of_write_error(error)?);
     }
-    applied.map_err(|_| lost("this member has not applied the results in time".to_owned()))??;
+    applied?;
     let mut fields = DocumentWriter::new();
     for (name, value) in outcome.fields.iter().flatten() {
         fields.value(name.as_str(), value);
@@ -137,14 +143,15 @@ fn next_batch(rows: &mut Rows) -> Result<Vec<u8>, Failure> {
 }
 
 async fn outcome(invocation: &Invocation<'_>, leader: &Partner) -> Result<Outcome, Failure> {
+    let server = invocation.server;
     loop {
-        let reply = leader.request(invocation.server, Step::Outcome).await;
-        let reply = reply.map_err(lost)?;
+        let reply = leader.request(server, Step::Outcome).await.map_err(lost)?;
         if reply != PENDING {
             return decode(&reply).map_err(lost);
         }
         if invocation.context.caller.is_killed() {
-            return Err(Failure::interrupted());
+            // If the job has just ended, the next request gets its outcome.
+            let _ = leader.request(server, Step::Cancel).await;
         }
     }
 }
@@ -158,22 +165,27 @@ fn lost(reason: String) -> Failure {
     )
 }
 
-/// Makes a source available to the leader until the command ends or is dropped.
+/// Makes a source available to the leader. Dropping it cancels the job, unless that has ended.
 struct Registration<'a> {
     server: &'a Server,
-    id: ObjectId,
+    leader: Partner,
 }
 
 impl<'a> Registration<'a> {
-    fn new(server: &'a Server, id: ObjectId, source: Arc<Source>) -> Self {
-        server.forwarded_outputs.sources.lock().insert(id, source);
-        Registration { server, id }
+    fn new(server: &'a Server, leader: Partner, source: Arc<Source>) -> Self {
+        let sources = &server.forwarded_outputs.sources;
+        sources.lock().insert(leader.job, source);
+        Registration { server, leader }
     }
 }
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         let sources = &self.server.forwarded_outputs.sources;
-        sources.lock().remove(&self.id);
+        sources.lock().remove(&self.leader.job);
+        let leader = self.leader.clone();
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(move || leader.ask(Step::Cancel));
+        }
     }
 }

@@ -80,6 +80,11 @@ async fn a_clustered_collection_expires_only_old_dates_since_1970() {
     ttl::pass(&server.server.database).await.expect("a pass");
     let count = succeed(client, doc! {"count": "c"}).await;
     assert_eq!(count.get_i32("n").ok(), Some(5));
+
+    succeed(client, doc! {"collMod": "c", "expireAfterSeconds": 3600}).await;
+    succeed(client, doc! {"convertToCapped": "c", "size": 4096}).await;
+    let listed = succeed(client, doc! {"listCollections": 1}).await;
+    assert!(!listed.to_string().contains("expireAfter"), "{listed}");
     server.stop().await;
 }
 

@@ -107,7 +107,8 @@ impl<'a> OperationContext<'a> {
         self.caller.interrupt(self.remaining())
     }
 
-    pub(crate) fn is_out_of_time(&self) -> bool {
+    /// Whether the deadline has passed.
+    pub fn is_out_of_time(&self) -> bool {
         self.remaining().is_some_and(|left| left.is_zero())
     }
 }

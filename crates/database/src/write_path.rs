@@ -115,7 +115,7 @@ impl WriteProgress {
     }
 
     /// From now on the request watches its deadline itself, and [`finish_late`] waits for it.
-    pub(crate) fn promise_answer(&self) {
+    pub fn promise_answer(&self) {
         self.owes_answer.store(true, Ordering::Relaxed);
     }
 

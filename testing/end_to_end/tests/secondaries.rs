@@ -63,6 +63,17 @@ async fn a_secondary_forwards_its_results(cluster: &Cluster, secondary: usize) {
     assert_eq!(reply, Err(11000));
     assert_eq!(count(&primary, "copy", doc! { "mark": 7 }).await, 2);
 
+    // The deadline interrupts an evaluation on the leader.
+    let inner = doc! { "$size": { "$range": ["$$this", 100_000] } };
+    let endless = doc! { "$map": { "input": { "$range": [0, 100_000] }, "in": inner } };
+    let merge = doc! { "into": "copy", "whenMatched": [{ "$set": { "mark": endless } }] };
+    let pipeline = bson!([&few, { "$project": { "_id": 1 } }, { "$merge": merge }]);
+    assert_eq!(
+        aggregate(test, pipeline, doc! { "maxTimeMS": 300 }).await,
+        Err(50)
+    );
+    assert_eq!(count(&primary, "copy", doc! { "mark": 7 }).await, 2);
+
     // A killed stage writes nothing after its reply, even if it was waiting for a lock.
     let mut session = primary.client().start_session().await.expect("a session");
     session.start_transaction().await.expect("begins");

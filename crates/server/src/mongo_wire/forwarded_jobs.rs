@@ -1,13 +1,14 @@
 //! The state that forwarded `$out` and `$merge` stages share with the threads of peer connections.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use database::Caller;
 use parking_lot::{Condvar, Mutex};
+use query_language::interruption::Requester;
 use tokio::sync::Notify;
 
 /// How long a request waits for rows or for the outcome, before it is answered with [`PENDING`].
@@ -29,11 +30,28 @@ pub(super) struct ForwardedOutputs {
 pub(super) struct Writer {
     pub outcome: Slot,
     pub is_canceled: AtomicBool,
+    pub deadline: OnceLock<Instant>,
+    is_cut_short: AtomicBool,
+}
+
+impl Requester for Writer {
+    fn has_given_up(&self) -> bool {
+        database::hand_off::checkpoint();
+        let is_late = self.deadline.get().is_some_and(|it| Instant::now() >= *it);
+        if is_late || self.is_killed() {
+            self.is_cut_short.store(true, Ordering::Relaxed);
+        }
+        self.is_cut_short()
+    }
 }
 
 impl Caller for Writer {
     fn is_killed(&self) -> bool {
         self.is_canceled.load(Ordering::Relaxed)
+    }
+
+    fn is_cut_short(&self) -> bool {
+        self.is_cut_short.load(Ordering::Relaxed)
     }
 }
 

@@ -14,6 +14,7 @@ use document::{Collation, DocumentError};
 use node::NodeId;
 use platform::panics;
 use query::{QueryError, Row};
+use query_language::interruption;
 use state_machine::Namespace;
 
 use super::{END_OF_ROWS, Job, Outcome, Partner, Step, decode, encode};
@@ -46,11 +47,14 @@ pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result
     Ok(())
 }
 
-/// Runs the job like a command: under a memory account, and with a panic as its error.
-async fn outcome(server: &Arc<Server>, secondary: Partner, writer: &Writer) -> Outcome {
+/// Runs the job like a command: under a memory account, interruptible, and with a panic as its error.
+async fn outcome(server: &Arc<Server>, secondary: Partner, writer: &Arc<Writer>) -> Outcome {
     let mut memory = server.database.operation_memory();
     let mut writing = pin!(write(server, secondary, writer));
-    let accounted = std::future::poll_fn(|task| memory.during(|| writing.as_mut().poll(task)));
+    let accounted = std::future::poll_fn(|task| {
+        let poll = || memory.during(|| writing.as_mut().poll(task));
+        interruption::during(writer.clone(), poll)
+    });
     let written = panics::catch_async(pin!(accounted))
         .await
         .unwrap_or_else(|panic| {
@@ -89,8 +93,9 @@ async fn write(
     let mut output = output.ok_or_else(|| Failure::bad_value("the stage does not write"))?;
     output.bypass_validation = job.bypass_validation;
     let remaining = job.remaining_ms.map(i64::unsigned_abs);
+    let deadline = remaining.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
     let context = OperationContext {
-        deadline: remaining.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms))),
+        deadline: deadline.map(|it| *writer.deadline.get_or_init(|| it)),
         write_concern: request::write_concern(RawBsonRef::Document(&job.write_concern))?,
         ..OperationContext::new(&server.database, writer)
     };

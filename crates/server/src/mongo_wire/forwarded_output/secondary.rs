@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bson::oid::ObjectId;
 use bson::{RawDocument, rawdoc};
@@ -14,7 +15,7 @@ use query_language::Context;
 use state_machine::Namespace;
 
 use super::{END_OF_ROWS, Job, Outcome, Partner, Step, decode, encode};
-use crate::failure::{Code, Failure};
+use crate::failure::{Code, Failure, WriteConcernError};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::forwarded_jobs::{PENDING, Slot, Source};
 use crate::mongo_wire::invocation::Invocation;
@@ -23,6 +24,9 @@ use crate::request::write_w;
 
 /// Bytes of rows after which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
+/// How long the reply waits until this member has applied the writes.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const KILL_POLL_TIME: Duration = Duration::from_millis(100);
 
 /// Whether this member runs the pipeline for its leader.
 pub(crate) fn is_forwarded(invocation: &Invocation<'_>) -> bool {
@@ -48,6 +52,8 @@ pub(crate) async fn forward(
         rows: Slot::default(),
     });
     let registered = Registration::new(server, leader.clone(), source.clone());
+    // After the deadline, the command still waits for the leader, which has the same one.
+    invocation.context.write.promise_answer();
     // Nothing can be written before rows are offered. An older leader rejects the request.
     let started = leader.request(server, Step::Start).await;
     started.map_err(|_| ErrorKind::NotLeader)?;
@@ -69,17 +75,38 @@ pub(crate) async fn forward(
             return Err(lost("the primary has changed, or this member is stopping".to_owned()));
         }
     };
-    // The reply's `operationTime` must cover the writes, for the client's next causal read.
-    let applied = read_point::wait_applied(&server.database, outcome.applied_index).await;
+    let is_applied = wait_applied(invocation, outcome.applied_index).await;
     if let Some(error) = &outcome.error {
         return Err(Failure::of_write_error(error)?);
     }
-    applied?;
     let mut fields = DocumentWriter::new();
     for (name, value) in outcome.fields.iter().flatten() {
         fields.value(name.as_str(), value);
     }
+    if !is_applied && outcome.fields.is_empty() {
+        let message = "the primary has written the results, but this member has not applied them";
+        WriteConcernError::new(Code::WriteConcernTimeout, message).write_to(&mut fields);
+    }
     Ok(fields)
+}
+
+/// The reply's `operationTime` must cover the writes, for the client's next causal read. Returns
+/// whether it does.
+async fn wait_applied(invocation: &Invocation<'_>, index: u64) -> bool {
+    let mut applied = pin!(read_point::wait_applied(&invocation.server.database, index));
+    let started = Instant::now();
+    loop {
+        if let Ok(applied) = tokio::time::timeout(KILL_POLL_TIME, &mut applied).await {
+            return applied.is_ok();
+        }
+        if must_end(invocation) || started.elapsed() >= APPLY_TIMEOUT {
+            return false;
+        }
+    }
+}
+
+fn must_end(invocation: &Invocation<'_>) -> bool {
+    invocation.context.caller.is_killed() || invocation.context.is_out_of_time()
 }
 
 fn job(
@@ -149,7 +176,7 @@ async fn outcome(invocation: &Invocation<'_>, leader: &Partner) -> Result<Outcom
         if reply != PENDING {
             return decode(&reply).map_err(lost);
         }
-        if invocation.context.caller.is_killed() {
+        if must_end(invocation) {
             // If the job has just ended, the next request gets its outcome.
             let _ = leader.request(server, Step::Cancel).await;
         }

@@ -127,6 +127,13 @@ def _with_id_first(value: Any) -> Any:
     return {"_id": None, **value} if isinstance(value, dict) and "_id" in value else value
 
 
+def _sorts_through_mixed_array(difference: Difference) -> bool:
+    stages = difference.case.request.get("pipeline", [])
+    heads = {path.split(".")[0] for it in stages[1:-1] for path in it.get("$sort", ()) if "." in path}
+    arrays = (it[head] for it in difference.case.documents for head in heads if isinstance(it.get(head), list))
+    return any(len({isinstance(element, dict) for element in array}) == 2 for array in arrays)
+
+
 def _sorts_by_array_position(difference: Difference) -> bool:
     stages = difference.case.request.get("pipeline", [])
     sorts = (it["$sort"] for it in stages[1:-1] if "$sort" in it)
@@ -254,6 +261,11 @@ RULES = [
     Rule(
         "A $sort by an array position sees the element. Between two other stages, MongoDB has already projected it away.",
         lambda it: it.family.name == "pipelines" and _sorts_by_array_position(it),
+    ),
+    Rule(
+        "In a $sort by a path through an array, a scalar element counts as null, as in `find`. Between two other stages, MongoDB "
+        "has already projected it away.",
+        lambda it: it.family.name == "pipelines" and _sorts_through_mixed_array(it),
     ),
     Rule(
         "Of equal numbers, a $bucketAuto bound has the type of the first or last. In larger inputs, MongoDB can pick another.",

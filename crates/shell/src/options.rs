@@ -240,7 +240,10 @@ pub(crate) fn report(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
             print_error("write a password that starts with - as --password=PASSWORD");
         }
         Some(option) if error.kind() == ErrorKind::UnknownArgument => {
-            print_error(format!("the option {option} is not supported; see --help"));
+            let similar = error.get(ContextKind::SuggestedArg);
+            let advice =
+                similar.map_or("see --help".to_owned(), |it| format!("did you mean {it}?"));
+            print_error(format!("the option {option} is not supported; {advice}"));
         }
         _ => drop(error.print()),
     }

@@ -106,6 +106,13 @@ async fn exit_codes_follow_the_dialect_and_the_kind_of_input() {
             "a\n",
         ),
         ("mongosh", &[], "process.exitCode = 3", 3, "3\n"),
+        (
+            "mongosh",
+            &["--evl"],
+            "",
+            1,
+            "cstore shell: the option --evl is not supported; did you mean --eval?\n",
+        ),
         ("mongosh", &["--eval", "quit(3)"], "", 3, ""),
         (
             "mongosh",

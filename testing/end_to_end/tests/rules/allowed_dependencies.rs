@@ -58,6 +58,19 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "write_ahead_log",
         ],
     ),
+    ("object_storage", &["platform"]),
+    ("parquet_files", &["document"]),
+    (
+        "continuous_backup",
+        &[
+            "node",
+            "object_storage",
+            "offline_tools",
+            "platform",
+            "state_machine",
+            "storage_engine",
+        ],
+    ),
     (
         "database",
         &[
@@ -115,7 +128,14 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     // `requests` and `state_machine` validate a dump before it is restored.
     (
         "data_transfer",
-        &["client", "document", "requests", "state_machine"],
+        &[
+            "client",
+            "document",
+            "object_storage",
+            "parquet_files",
+            "requests",
+            "state_machine",
+        ],
     ),
     (
         "migration",
@@ -133,7 +153,9 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         "cstore",
         &[
             "client",
+            "continuous_backup",
             "data_transfer",
+            "object_storage",
             "migration",
             "load_generator",
             "shell",

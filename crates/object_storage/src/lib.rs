@@ -1,0 +1,2 @@
+//! Blocking access to objects in an S3 bucket or a directory.
+#![forbid(unsafe_code)]

@@ -1,0 +1,2 @@
+//! Converts between BSON documents and Parquet files.
+#![forbid(unsafe_code)]

@@ -21,9 +21,9 @@ ENGINES = ["ray", "dask", "beam"]
 CONNECTION_COMMANDS = {"hello", "isMaster", "saslStart", "saslContinue", "endSessions", "serverStatus"}
 # PyMongo sends these to the primary, whatever the connection string prefers.
 METADATA_COMMANDS = {"collStats", "listCollections", "listDatabases"}
-# A connector counts the documents, finds the boundaries and reads the partitions, each time at most by key and by document.
-# A server that scanned the collection for each partition would exceed this.
-EXAMINED_PER_DOCUMENT_MAX = 6
+# Ray needs the most: it scans four times for the boundaries, and then reads each key and each document. A server that scanned
+# the collection for each partition would exceed this.
+EXAMINED_PER_DOCUMENT_MAX = 7
 
 
 class Engine(Protocol):

@@ -1,2 +1,37 @@
-//! Scheduled, incremental backups and WAL shipping to object storage.
+//! Continuous backup: scheduled, incremental backups and shipped WAL in a *repository*, which is a
+//! prefix of a bucket or a directory (format: `docs/file_format.md`).
+//!
+//! Guarantees: a backup is listed only once all of its objects are stored, because its manifest is
+//! written last. Every object is checksummed together with its name, and with a key it is also
+//! encrypted and authenticated. A restore either reaches its target or leaves nothing.
+//!
+//! Members coordinate through the repository alone, and only to avoid duplicate work. Two members
+//! may ship the same entries or take a backup at once without harm: segments may overlap, and each
+//! member keeps its backups' data apart and deletes only its own.
+//!
+//! The store must list an object once its upload has succeeded.
 #![forbid(unsafe_code)]
+
+mod agent;
+mod download;
+mod envelope;
+mod error;
+mod inspect;
+mod manifest;
+mod names;
+mod repository;
+mod restore;
+mod upload;
+mod wal;
+
+#[cfg(test)]
+mod tests;
+
+pub use agent::{Agent, AgentSettings};
+pub use envelope::Key;
+pub use error::Error;
+pub use inspect::{Inventory, ListedBackup, Verified, Window};
+pub use names::{BackupName, Owner, format_time};
+pub use repository::Repository;
+pub use restore::{RestorePlan, Target};
+pub use upload::BackupUpload;

@@ -64,6 +64,8 @@ pub struct NodeConfig {
     pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None` disables archiving.
     pub archive_dir: Option<PathBuf>,
+    /// Retain the WAL until it is shipped, and offer [`crate::Node::backup_source`].
+    pub continuous_backup: bool,
     /// Retention limits of the change history, which change streams read.
     pub history: HistoryLimits,
     /// Election priority. Leadership moves to members with a higher one; 0 never becomes leader.
@@ -166,6 +168,7 @@ impl NodeConfig {
             snapshot_bytes_per_second: 96 << 20,
             peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
+            continuous_backup: false,
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,
             non_voting: false,

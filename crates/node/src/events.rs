@@ -283,6 +283,8 @@ pub(crate) enum Event {
     HoldLog(bool),
     /// Everything up to here is archived, or will never be.
     Archived(LogIndex),
+    /// Continuous backup needs only the entries after this one.
+    Shipped(LogIndex),
     /// A storage component found the disk full; `what` is its error, or `None` once it has free
     /// space again.
     DiskFull {

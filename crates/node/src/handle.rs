@@ -35,6 +35,7 @@ use crate::monitoring::transfers::{TransferMetrics, Transfers};
 use crate::workers::applied_waiters::AppliedWaiters;
 
 pub(crate) mod announce;
+pub(crate) mod backup_source;
 pub(crate) mod files;
 
 /// How long a clean shutdown waits for the leadership transfer.
@@ -66,6 +67,7 @@ pub(crate) struct NodeParts {
     pub history: Arc<dyn ReadChanges>,
     /// The archiver's status, if archiving is enabled.
     pub archive: Option<Arc<Mutex<ArchiveStatus>>>,
+    pub backup: Option<Arc<backup_source::BackupParts>>,
     /// Measures the disk usage of the data directory.
     pub files: Box<dyn Fn() -> Space + Send + Sync>,
     pub threads: Mutex<Vec<JoinHandle<()>>>,

@@ -45,7 +45,7 @@ extern crate self as node;
 #[cfg(test)]
 mod tests;
 
-pub use archive::{Archive, ArchiveError, ArchiveStatus, Plan, Until};
+pub use archive::{Archive, ArchiveError, ArchiveFile, ArchiveStatus, ArchivedEntry, Plan, Until};
 pub use change_history::{
     ChangeBatch, ChangeHistory, HistoryError, HistoryPart, HistoryPosition, HistorySize, Listener,
     ReadChanges, RetentionChange,
@@ -79,6 +79,7 @@ pub use flow_control::memory::{
     MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN, MemoryBudget, QueueLimits, search_memory_default,
 };
 pub use handle::announce::Announcement;
+pub use handle::backup_source::{BackupContent, BackupSource, BackupSourceError, BackupStatus};
 pub use handle::{Node, ProposalKind};
 pub use hex::{hex, unhex};
 pub use idle_scan::scan_on_idle_cores;

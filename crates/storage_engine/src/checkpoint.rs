@@ -109,6 +109,28 @@ impl Checkpoint {
             sending: None,
         }
     }
+
+    /// The same stream in sections, for a receiver that keeps each table's chunks: first the
+    /// manifest, and then every table. A table's section is named, and sections of one engine that
+    /// have the same name are equal.
+    pub fn into_sections(self) -> Vec<(Option<String>, CheckpointChunks)> {
+        let mut manifest = self.into_chunks(&[]);
+        let tables = std::mem::take(&mut manifest.unsent).into_iter().rev();
+        let (shared, part_bytes) = (Arc::clone(&manifest.shared), manifest.part_bytes);
+        let tables = tables.map(|table| {
+            let name = format!("{}-{:032x}", table.id(), table.checksum);
+            let chunks = CheckpointChunks {
+                shared: Arc::clone(&shared),
+                part_bytes,
+                head: Vec::new().into_iter(),
+                unsent: vec![table],
+                sending: None,
+                done_bytes: 0,
+            };
+            (Some(name), chunks)
+        });
+        std::iter::once((None, manifest)).chain(tables).collect()
+    }
 }
 
 /// The stream of a [`Checkpoint`]. A storage fault ends it and is reported like a failed read.

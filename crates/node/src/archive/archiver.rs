@@ -16,15 +16,13 @@ use std::time::Duration;
 use consensus::LogIndex;
 use parking_lot::Mutex;
 use platform::{Clock, Disk, DiskFile, OpenOptions};
-use state_machine::Command;
-use write_ahead_log::{RecoveredEntry, WalReader};
+use write_ahead_log::WalReader;
 
 use super::format::{
     ArchivedEntry, BLOCK_HEAD_BYTES, BlockHead, FileHead, FoundHead, HEAD_BYTES, encode_block,
     file_name, parse_name, term_of,
 };
 use crate::config::GROUP;
-use crate::directory::entry_codec::HEADER_BYTES;
 use crate::events::Event;
 use crate::exit::Exit;
 use crate::hex::hex;
@@ -203,7 +201,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         let now = self.parts.clock.wall_ms();
         let entries: Vec<_> = records
             .into_iter()
-            .map(|record| stamped(record, now))
+            .map(|record| ArchivedEntry::of(record.payload, now))
             .collect();
         self.append(next, &encode_block(next, &entries))?;
         self.next = Some(last + 1);
@@ -372,19 +370,6 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
             file,
             length: HEAD_BYTES as u64,
         })
-    }
-}
-
-/// Stamps the entry with its planning time, or else with the time of archiving.
-fn stamped(record: RecoveredEntry, now_ms: i64) -> ArchivedEntry {
-    let body = record.payload.get(HEADER_BYTES..).unwrap_or_default();
-    let own = crate::directory::entry_codec::is_command(&record.payload)
-        .then(|| Command::planned_ms(body))
-        .flatten();
-    ArchivedEntry {
-        time_ms: own.unwrap_or(now_ms),
-        own_time: own.is_some(),
-        payload: record.payload,
     }
 }
 

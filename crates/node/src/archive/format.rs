@@ -1,8 +1,10 @@
 //! The archive file format: a header, then blocks of entries. Each block has its own checksum, and
 //! is compressed if that saves enough space.
 
+use state_machine::Command;
+
 use crate::config::POSITION_MAX;
-use crate::directory::entry_codec::CodecError;
+use crate::directory::entry_codec::{CodecError, HEADER_BYTES, is_command};
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREAR";
 pub(super) const VERSION: u32 = 1;
@@ -109,6 +111,61 @@ pub struct ArchivedEntry {
     pub own_time: bool,
     /// The payload of the WAL record.
     pub payload: Vec<u8>,
+}
+
+impl ArchivedEntry {
+    /// Stamps a WAL record with its planning time, or else with `fallback_ms`.
+    pub(crate) fn of(payload: Vec<u8>, fallback_ms: i64) -> Self {
+        let body = payload.get(HEADER_BYTES..).filter(|_| is_command(&payload));
+        let planned_ms = body.and_then(Command::planned_ms);
+        ArchivedEntry {
+            time_ms: planned_ms.unwrap_or(fallback_ms),
+            own_time: planned_ms.is_some(),
+            payload,
+        }
+    }
+}
+
+/// An archive file of one block, in memory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ArchiveFile {
+    /// The cluster whose log it is.
+    pub cluster_id: [u8; 16],
+    /// The member that wrote it.
+    pub member: u64,
+    /// The index of the first entry.
+    pub first: u64,
+    /// Consecutive entries, at least one.
+    pub entries: Vec<ArchivedEntry>,
+}
+
+impl ArchiveFile {
+    /// The bytes of the file. Panics if there are no entries.
+    pub fn encode(&self, created_ms: i64) -> Vec<u8> {
+        let head = FileHead {
+            cluster_id: self.cluster_id,
+            member: self.member,
+            first: self.first,
+            created_ms,
+        };
+        [&head.encode(), &encode_block(self.first, &self.entries)[..]].concat()
+    }
+
+    /// `None` unless the bytes are an intact file of one block.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let (head, rest) = bytes.split_first_chunk()?;
+        let FoundHead::Ours(head) = FileHead::decode(head) else {
+            return None;
+        };
+        let (block, body) = rest.split_first_chunk()?;
+        let block = BlockHead::decode(block)?;
+        Some(ArchiveFile {
+            cluster_id: head.cluster_id,
+            member: head.member,
+            first: block.first,
+            entries: block.open(body)?,
+        })
+    }
 }
 
 /// A block header.

@@ -20,4 +20,5 @@ mod tests;
 pub use archiver::ArchiveStatus;
 pub(crate) use archiver::{Archiver, ArchiverParts};
 pub use error::ArchiveError;
+pub use format::{ArchiveFile, ArchivedEntry};
 pub use set::{Archive, Plan, Until};

@@ -84,6 +84,7 @@ impl Core {
             Event::LogRemoved(position) => Input::LogCompacted(position),
             Event::Fetched { to, entries } => Input::EntriesFetched { to, entries },
             Event::Archived(index) => return self.archived(index, out),
+            Event::Shipped(index) => return self.shipped(index, out),
             Event::OlderLogIndexed(older) => return self.older_log_indexed(older, out),
             Event::LogDiskMeasured(space) => return self.log_disk_measured(space, out),
             Event::HoldLog(holds) => {

@@ -1,8 +1,9 @@
 //! WAL retention: decides where the log is truncated.
 //!
 //! Unflushed entries always stay, and so does a short tail behind them. Beyond that, the log is
-//! *held* only for something that needs it: a member that is behind, a snapshot transfer, or the
-//! archive. A hold that exceeds its limits is released entirely, because a partial hold is useless.
+//! *held* only for something that needs it: a member that is behind, a snapshot transfer, the
+//! archive or continuous backup. A hold that exceeds its limits is released entirely, because a
+//! partial hold is useless.
 //!
 //! Only the leader knows how far each member is. Its heartbeats carry the oldest index that it
 //! holds for a member, and followers hold the same, so that any of them can take over.
@@ -64,6 +65,8 @@ enum Holder {
     /// A member that is receiving entries or a snapshot.
     ActiveMember,
     Archive,
+    /// Continuous backup, which repairs a gap with a new backup.
+    Backup,
 }
 
 /// The state that decides where the log is truncated.
@@ -77,6 +80,8 @@ pub(super) struct LogRetention {
     /// That index when this member was last a follower. It stands in for the match index of a
     /// member that this one has not reached since.
     inherited: LogIndex,
+    /// The index after which continuous backup needs entries, if it is enabled.
+    shipped: Option<LogIndex>,
     /// Set while more than the tail is kept.
     disk: Option<DiskWatch>,
 }
@@ -97,6 +102,7 @@ impl LogRetention {
             indexed_from: None,
             needed_after: start,
             inherited: start,
+            shipped: None,
             disk: None,
         }
     }
@@ -127,7 +133,7 @@ impl LogRetention {
                 entries_max.min(limits.entries.unwrap_or(u64::MAX)),
                 bytes_max.min(limits.bytes.unwrap_or(u64::MAX)),
             ),
-            Holder::ActiveMember => (entries_max, bytes_max),
+            Holder::ActiveMember | Holder::Backup => (entries_max, bytes_max),
             Holder::Archive => (entries_max, bytes_max.max(HELD_BYTES_MIN)),
         };
         last.0.saturating_sub(index.0) <= entries_max && self.sizes.after(index) <= bytes_max
@@ -186,6 +192,16 @@ impl Core {
         self.archived = Some(self.removed);
     }
 
+    /// Holds the log, from its current start, until it is shipped.
+    pub fn hold_log_for_backup(&mut self) {
+        self.retention.shipped = Some(self.removed);
+    }
+
+    pub(super) fn shipped(&mut self, index: LogIndex, out: &mut Outputs) {
+        self.retention.shipped = Some(index.max(self.removed));
+        self.remove_log_prefix(out);
+    }
+
     /// Updates the retention index for heartbeats, and measures free space while the log is held.
     pub(super) fn tick_retention(
         &mut self,
@@ -237,6 +253,8 @@ impl Core {
         let mut needed = self.needed_by_members();
         let archived = self.archived.filter(|index| *index >= self.removed);
         needed.extend(archived.map(|index| (Holder::Archive, index)));
+        let shipped = self.retention.shipped.filter(|it| *it >= self.removed);
+        needed.extend(shipped.map(|index| (Holder::Backup, index)));
         let last = self.replica.last().index;
         let through = needed
             .into_iter()

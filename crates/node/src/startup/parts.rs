@@ -33,6 +33,7 @@ use crate::exit::Exit;
 use crate::flow_control::memory::APPEND_BYTES_MAX;
 use crate::flow_control::throttle::Throttle;
 use crate::handle::announce::seeds;
+use crate::handle::backup_source::BackupParts;
 use crate::handle::{Node, NodeParts};
 use crate::log_sizes::LogSizes;
 use crate::membership::member_context::{MemberContext, feature_level_of};
@@ -155,6 +156,10 @@ pub(crate) fn build<D: Disk, C: Clock>(
         requires_initiation,
     };
     let log_reader = log.reader();
+    let backup = config.continuous_backup.then(|| BackupParts {
+        log: log_reader.clone(),
+        status: Mutex::default(),
+    });
     let workers = Workers {
         archiver: wiring.archiver(log_reader.clone()),
         log: wiring.log_worker(log),
@@ -162,7 +167,8 @@ pub(crate) fn build<D: Disk, C: Clock>(
         apply: wiring.apply_side(state, history.clone(), replay),
         core: wiring.core_worker(core, first_effects),
     };
-    let node = wiring.node(requests, staging, workers.archiver.as_ref(), history, lock);
+    let archiver = workers.archiver.as_ref();
+    let node = wiring.node(requests, staging, archiver, backup, history, lock);
     Ok((node, workers))
 }
 
@@ -191,6 +197,9 @@ fn core<D: Disk>(
     core.hold_log_for(pins.positions());
     if config.archive_dir.is_some() {
         core.hold_log_for_archive();
+    }
+    if config.continuous_backup {
+        core.hold_log_for_backup();
     }
     core
 }
@@ -360,6 +369,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         requests: Arc<RwLock<Option<RequestHandler>>>,
         staging: Arc<Staging<D>>,
         archiver: Option<&Archiver<D, C>>,
+        backup: Option<BackupParts>,
         history: Arc<ChangeHistory<D>>,
         lock: D::Lock,
     ) -> Node {
@@ -383,6 +393,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             throttle: Throttle::default(),
             history,
             archive: archiver.map(Archiver::status),
+            backup: backup.map(Arc::new),
             files: Box::new(move || Space::of_directory(&disk, &data_dir)),
             threads: Mutex::default(),
             lock: Mutex::new(Some(Box::new(lock))),

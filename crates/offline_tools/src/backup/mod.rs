@@ -18,5 +18,5 @@ mod tests;
 pub use error::BackupError;
 pub use format::{BackupHead, BackupSummary};
 pub use reader::BackupReader;
-pub use restore::{RestoreError, RestoreStep, RestoreSummary, restore};
+pub use restore::{Base, Replay, RestoreError, RestoreStep, RestoreSummary, restore, restore_from};
 pub use writer::BackupWriter;

@@ -1,9 +1,8 @@
 //! Restores a backup, and optionally the archived WAL after it, as a new single-member cluster.
 //!
 //! The directory must be empty. During the restore it contains the marker file `restoring`, which
-//! makes startup refuse it; the new cluster's identity is written last. Nothing is written until
-//! the archive is known to hold the requested entries. After a failure, the created files are
-//! removed.
+//! makes startup refuse it; the new cluster's identity is written last. After a failure, the created
+//! files are removed.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -18,14 +17,15 @@ use node::directory::lock::take_directory;
 use node::directory::{engine_dirs, small_file};
 use node::recovery::new_history::first_term;
 use node::{
-    Archive, ArchiveError, FEATURE_LEVEL_FLOOR, GROUP, Plan, StartError, Until, hex,
+    Archive, ArchiveError, ArchivedEntry, FEATURE_LEVEL_FLOOR, GROUP, StartError, Until, hex,
     scan_on_idle_cores,
 };
 use platform::{Disk, Entropy};
 use state_machine::{
-    Command, ImportError, Snapshot, SnapshotImport, StateMachine, StorageFault, is_wall_time,
+    CollectionCounts, Command, ImportError, Namespace, Snapshot, SnapshotImport, StateMachine,
+    StorageFault, is_wall_time,
 };
-use storage_engine::{Callbacks, Engine, Engines, TableFormat};
+use storage_engine::{Callbacks, CheckpointReceiver, Engine, Engines, ReceiveError, TableFormat};
 use write_ahead_log::{WalError, WriteAheadLog};
 
 use super::{BackupError, BackupHead, BackupReader, BackupSummary};
@@ -33,6 +33,26 @@ use crate::disaster_recovery::engines;
 
 /// Verified chunks that wait for the thread that writes the tables.
 const QUEUED_CHUNKS_MAX: usize = 4;
+/// The directory below the engine's root in which the tables of a checkpoint gather.
+const RECEIVED_TABLES: &str = "restored-tables";
+
+/// The state that a restore starts from.
+pub enum Base<'a> {
+    /// A backup file.
+    File(Box<BackupReader<Box<dyn Read + 'a>>>),
+    /// The chunks of a [`storage_engine::Checkpoint`].
+    Checkpoint(BackupHead, Fallible<'a, Vec<u8>>),
+}
+
+/// The log entries that directly follow a [`Base`], up to the recovery target.
+pub struct Replay<'a> {
+    /// In order of index.
+    pub entries: Fallible<'a, ArchivedEntry>,
+    /// An estimate of their number.
+    pub count: u64,
+}
+
+type Fallible<'a, T> = Box<dyn Iterator<Item = Result<T, RestoreError>> + 'a>;
 
 /// A failed restore.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +63,12 @@ pub enum RestoreError {
     /// The archive is unreadable or lacks the requested entries.
     #[error(transparent)]
     Archive(#[from] ArchiveError),
+    /// The checkpoint is corrupt, or its tables could not be written.
+    #[error(transparent)]
+    Checkpoint(#[from] ReceiveError),
+    /// The source of a [`Base`] or a [`Replay`] has failed.
+    #[error(transparent)]
+    Source(Box<dyn std::error::Error + Send + Sync>),
     /// The data directory is not empty.
     #[error(
         "{path} is not empty (found {found:?}): a restore never overwrites data; use another --data-dir"
@@ -86,8 +112,8 @@ pub enum RestoreError {
 pub struct RestoreSummary {
     /// The new cluster.
     pub cluster_id: [u8; 16],
-    /// The backup's contents.
-    pub summary: BackupSummary,
+    /// The collections in the new state.
+    pub collections: Vec<(Namespace, CollectionCounts)>,
     /// The last log entry in the new state.
     pub index: u64,
     /// The number of entries replayed from the archive.
@@ -137,23 +163,46 @@ pub fn restore<D: Disk, R: Read>(
 ) -> Result<RestoreSummary, RestoreError> {
     refuse_used(disk, data_dir)?;
     let head = backup.head().clone();
-    let replay = match archive {
-        None => None,
-        Some((directory, until)) => {
-            let mut archive = Archive::open(disk.clone(), directory, head.cluster_id, head.index)?;
-            if let Until::Time(asked) = until
-                && asked < head.taken_ms
-            {
-                return Err(ArchiveError::BeforeBackup {
-                    asked_ms: asked,
-                    taken_ms: head.taken_ms,
-                }
-                .into());
+    let (mut replay, mut ends_before_time) = (None, false);
+    // Nothing is written until the archive is known to hold the requested entries.
+    if let Some((directory, until)) = archive {
+        let mut archive = Archive::open(disk.clone(), directory, head.cluster_id, head.index)?;
+        if let Until::Time(asked) = until
+            && asked < head.taken_ms
+        {
+            return Err(ArchiveError::BeforeBackup {
+                asked_ms: asked,
+                taken_ms: head.taken_ms,
             }
-            let plan = archive.plan(until)?;
-            Some((archive, plan))
+            .into());
         }
-    };
+        let plan = archive.plan(until)?;
+        ends_before_time = plan.ends_before_time;
+        let indexes = head.index + 1..=plan.last;
+        replay = Some(Replay {
+            entries: Box::new(indexes.map(move |index| Ok(archive.entry(index)?))),
+            count: plan.last - head.index,
+        });
+    }
+    let base = Base::File(Box::new(backup.boxed()));
+    let summary = restore_from(disk, entropy, data_dir, base, replay, now_ms, watch)?;
+    Ok(RestoreSummary {
+        ends_before_time,
+        ..summary
+    })
+}
+
+/// [`restore`] from any source.
+pub fn restore_from<D: Disk>(
+    disk: &D,
+    entropy: &dyn Entropy,
+    data_dir: &Path,
+    base: Base<'_>,
+    replay: Option<Replay<'_>>,
+    now_ms: i64,
+    watch: impl Fn(RestoreStep) + Sync,
+) -> Result<RestoreSummary, RestoreError> {
+    refuse_used(disk, data_dir)?;
     let lock = take_directory(disk, data_dir)?;
     let work = Work {
         disk,
@@ -161,7 +210,7 @@ pub fn restore<D: Disk, R: Read>(
         data_dir,
         now_ms,
     };
-    let outcome = work.run(backup, replay, &watch);
+    let outcome = work.run(base, replay, &watch);
     if outcome.is_err() {
         work.clean_up();
     }
@@ -196,13 +245,16 @@ struct Work<'a, D> {
 }
 
 impl<D: Disk> Work<'_, D> {
-    fn run<R: Read>(
+    fn run(
         &self,
-        backup: BackupReader<R>,
-        replay: Option<(Archive<D>, Plan)>,
+        base: Base<'_>,
+        replay: Option<Replay<'_>>,
         watch: &(impl Fn(RestoreStep) + Sync),
     ) -> Result<RestoreSummary, RestoreError> {
-        let head = backup.head().clone();
+        let head = match &base {
+            Base::File(backup) => backup.head().clone(),
+            Base::Checkpoint(head, _) => head.clone(),
+        };
         let from = format!("cluster={}\nindex={}\n", hex(&head.cluster_id), head.index);
         small_file::replace(
             self.disk,
@@ -215,17 +267,31 @@ impl<D: Disk> Work<'_, D> {
             .create_dir_all(&root)
             .map_err(|source| StartError::io("create", &root, source))?;
         let staged = engine_dirs::stage(self.disk, &root)?;
-        let summary = import(&staged, backup, watch)?;
+        let summary = match base {
+            Base::File(backup) => Some(import(&staged, *backup, watch)?),
+            Base::Checkpoint(_, chunks) => self.receive(&staged, chunks, watch).map(|()| None)?,
+        };
         engine_dirs::make_current(self.disk, &root, &staged, LogIndex(head.index))?;
         let engine = engines().open(&staged, Callbacks::default())?;
         let mut machine = StateMachine::open(engine.clone())?;
-        compare(&machine.reader().snapshot(), &summary, watch)?;
-        let (mut replayed, mut last_ms, mut ends_before_time) = (0, None, false);
-        if let Some((mut archive, plan)) = replay {
-            replayed = replay_into(&mut machine, &*engine, &mut archive, plan.last, watch)?;
-            last_ms = plan.last_ms;
-            ends_before_time = plan.ends_before_time;
+        if (machine.applied().index, machine.applied().term) != (head.index, head.term) {
+            return Err(RestoreError::Backup(ImportError::Position.into()));
         }
+        if let Some(summary) = &summary {
+            compare(&machine.reader().snapshot(), summary, watch)?;
+        }
+        let last_ms = replay.map(|it| replay_into(&mut machine, &*engine, it, watch));
+        let last_ms = last_ms.transpose()?.flatten();
+        let restored = machine.applied();
+        // A checkpoint names the old cluster's members, which only another entry can replace.
+        if !restored.membership.is_empty() {
+            machine.apply_membership(restored.index + 1, restored.term, &[]);
+        }
+        if machine.applied().index > head.index {
+            machine.before_rotate();
+            engine.flush_all()?;
+        }
+        let collections = collections(&machine.reader().snapshot());
         let applied = machine.applied();
         let position = LogPosition {
             index: LogIndex(applied.index),
@@ -257,12 +323,31 @@ impl<D: Disk> Work<'_, D> {
         self.remove(RESTORING)?;
         Ok(RestoreSummary {
             cluster_id: identity.cluster_id,
-            summary,
-            index: applied.index,
-            replayed,
+            collections,
+            index: restored.index,
+            replayed: restored.index - head.index,
             last_ms,
-            ends_before_time,
+            ends_before_time: false,
         })
+    }
+
+    /// Builds the engine from a checkpoint, whose receiver verifies every table.
+    fn receive(
+        &self,
+        staged: &Path,
+        chunks: Fallible<'_, Vec<u8>>,
+        watch: &impl Fn(RestoreStep),
+    ) -> Result<(), RestoreError> {
+        let tables = engine_root(self.data_dir).join(RECEIVED_TABLES);
+        let mut receiver = CheckpointReceiver::open(self.disk.clone(), &tables)?;
+        for chunk in chunks {
+            receiver.chunk(&chunk?)?;
+            let (bytes, documents) = (receiver.bytes(), 0);
+            watch(RestoreStep::Reading { bytes, documents });
+        }
+        receiver.finish(staged)?;
+        let removed = self.disk.remove_dir_all(&tables);
+        Ok(removed.map_err(|source| StartError::io("remove", &tables, source))?)
     }
 
     /// Creates the WAL of a member that has applied everything up to `position` and has not voted.
@@ -348,11 +433,14 @@ fn import<R: Read>(
             .map_err(failed)
     })?;
     let summary = backup.finish()?;
-    let applied = import.finish().map_err(failed)?;
-    if (applied.index, applied.term) != (head.index, head.term) {
-        return Err(RestoreError::Backup(ImportError::Position.into()));
-    }
+    import.finish().map_err(failed)?;
     Ok(summary)
+}
+
+fn collections(snapshot: &Snapshot) -> Vec<(Namespace, CollectionCounts)> {
+    let names = snapshot.catalog().collections().map(|it| &it.namespace);
+    let counted = names.map(|name| (name.clone(), snapshot.counts(name).unwrap_or_default()));
+    counted.collect()
 }
 
 /// Reads every collection back and compares its hash with the backup's.
@@ -377,18 +465,19 @@ fn compare(
     Ok(())
 }
 
-/// Applies the archived entries up to `last`, and makes the state durable. Membership entries
-/// belong to the old cluster and are skipped. Returns the number of entries.
-fn replay_into<D: Disk>(
+/// Applies the entries, and returns the last one's time. Membership entries belong to the old
+/// cluster and are skipped.
+fn replay_into(
     machine: &mut StateMachine,
     engine: &dyn Engine,
-    archive: &mut Archive<D>,
-    last: u64,
+    replay: Replay<'_>,
     watch: &(impl Fn(RestoreStep) + Sync),
-) -> Result<u64, RestoreError> {
+) -> Result<Option<i64>, RestoreError> {
     let first = machine.applied().index + 1;
-    for index in first..=last {
-        let archived = archive.entry(index)?;
+    let mut last_ms = None;
+    for (archived, index) in replay.entries.zip(first..) {
+        let archived = archived?;
+        last_ms = Some(archived.time_ms);
         let bad = |what: String| RestoreError::Entry { index, what };
         let entry =
             decode_entry(index, &archived.payload).map_err(|error| bad(error.to_string()))?;
@@ -407,16 +496,11 @@ fn replay_into<D: Disk>(
             // Blocks, which bounds memory however fast entries are read.
             engine.flush_all()?;
         }
-        if index % 1024 == 0 || index == last {
-            watch(RestoreStep::Replaying {
-                done: index + 1 - first,
-                of: last + 1 - first,
-            });
+        let done = index + 1 - first;
+        if done.is_multiple_of(1024) || done == replay.count {
+            let of = replay.count.max(done);
+            watch(RestoreStep::Replaying { done, of });
         }
     }
-    if last >= first {
-        machine.before_rotate();
-        engine.flush_all()?;
-    }
-    Ok((last + 1).saturating_sub(first))
+    Ok(last_ms)
 }

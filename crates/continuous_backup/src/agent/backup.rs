@@ -1,0 +1,85 @@
+//! Takes one scheduled backup. SSTables that this member has uploaded before are not even read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use offline_tools::BackupWriter;
+
+use super::claim::Claim;
+use super::context::Context;
+use super::member::Capture;
+use crate::error::Error;
+use crate::manifest::{Content, Manifest, Section};
+use crate::names::{BackupName, Owner};
+use crate::upload::BackupUpload;
+
+/// The SSTables that this member has uploaded, by name, also those of failed attempts.
+#[derive(Default)]
+pub(super) struct UploadedTables(BTreeMap<String, Section>);
+
+impl UploadedTables {
+    fn add(&mut self, sections: impl IntoIterator<Item = Section>) {
+        let named = |section: Section| Some((section.name.clone()?, section));
+        self.0.extend(sections.into_iter().filter_map(named));
+    }
+}
+
+/// Uploads the member's state. `previous` is its last backup.
+pub(super) fn take(
+    context: &Context,
+    mut claim: Claim,
+    previous: Option<BackupName>,
+    tables: &mut UploadedTables,
+) -> Result<(BackupName, Manifest), Error> {
+    // Without the manifest, the tables are read again, but their objects are still recognized.
+    if let Some(Ok(manifest)) = previous.map(|it| context.cluster.manifest(&it)) {
+        tables.add(manifest.sections);
+    }
+    let (head, capture) = context.member.capture()?;
+    let owner = Owner::Member(context.member.view().id);
+    let begin = |content| BackupUpload::begin(context.cluster.clone(), &head, owner, content);
+    let mut due = context.member.now();
+    let mut pace = |bytes: usize| {
+        let (rate, now) = (context.settings.bytes_per_second, context.member.now());
+        if rate > 0 {
+            // Time spent on an upload counts, but earns no burst beyond a second.
+            due = due.max(now.saturating_sub(Duration::from_secs(1)));
+            due += Duration::from_secs_f64(bytes as f64 / rate as f64);
+        }
+        context.member.pause(due.saturating_sub(now))?;
+        claim.renew(context)
+    };
+    let upload = match capture {
+        Capture::Export(chunks) => {
+            let mut writer = BackupWriter::new(begin(Content::File)?, &head)?;
+            for chunk in chunks {
+                let chunk = chunk?;
+                writer.chunk(&chunk)?;
+                pace(chunk.len())?;
+            }
+            writer.finish()?.0
+        }
+        Capture::Checkpoint(sections) => {
+            let mut upload = begin(Content::Checkpoint)?;
+            let mut known = std::mem::take(&mut tables.0);
+            let names = sections.iter().filter_map(|(name, _)| name.as_ref());
+            tables.add(names.filter_map(|name| known.remove(name)));
+            for (name, chunks) in sections {
+                let known = name.as_ref().and_then(|name| tables.0.get(name));
+                if known.is_some_and(|section| upload.reuse(section)) {
+                    continue;
+                }
+                for chunk in chunks {
+                    let chunk = chunk?;
+                    let length = u32::try_from(chunk.len()).expect("a chunk has about 1 MiB");
+                    upload.append(&length.to_le_bytes())?;
+                    upload.append(&chunk)?;
+                    pace(chunk.len())?;
+                }
+                tables.add([upload.end_section(name)?]);
+            }
+            upload
+        }
+    };
+    upload.commit()
+}

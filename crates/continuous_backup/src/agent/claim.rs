@@ -1,0 +1,103 @@
+//! Decides which member takes a backup: the one whose conditional PUT creates the claim.
+//!
+//! A claim is named after the backup that the new one follows, and an attempt number. Its holder
+//! rewrites it while it works. Another member that sees it unchanged for a while creates the next
+//! attempt, so no clocks are compared.
+
+use std::time::Duration;
+
+use super::context::Context;
+use crate::error::Error;
+use crate::names::BackupName;
+use crate::repository::CLAIMS;
+
+/// A claim is abandoned after this many WAL intervals without a change.
+const ABANDONED_AFTER: f64 = 6.0;
+/// Stands for the predecessor of the first backup.
+const NO_BACKUP: &str = "first";
+
+#[derive(Default)]
+pub(super) struct Claims {
+    /// Another member's claim, its content, and since when it has had that content.
+    watched: Option<(String, Vec<u8>, Duration)>,
+}
+
+/// A claim that this member holds.
+pub(super) struct Claim {
+    name: String,
+    member: u64,
+    renewed_at: Duration,
+}
+
+impl Claims {
+    /// `None` if another member is taking the backup that follows `previous`.
+    pub fn acquire(
+        &mut self,
+        context: &Context,
+        member: u64,
+        previous: Option<BackupName>,
+    ) -> Result<Option<Claim>, Error> {
+        let previous = previous.map_or(NO_BACKUP.to_owned(), |it| it.to_string());
+        let (directory, now) = (format!("{CLAIMS}/{previous}"), context.member.now());
+        let claim = |attempt: u32| Claim {
+            name: format!("{directory}/{attempt}"),
+            member,
+            renewed_at: now,
+        };
+        let listed = context.cluster.list(&directory, None)?;
+        let latest: Option<u32> = listed.iter().filter_map(|it| it.key.parse().ok()).max();
+        if let Some(mut latest) = latest.map(claim) {
+            let content = match context.cluster.get(&latest.name) {
+                Err(Error::Altered { .. }) => Vec::new(),
+                Err(error) if error.is_not_found() => return Ok(None),
+                content => content?,
+            };
+            if content.starts_with(format!("{member} ").as_bytes()) {
+                latest.rewrite(context)?;
+                return Ok(Some(latest));
+            }
+            let watched = self.watched.take();
+            let same = watched.filter(|(name, seen, _)| *name == latest.name && *seen == content);
+            let since = same.map_or(now, |(.., since)| since);
+            self.watched = Some((latest.name, content, since));
+            if now < since + context.periods(ABANDONED_AFTER) {
+                return Ok(None);
+            }
+        }
+        let next = claim(latest.map_or(0, |it| it.saturating_add(1)));
+        let is_won = context.cluster.create(&next.name, &next.content(context))?;
+        Ok(is_won.then_some(next))
+    }
+}
+
+impl Claim {
+    /// Shows the other members that this one is still working.
+    pub fn renew(&mut self, context: &Context) -> Result<(), Error> {
+        if context.member.now() < self.renewed_at + context.periods(1.0) {
+            return Ok(());
+        }
+        self.rewrite(context)
+    }
+
+    fn rewrite(&mut self, context: &Context) -> Result<(), Error> {
+        self.renewed_at = context.member.now();
+        context.cluster.put(&self.name, &self.content(context))
+    }
+
+    fn content(&self, context: &Context) -> Vec<u8> {
+        format!("{} {}", self.member, context.member.wall_ms()).into_bytes()
+    }
+}
+
+/// Deletes the claims of backups up to `newest`.
+pub(super) fn delete_fulfilled(context: &Context, newest: BackupName) -> Result<(), Error> {
+    let is_fulfilled = |key: &String| match key.split_once('/') {
+        Some((NO_BACKUP, _)) => true,
+        Some((previous, _)) => previous.parse().is_ok_and(|it: BackupName| it < newest),
+        None => false,
+    };
+    let keys = context.cluster.list(CLAIMS, None)?.into_iter();
+    let fulfilled = keys.map(|it| it.key).filter(is_fulfilled);
+    let names = fulfilled.map(|key| format!("{CLAIMS}/{key}"));
+    context.cluster.delete(names)
+}

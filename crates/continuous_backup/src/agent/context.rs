@@ -1,0 +1,130 @@
+//! The settings and the state that a member's shipper and scheduler share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::{BackupStatus, Notices, Part};
+use parking_lot::Mutex;
+
+use super::member::Member;
+use super::timeline::{Sample, Timeline};
+use crate::error::Error;
+use crate::repository::ClusterDirectory;
+
+/// The schedule of continuous backup.
+#[derive(Debug, Clone)]
+pub struct AgentSettings {
+    /// The time between backups.
+    pub interval: Duration,
+    /// How far back a restore must reach.
+    pub retention: Duration,
+    /// The longest that the leader keeps a write unshipped. The other waits are multiples of it.
+    pub wal_interval: Duration,
+    /// The rate at which a backup is read; 0 is unlimited.
+    pub bytes_per_second: u64,
+    /// The name of the replica set, which backups record.
+    pub replica_set: String,
+}
+
+/// A task that fails and recovers independently of the others.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Task {
+    Shipping,
+    Scheduling,
+    Backup,
+    Retention,
+}
+
+pub(crate) struct Context {
+    pub member: Arc<dyn Member>,
+    pub cluster: ClusterDirectory,
+    pub settings: AgentSettings,
+    pub notices: Notices,
+    pub progress: Mutex<Progress>,
+    started_ms: i64,
+}
+
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub timeline: Timeline,
+    /// Every entry up to here is shipped, or is not in this member's WAL.
+    pub shipped: u64,
+    /// The last index and time of the newest known segment.
+    pub newest_segment: Option<(u64, i64)>,
+    /// The repository is known to hold this member's history, under this member's key.
+    pub is_own_history: bool,
+    /// When entries were found to have left the WAL unshipped.
+    pub gap_at: Option<Duration>,
+    pub backup_ms: Option<i64>,
+    /// By [`Task`].
+    errors: [Option<String>; 4],
+}
+
+impl Context {
+    pub fn new(
+        member: Arc<dyn Member>,
+        cluster: ClusterDirectory,
+        settings: AgentSettings,
+        notices: Notices,
+    ) -> Arc<Self> {
+        Arc::new(Context {
+            started_ms: member.wall_ms(),
+            member,
+            cluster,
+            settings,
+            notices,
+            progress: Mutex::default(),
+        })
+    }
+
+    /// A multiple of the WAL interval.
+    pub fn periods(&self, count: f64) -> Duration {
+        self.settings.wal_interval.mul_f64(count)
+    }
+
+    /// Extends the timeline, and returns the status.
+    pub fn sample(&self) -> BackupStatus {
+        let view = self.member.view();
+        let sample = Sample {
+            applied: view.applied,
+            last_write: view.last_write,
+            at: self.member.now(),
+            wall_ms: self.member.wall_ms(),
+        };
+        let mut progress = self.progress.lock();
+        progress.timeline.record(sample);
+        let unshipped = progress.timeline.first_write_after(progress.shipped);
+        BackupStatus {
+            location: self.cluster.url(""),
+            interval: self.settings.interval,
+            started_ms: self.started_ms,
+            backup_ms: progress.backup_ms,
+            shipped: progress.newest_segment,
+            unshipped_since_ms: unshipped.map(|it| it.wall_ms),
+            error: progress.errors.iter().flatten().next().cloned(),
+        }
+    }
+
+    /// Records a task's outcome, and logs the first failure and the recovery.
+    pub fn report<T>(&self, task: Task, outcome: Result<T, Error>) -> Option<T> {
+        let name = match task {
+            Task::Shipping => "WAL shipping",
+            Task::Scheduling => "backup scheduling",
+            Task::Backup => "the scheduled backup",
+            Task::Retention => "backup retention",
+        };
+        let error = outcome.as_ref().err();
+        let error = error.map(|cause| format!("{name} failed: {cause}"));
+        let slot = task as usize;
+        let before = std::mem::replace(&mut self.progress.lock().errors[slot], error.clone());
+        match (before, error) {
+            (None, Some(error)) if self.member.pause(Duration::ZERO).is_ok() => {
+                let text = format!("{error}. Retrying; writes continue");
+                self.notices.warn(Part::Storage, text);
+            }
+            (Some(_), None) => self.notices.say(Part::Storage, format!("{name} recovered")),
+            _ => {}
+        }
+        outcome.ok()
+    }
+}

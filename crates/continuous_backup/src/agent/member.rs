@@ -1,0 +1,170 @@
+//! What the agent needs from its member. Tests provide a simulated one.
+
+use std::time::Duration;
+
+use node::{ArchivedEntry, BackupContent, BackupSource, RoleName};
+use offline_tools::BackupHead;
+use parking_lot::{Condvar, Mutex};
+use platform::{Clock, OsClock};
+
+use crate::error::Error;
+
+/// A member's place in its cluster and its log.
+#[derive(Debug, Clone)]
+pub(crate) struct View {
+    pub id: u64,
+    pub leader: Option<u64>,
+    pub members: Vec<u64>,
+    /// It belongs to the cluster, and has applied what it knew before its start.
+    pub is_ready: bool,
+    /// It leads and has committed an entry, so its log has every committed entry.
+    pub is_leader: bool,
+    /// The index before the first entry in the WAL.
+    pub log_start: u64,
+    pub applied: u64,
+    pub last: u64,
+    /// The last entry that is not a time mark; 0 if there was none since the start.
+    pub last_write: u64,
+}
+
+pub(crate) type Chunks = Box<dyn Iterator<Item = Result<Vec<u8>, Error>>>;
+
+/// A member's state as of one log index.
+pub(crate) enum Capture {
+    /// The sections of a checkpoint; see [`crate::manifest::Section::name`].
+    Checkpoint(Vec<(Option<String>, Chunks)>),
+    /// The chunks of a backup file.
+    Export(Chunks),
+}
+
+pub(crate) trait Member: Send + Sync {
+    fn now(&self) -> Duration;
+    fn wall_ms(&self) -> i64;
+    /// Fails if the agent is stopping.
+    fn pause(&self, duration: Duration) -> Result<(), Error>;
+    fn view(&self) -> View;
+    /// See [`BackupSource::entries`].
+    fn entries(
+        &self,
+        first: u64,
+        bytes_max: usize,
+        fallback_ms: &dyn Fn(u64) -> i64,
+    ) -> Result<Vec<ArchivedEntry>, Error>;
+    /// See [`BackupSource::retain_after`].
+    fn retain_after(&self, index: u64);
+    /// See [`BackupSource::capture`].
+    fn capture(&self) -> Result<(BackupHead, Capture), Error>;
+}
+
+/// A running node.
+pub(super) struct NodeMember {
+    pub source: BackupSource,
+    replica_set: String,
+    clock: OsClock,
+    is_stopping: Mutex<bool>,
+    stopping: Condvar,
+}
+
+impl NodeMember {
+    pub fn new(source: BackupSource, replica_set: String) -> Self {
+        NodeMember {
+            source,
+            replica_set,
+            clock: OsClock::new(),
+            is_stopping: Mutex::new(false),
+            stopping: Condvar::new(),
+        }
+    }
+
+    pub fn stop(&self) {
+        *self.is_stopping.lock() = true;
+        self.stopping.notify_all();
+    }
+}
+
+impl Member for NodeMember {
+    fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.clock.wall_ms()
+    }
+
+    fn pause(&self, duration: Duration) -> Result<(), Error> {
+        let mut is_stopping = self.is_stopping.lock();
+        self.stopping
+            .wait_while_for(&mut is_stopping, |it| !*it, duration);
+        if *is_stopping {
+            return Err(Error::local("the server is stopping"));
+        }
+        Ok(())
+    }
+
+    fn view(&self) -> View {
+        let node = self.source.node();
+        // In this order, a leader's `last` is not from before its election.
+        let (status, indices) = (node.status(), node.indices());
+        let is_uninitiated = node.requires_initiation() && status.is_unconfigured();
+        let is_member = status.membership.members.contains_key(&status.id) && !status.removed;
+        View {
+            id: status.id.0,
+            leader: status.leader.map(|id| id.0),
+            members: status.membership.members.keys().map(|id| id.0).collect(),
+            is_ready: status.caught_up && is_member && !is_uninitiated,
+            is_leader: status.role == RoleName::Leader && status.writable,
+            log_start: self.source.log_start(),
+            applied: indices.applied,
+            last: indices.last,
+            last_write: self.source.last_write_index(),
+        }
+    }
+
+    fn entries(
+        &self,
+        first: u64,
+        bytes_max: usize,
+        fallback_ms: &dyn Fn(u64) -> i64,
+    ) -> Result<Vec<ArchivedEntry>, Error> {
+        let entries = self.source.entries(first, bytes_max, fallback_ms);
+        entries.map_err(Error::local)
+    }
+
+    fn retain_after(&self, index: u64) {
+        self.source.retain_after(index);
+    }
+
+    fn capture(&self) -> Result<(BackupHead, Capture), Error> {
+        let (position, content) = self.source.capture().map_err(Error::local)?;
+        let node = self.source.node();
+        let status = node.status();
+        let has_name = status.feature_level >= node::FEATURE_LEVEL_BACKUP_SET_NAME;
+        let head = BackupHead {
+            cluster_id: status.cluster_id,
+            index: position.index,
+            term: position.term,
+            // No entry may be later than its backup, even if the leader's clock is ahead.
+            taken_ms: self.wall_ms().max(node.written_ms().unwrap_or(0)),
+            replica_set: has_name.then(|| self.replica_set.clone()),
+        };
+        let capture = match content {
+            BackupContent::Export(export) => {
+                Capture::Export(Box::new(export.map(|it| it.map_err(Error::local))))
+            }
+            BackupContent::Files(checkpoint, engine) => {
+                let sections = checkpoint.into_sections().into_iter();
+                let sections = sections.map(|(name, chunks)| {
+                    let engine = engine.clone();
+                    let chunks = chunks.map(move |chunk| {
+                        // If a snapshot replaces the engine, its files stay while it is referenced.
+                        let _engine = &engine;
+                        chunk.map_err(Error::local)
+                    });
+                    (name, Box::new(chunks) as Chunks)
+                });
+                Capture::Checkpoint(sections.collect())
+            }
+        };
+        Ok((head, capture))
+    }
+}

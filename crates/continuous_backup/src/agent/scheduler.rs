@@ -1,0 +1,199 @@
+//! Decides when a backup is due and whether this member takes it, and runs retention in between.
+//!
+//! SSTables differ between members, so a backup is incremental only to the same member's earlier
+//! ones. The follower that took the latest one therefore claims first, the other followers a little
+//! later, and the leader last.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use node::Part;
+
+use super::backup::{self, UploadedTables};
+use super::claim::Claims;
+use super::context::{Context, Task};
+use super::member::View;
+use super::retention::Retention;
+use crate::error::Error;
+use crate::names::{BackupName, Owner};
+use crate::wal::chain;
+
+// In WAL intervals.
+const IDLE_POLL: f64 = 6.0;
+const DUE_POLL: f64 = 0.5;
+/// How much later than the previous rank a member claims.
+const RANK_WAIT: f64 = 2.0;
+/// How long the other members get to fill a gap.
+const GAP_WAIT: f64 = 3.0;
+/// The interval between checks of the WAL after the newest backup, and the longest backoff.
+const CHECK_PERIOD: f64 = 60.0;
+
+/// More WAL than this, and than the newest backup, makes another one due, to bound a replay.
+const REPLAY_BYTES: u64 = 1 << 30;
+
+pub(crate) struct Scheduler {
+    context: Arc<Context>,
+    claims: Claims,
+    retention: Retention,
+    tables: UploadedTables,
+    /// The newest backup at the last poll.
+    newest: Option<BackupName>,
+    /// Why the next backup is due, and since when.
+    due: Option<(&'static str, Duration)>,
+    next_poll: Duration,
+    /// The number of the period in which the WAL was last checked.
+    checked_period: Option<i64>,
+    /// Consecutive failed attempts, and the earliest time of the next.
+    backoff: (u32, Duration),
+}
+
+impl Scheduler {
+    pub fn new(context: Arc<Context>) -> Self {
+        Scheduler {
+            context,
+            claims: Claims::default(),
+            retention: Retention::default(),
+            tables: UploadedTables::default(),
+            newest: None,
+            due: None,
+            next_poll: Duration::ZERO,
+            checked_period: None,
+            backoff: (0, Duration::ZERO),
+        }
+    }
+
+    /// Polls the repository if it is time, and then blocks for any backup or retention pass.
+    pub fn step(&mut self) {
+        let context = self.context.clone();
+        let (view, now) = (context.member.view(), context.member.now());
+        if !(view.is_ready && context.progress.lock().is_own_history) || now < self.next_poll {
+            return;
+        }
+        let outcome = self.poll(&view);
+        let wait = match (context.report(Task::Scheduling, outcome), self.newest) {
+            (Some(()), Some(newest)) if self.due.is_none() => self.idle_wait(newest),
+            _ => context.periods(DUE_POLL),
+        };
+        self.next_poll = context.member.now() + wait;
+    }
+
+    /// Polls at multiples of a period by the wall clock. All members then find a backup due at about
+    /// the same time, and their ranks decide.
+    fn idle_wait(&self, newest: BackupName) -> Duration {
+        let period_ms = self.context.periods(IDLE_POLL).as_millis().max(1) as i64;
+        let now_ms = self.context.member.wall_ms();
+        let to_poll = Duration::from_millis((period_ms - now_ms.rem_euclid(period_ms)) as u64);
+        to_poll.min(self.context.settings.interval.saturating_sub(self.age(newest)))
+    }
+
+    /// A backup from the future counts as old, so that a wrong clock cannot suspend the schedule.
+    fn age(&self, backup: BackupName) -> Duration {
+        Duration::from_millis(self.context.member.wall_ms().abs_diff(backup.taken_ms))
+    }
+
+    fn poll(&mut self, view: &View) -> Result<(), Error> {
+        let context = self.context.clone();
+        let dated = context.cluster.dated_backups()?;
+        let backups: Vec<_> = dated.iter().map(|(name, _)| *name).collect();
+        self.note_newest(backups.last().copied());
+        match self.retention.step(&context, &dated) {
+            Ok(false) => {}
+            outcome => drop(context.report(Task::Retention, outcome)),
+        }
+        if self.due.is_none() {
+            self.due = self.reason()?.map(|it| (it, context.member.now()));
+        }
+        let Some((reason, since)) = self.due else {
+            return Ok(());
+        };
+        let turn = since + context.periods(RANK_WAIT * rank(view, &backups));
+        if context.member.now() < turn.max(self.backoff.1) {
+            return Ok(());
+        }
+        let Some(claim) = self.claims.acquire(&context, view.id, self.newest)? else {
+            return Ok(());
+        };
+        // A claim is deleted once it is fulfilled, and can then be won again.
+        if context.cluster.backups()?.last() != self.newest.as_ref() {
+            return Ok(());
+        }
+
+        let started = context.member.now();
+        let own = backups.iter().rfind(|it| it.owner == Owner::Member(view.id));
+        let taken = backup::take(&context, claim, own.copied(), &mut self.tables);
+        let Some((name, manifest)) = context.report(Task::Backup, taken) else {
+            self.retention.unmark();
+            let periods = f64::from(self.backoff.0).exp2().min(CHECK_PERIOD);
+            let retry_at = context.member.now() + context.periods(periods);
+            self.backoff = (self.backoff.0 + 1, retry_at);
+            return Ok(());
+        };
+        let text = format!(
+            "backup {name} completed in {:.1} s ({reason}): {} bytes, of which {} were uploaded",
+            (context.member.now() - started).as_secs_f64(),
+            manifest.bytes(),
+            manifest.uploaded_bytes
+        );
+        context.notices.say(Part::Storage, text);
+        self.note_newest(Some(name));
+        Ok(())
+    }
+
+    fn note_newest(&mut self, newest: Option<BackupName>) {
+        self.context.progress.lock().backup_ms = newest.map(|it| it.taken_ms);
+        if newest != std::mem::replace(&mut self.newest, newest) {
+            // A backup that took long may already be followed by a gap.
+            (self.due, self.checked_period) = (None, None);
+            self.backoff = (0, Duration::ZERO);
+            self.context.report(Task::Backup, Ok(()));
+        }
+    }
+
+    /// Why a backup is due, if one is.
+    fn reason(&mut self) -> Result<Option<&'static str>, Error> {
+        let context = self.context.clone();
+        let Some(newest) = self.newest else {
+            return Ok(Some("the first one"));
+        };
+        if self.age(newest) >= context.settings.interval {
+            return Ok(Some("on schedule"));
+        }
+        let period_ms = context.periods(CHECK_PERIOD).as_millis().max(1) as i64;
+        let period = Some(context.member.wall_ms() / period_ms);
+        let (shipped, gap_at) = {
+            let progress = context.progress.lock();
+            (progress.shipped, progress.gap_at)
+        };
+        let is_gap_final = |at| at + context.periods(GAP_WAIT) <= context.member.now();
+        if !gap_at.map_or(period != self.checked_period, is_gap_final) {
+            return Ok(None);
+        }
+        let segments = context.cluster.segments_after(newest.index)?;
+        let chain = chain(&segments, newest.index);
+        let bytes: u64 = chain.segments.iter().map(|it| it.bytes).sum();
+        let is_long = bytes > REPLAY_BYTES && bytes > context.cluster.manifest(&newest)?.bytes();
+        self.checked_period = period;
+        context.progress.lock().gap_at.take_if(|at| Some(*at) == gap_at);
+        if chain.end < shipped {
+            let text = format!(
+                "the shipped WAL has a gap after entry {}; no later point can be restored until \
+                 the next backup, which is now due",
+                chain.end
+            );
+            context.notices.warn(Part::Storage, text);
+            return Ok(Some("after a gap in the WAL"));
+        }
+        Ok(is_long.then_some("to shorten the replay"))
+    }
+}
+
+fn rank(view: &View, backups: &[BackupName]) -> f64 {
+    let latest_of = |id: u64| backups.iter().rfind(|it| it.owner == Owner::Member(id));
+    let followers = view.members.iter().filter(|id| Some(**id) != view.leader);
+    match followers.min_by_key(|id| Reverse(latest_of(**id))) {
+        Some(_) if Some(view.id) == view.leader => 2.0,
+        Some(preferred) if *preferred != view.id => 1.0,
+        _ => 0.0,
+    }
+}

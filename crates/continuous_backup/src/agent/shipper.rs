@@ -1,0 +1,213 @@
+//! Ships the WAL. Every member follows what the repository has, retains the rest in its own WAL,
+//! and uploads it once it has waited too long. The leader waits least, so the others upload only if
+//! it cannot, or if it lacks entries that they have.
+//!
+//! There is no spool: an outage of the store only lengthens the WAL, within the node's limits.
+//! Entries that leave it unshipped are a gap, after which the scheduler takes a new backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::context::{Context, Task};
+use super::member::View;
+use crate::error::Error;
+use crate::names::SegmentName;
+use crate::wal::{Segment, chain};
+
+/// Bytes of entries in one segment.
+const SEGMENT_BYTES: usize = 8 << 20;
+/// The leader ships this many entries without waiting, and the others twice as many. Both are less
+/// than the tail that a WAL keeps, so a fast writer causes no gap on a member with little memory.
+const BACKLOG_ENTRIES: u64 = 20_000;
+
+// In WAL intervals.
+const FOLLOWER_WAIT: f64 = 1.25;
+const RETRY_WAIT: f64 = 0.25;
+/// How long a member leaves a backlog to another that is seen to be uploading it.
+const YIELD_WAIT: f64 = 3.0;
+
+pub(crate) struct Shipper {
+    context: Arc<Context>,
+    /// The index after which the next listing starts; `None` before the first.
+    listed: Option<u64>,
+    /// The index of the newest backup when this member started.
+    backed_up: u64,
+    not_before: Duration,
+    /// Like `not_before`, but it ends if this member is elected.
+    yields_until: Duration,
+    is_failing: bool,
+}
+
+impl Shipper {
+    pub fn new(context: Arc<Context>) -> Self {
+        Shipper {
+            context,
+            listed: None,
+            backed_up: 0,
+            not_before: Duration::ZERO,
+            yields_until: Duration::ZERO,
+            is_failing: false,
+        }
+    }
+
+    /// Uploads a segment if one is due, and returns whether it did. When the member `is_stopping`,
+    /// every write is due.
+    pub fn step(&mut self, is_stopping: bool) -> bool {
+        let context = self.context.clone();
+        let view = context.member.view();
+        let is_own_history = context.progress.lock().is_own_history;
+        let is_wanted = !is_own_history || self.is_failing || self.is_due(&view, is_stopping);
+        let now = context.member.now();
+        let is_yielding = now < self.yields_until && !view.is_leader;
+        let is_allowed = is_stopping || (now >= self.not_before && !is_yielding);
+        if !(view.is_ready && is_wanted && is_allowed) {
+            return false;
+        }
+        let outcome = self.ship(is_stopping);
+        self.is_failing = outcome.is_err();
+        if self.is_failing {
+            self.wait(RETRY_WAIT);
+        }
+        context.report(Task::Shipping, outcome).unwrap_or(false)
+    }
+
+    fn wait(&mut self, periods: f64) {
+        self.not_before = self.context.member.now() + self.context.periods(periods);
+    }
+
+    fn is_due(&self, view: &View, is_stopping: bool) -> bool {
+        let (periods, entries) = match (is_stopping, view.is_leader) {
+            (true, _) => (0.0, BACKLOG_ENTRIES),
+            (false, true) => (1.0, BACKLOG_ENTRIES),
+            (false, false) => (FOLLOWER_WAIT, 2 * BACKLOG_ENTRIES),
+        };
+        let (now, wait) = (self.context.member.now(), self.context.periods(periods));
+        let progress = self.context.progress.lock();
+        let oldest = progress.timeline.first_write_after(progress.shipped);
+        oldest.is_some_and(|it| it.at + wait <= now)
+            || view.applied >= progress.shipped + entries
+            || view.log_start > progress.shipped
+    }
+
+    fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
+        let context = self.context.clone();
+        let listed = match self.listed {
+            Some(listed) => listed,
+            None => self.start()?,
+        };
+        let mut segments = context.cluster.segments_after(listed)?;
+        // After the listing, so that a leader's log includes every listed entry.
+        let view = context.member.view();
+        self.compare_histories(&view, &segments)?;
+        if let Some(newest) = segments.iter().max_by_key(|it| it.name.last) {
+            self.note_segment(&newest.name);
+        }
+        // The first entry that is shipped but not applied here, and so not compared yet.
+        let ahead = segments.iter().find(|it| it.name.last > view.applied);
+        let ahead = ahead.map(|it| it.name.first);
+        segments.retain(|it| it.name.last <= view.applied);
+
+        let (shipped, hole_end) = self.follow(&view, &segments);
+        self.listed = Some(shipped);
+        let is_behind = ahead.is_some() || view.applied < self.backed_up;
+        context.progress.lock().is_own_history |= !is_behind;
+        if ahead.is_some_and(|first| first <= shipped + 1) || view.applied < self.backed_up {
+            self.wait(RETRY_WAIT);
+            return Ok(false);
+        }
+        if !self.is_due(&view, is_stopping) {
+            return Ok(false);
+        }
+        let outranks = |id| Some(id) == view.leader || id < view.id;
+        let mut passed = segments.iter().filter(|it| it.name.last <= shipped);
+        if !view.is_leader && !is_stopping && passed.any(|it| outranks(it.name.member)) {
+            self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
+            return Ok(false);
+        }
+        let next = hole_end.or(ahead).unwrap_or(u64::MAX);
+        self.upload(&view, shipped + 1, next)
+    }
+
+    /// Returns the index after which this member's entries can be of use.
+    fn start(&mut self) -> Result<u64, Error> {
+        let context = &self.context;
+        context.cluster.check_key()?;
+        let backups = context.cluster.backups()?;
+        self.backed_up = backups.last().map_or(0, |it| it.index);
+        let oldest = backups.first().map_or(0, |it| it.index);
+        let log_start = context.member.view().log_start;
+        context.progress.lock().shipped = oldest.max(log_start);
+        Ok(oldest.max(log_start).saturating_sub(1))
+    }
+
+    /// A cluster keeps its id if it is rolled back, and then reuses log indexes for other entries.
+    /// Mixing the two histories would make a restore silently wrong.
+    fn compare_histories(&self, view: &View, segments: &[Segment]) -> Result<(), Error> {
+        let context = &self.context;
+        let other_history = |index| {
+            context.progress.lock().is_own_history = false;
+            let url = context.cluster.url("");
+            Err(Error::OtherHistory { url, index })
+        };
+        let names = || segments.iter().map(|it| &it.name);
+        let newest = names().map(|it| it.last).fold(self.backed_up, u64::max);
+        if view.is_leader && newest > view.last {
+            return other_history(newest);
+        }
+        let applied = names().filter(|it| it.last <= view.applied);
+        if let Some(segment) = applied.max_by_key(|it| it.last)
+            && let Some(own) = context.member.entries(segment.last, 1, &|_| 0)?.first()
+            && context.cluster.entry_fingerprint(own) != segment.last_entry
+        {
+            return other_history(segment.last);
+        }
+        Ok(())
+    }
+
+    /// Advances over the shipped entries and over those that have left the WAL. Returns the new
+    /// position, and the first entry of a segment beyond it.
+    fn follow(&self, view: &View, segments: &[Segment]) -> (u64, Option<u64>) {
+        let mut progress = self.context.progress.lock();
+        let mut found = chain(segments, progress.shipped);
+        if found.end < view.log_start {
+            progress.gap_at = Some(self.context.member.now());
+            found = chain(segments, view.log_start);
+        }
+        drop(progress);
+        self.advance(found.end);
+        (found.end, found.beyond.map(|it| it.name.first))
+    }
+
+    fn upload(&mut self, view: &View, first: u64, before: u64) -> Result<bool, Error> {
+        let context = self.context.clone();
+        let time_of = |index| {
+            let sampled = context.progress.lock().timeline.time_of(index);
+            sampled.unwrap_or_else(|| context.member.wall_ms())
+        };
+        let mut entries = context.member.entries(first, SEGMENT_BYTES, &time_of)?;
+        entries.truncate(usize::try_from(before - first).unwrap_or(usize::MAX));
+        if entries.is_empty() {
+            self.wait(RETRY_WAIT);
+            return Ok(false);
+        }
+        let name = context.cluster.put_segment(view.id, first, entries)?;
+        self.note_segment(&name);
+        self.advance(name.last);
+        Ok(true)
+    }
+
+    fn note_segment(&self, name: &SegmentName) {
+        let newest = &mut self.context.progress.lock().newest_segment;
+        *newest = Some((name.last, name.last_ms)).max(*newest);
+    }
+
+    fn advance(&self, index: u64) {
+        let mut progress = self.context.progress.lock();
+        assert!(index >= progress.shipped, "shipping never goes back");
+        progress.shipped = index;
+        progress.timeline.forget_through(index);
+        drop(progress);
+        // One more entry stays, to be compared with the repository after a restart.
+        self.context.member.retain_after(index.saturating_sub(1));
+    }
+}

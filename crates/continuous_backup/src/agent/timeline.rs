@@ -1,0 +1,57 @@
+//! When this member applied the entries that are not shipped yet. This tells how long a write has
+//! waited, and dates the entries that carry no time, such as a dropped collection, however late
+//! they are shipped.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Beyond this, every second sample is dropped, which makes the times coarser.
+const SAMPLES_MAX: usize = 1 << 16;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sample {
+    pub applied: u64,
+    pub last_write: u64,
+    pub at: Duration,
+    pub wall_ms: i64,
+}
+
+#[derive(Default)]
+pub(crate) struct Timeline {
+    /// In order of every field but `wall_ms`.
+    samples: VecDeque<Sample>,
+    latest: Option<Sample>,
+}
+
+impl Timeline {
+    pub fn record(&mut self, mut sample: Sample) {
+        if self.latest.is_some_and(|it| it.applied >= sample.applied) {
+            return;
+        }
+        // Any entry from before the start may be a write.
+        let known = self.latest.map_or(sample.applied, |it| it.last_write);
+        sample.last_write = sample.last_write.max(known);
+        if self.samples.len() == SAMPLES_MAX {
+            self.samples = self.samples.iter().copied().step_by(2).collect();
+        }
+        self.samples.push_back(sample);
+        self.latest = Some(sample);
+    }
+
+    pub fn forget_through(&mut self, index: u64) {
+        let shipped = self.samples.partition_point(|it| it.applied <= index);
+        self.samples.drain(..shipped);
+    }
+
+    /// An upper bound on the time of an entry; `None` if it is newer than all samples.
+    pub fn time_of(&self, index: u64) -> Option<i64> {
+        let at = self.samples.partition_point(|it| it.applied < index);
+        self.samples.get(at).map(|it| it.wall_ms)
+    }
+
+    /// The first sample with a write after `index`.
+    pub fn first_write_after(&self, index: u64) -> Option<Sample> {
+        let at = self.samples.partition_point(|it| it.last_write <= index);
+        self.samples.get(at).copied()
+    }
+}

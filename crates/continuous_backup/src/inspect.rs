@@ -1,0 +1,192 @@
+//! Lists and verifies a repository. Retention may delete objects meanwhile, which is not an error.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::download::in_parallel;
+use crate::error::Error;
+use crate::manifest::{DataObject, Manifest};
+use crate::names::{BackupName, Owner, SegmentName};
+use crate::repository::{ClusterDirectory, Repository, data_name};
+use crate::wal::{Segment, chain};
+
+/// The backups and the WAL of one cluster.
+pub struct Inventory {
+    cluster: ClusterDirectory,
+    /// Oldest first.
+    pub backups: Vec<ListedBackup>,
+    segments: Vec<Segment>,
+}
+
+/// A complete backup.
+pub struct ListedBackup {
+    /// Its name.
+    pub name: BackupName,
+    manifest: Result<Manifest, Error>,
+}
+
+/// A period to every point of which the cluster can be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Window {
+    /// The log index and the time of the first point.
+    pub from: (u64, i64),
+    /// Those of the last one.
+    pub to: (u64, i64),
+}
+
+/// The result of [`Inventory::verify`].
+#[derive(Debug, Default)]
+pub struct Verified {
+    /// The backups whose objects are all intact.
+    pub backups: Vec<BackupName>,
+    /// The number of intact WAL segments.
+    pub segments: u64,
+    /// Every missing or altered object, and every gap.
+    pub problems: Vec<String>,
+}
+
+/// An object to verify.
+enum Item {
+    Data(BackupName, DataObject),
+    Segment(SegmentName),
+}
+
+impl Repository {
+    /// Reads the manifests of all clusters, or of one. Fails if there are none.
+    pub fn inventory(&self, only: Option<[u8; 16]>) -> Result<Vec<Inventory>, Error> {
+        let mut all = Vec::new();
+        for (cluster, names) in self.clusters(only)? {
+            let segments = cluster.segments_after(names[0].index)?;
+            let reader = cluster.clone();
+            let read = move |name| Ok((name, reader.manifest(&name)));
+            let mut backups = Vec::new();
+            for listed in in_parallel(names, read) {
+                match listed? {
+                    (_, Err(error)) if error.is_not_found() => {}
+                    (_, Err(error @ Error::Store(_))) => return Err(error),
+                    (name, manifest) => backups.push(ListedBackup { name, manifest }),
+                }
+            }
+            all.push(Inventory {
+                cluster,
+                backups,
+                segments,
+            });
+        }
+        Ok(all)
+    }
+}
+
+impl ListedBackup {
+    /// Its size, and the part of it that was uploaded; or why its manifest is unreadable.
+    pub fn bytes(&self) -> Result<(u64, u64), &Error> {
+        let manifest = self.manifest.as_ref()?;
+        Ok((manifest.bytes(), manifest.uploaded_bytes))
+    }
+}
+
+impl Inventory {
+    /// The cluster.
+    pub fn cluster_id(&self) -> [u8; 16] {
+        self.cluster.id
+    }
+
+    /// The size of the WAL after the oldest backup.
+    pub fn wal_bytes(&self) -> u64 {
+        self.segments.iter().map(|it| it.bytes).sum()
+    }
+
+    /// The periods that can be restored, in order.
+    pub fn windows(&self) -> Vec<Window> {
+        let mut windows: Vec<Window> = Vec::new();
+        for backup in self.backups.iter().map(|it| it.name) {
+            let from = (backup.index, backup.taken_ms);
+            match windows.last_mut() {
+                Some(window) if backup.index <= window.to.0 => {
+                    window.to.1 = window.to.1.max(backup.taken_ms);
+                }
+                _ => {
+                    let chain = chain(&self.segments, backup.index);
+                    let last_ms = chain.segments.last().map_or(0, |it| it.name.last_ms);
+                    let to = (chain.end, last_ms.max(backup.taken_ms));
+                    windows.push(Window { from, to });
+                }
+            }
+        }
+        windows
+    }
+
+    /// Downloads and checks every object once. `progress` receives the bytes done and their total.
+    pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
+        let items = self.items();
+        let total = items.iter().map(|(bytes, _)| bytes).sum();
+        let cluster = self.cluster.clone();
+        let check = move |(bytes, item)| {
+            let outcome = match &item {
+                Item::Data(backup, object) => cluster.data(backup, object).map(drop),
+                Item::Segment(name) => cluster.entries(name).map(drop),
+            };
+            Ok((bytes, item, outcome))
+        };
+        let (mut verified, mut done) = (Verified::default(), 0);
+        let (mut bad_data, mut bad_segments) = (BTreeMap::new(), Vec::new());
+        for checked in in_parallel(items, check) {
+            let (bytes, item, outcome) = checked?;
+            match (item, outcome) {
+                (Item::Data(..), Ok(())) => {}
+                (Item::Segment(_), Ok(())) => verified.segments += 1,
+                // An outage says nothing about the objects.
+                (_, Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
+                (Item::Data(backup, object), Err(error)) => {
+                    bad_data.insert(data_name(&backup, &object.id), error);
+                }
+                (Item::Segment(name), Err(error)) => bad_segments.push((name, error)),
+            }
+            done += bytes;
+            progress(done, total);
+        }
+
+        let retained = self.cluster.backups()?;
+        let is_retained = |it: &&ListedBackup| retained.binary_search(&it.name).is_ok();
+        for ListedBackup { name, manifest } in self.backups.iter().filter(is_retained) {
+            let objects = manifest.iter().flat_map(Manifest::objects);
+            let errors = objects.filter_map(|it| bad_data.get(&data_name(name, &it.id)));
+            let errors = manifest.as_ref().err().into_iter().chain(errors);
+            let problems: Vec<_> = errors.map(|it| format!("backup {name}: {it}")).collect();
+            verified.backups.extend(problems.is_empty().then_some(name));
+            verified.problems.extend(problems);
+        }
+        let oldest = retained.first().map_or(u64::MAX, |it| it.index);
+        let bad_segments = bad_segments.iter().filter(|(name, _)| name.last > oldest);
+        let errors = bad_segments.map(|(_, error)| error.to_string());
+        verified.problems.extend(errors.chain(self.gaps(&retained)));
+        Ok(verified)
+    }
+
+    /// Every object that a restore may need, with its size.
+    fn items(&self) -> Vec<(u64, Item)> {
+        let (mut items, mut seen) = (Vec::new(), BTreeSet::new());
+        for ListedBackup { name, manifest } in &self.backups {
+            for object in manifest.iter().flat_map(Manifest::objects) {
+                if seen.insert(data_name(name, &object.id)) {
+                    items.push((object.bytes, Item::Data(*name, object.clone())));
+                }
+            }
+        }
+        let segments = self.segments.iter();
+        items.extend(segments.map(|it| (it.bytes, Item::Segment(it.name.clone()))));
+        items
+    }
+
+    fn gaps(&self, backups: &[BackupName]) -> Vec<String> {
+        // A manual backup may be older than continuous backup, and then has no WAL.
+        let scheduled = backups.iter().find(|it| it.owner != Owner::Manual);
+        let mut from = scheduled.or(backups.last()).map(|it| it.index);
+        let mut gaps = Vec::new();
+        while let Some(index) = from {
+            let chain = chain(&self.segments, index);
+            gaps.extend(self.cluster.gap(&chain).map(|gap| gap.to_string()));
+            from = chain.beyond.map(|next| next.name.first - 1);
+        }
+        gaps
+    }
+}

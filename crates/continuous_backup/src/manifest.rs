@@ -1,0 +1,50 @@
+//! A backup's manifest: its log position, and the data objects whose concatenation is its content.
+
+use serde::{Deserialize, Serialize};
+
+/// What the content of a backup is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Content {
+    /// The chunks of a checkpoint, each after its length as a little-endian `u32`.
+    Checkpoint,
+    /// A backup file.
+    File,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub content: Content,
+    /// The term of the last entry. Its index is in the backup's name.
+    pub term: u64,
+    pub replica_set: Option<String>,
+    /// The part of the content that the repository did not have yet.
+    pub uploaded_bytes: u64,
+    pub sections: Vec<Section>,
+}
+
+/// A part of the content that starts a new object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Section {
+    /// Set for an SSTable. A later backup refers to the same objects without reading the table.
+    pub name: Option<String>,
+    pub objects: Vec<DataObject>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DataObject {
+    /// The fingerprint of its content, in hexadecimal digits.
+    pub id: String,
+    /// The size of its content.
+    pub bytes: u64,
+}
+
+impl Manifest {
+    pub fn objects(&self) -> impl Iterator<Item = &DataObject> {
+        self.sections.iter().flat_map(|section| &section.objects)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.objects().map(|object| object.bytes).sum()
+    }
+}

@@ -1,0 +1,164 @@
+//! The names of backups and WAL segments. They hold everything that scheduling, retention and the
+//! choice of a backup need, so those only list objects.
+
+use std::fmt;
+use std::str::FromStr;
+
+use jiff::Timestamp;
+
+const TIME_LAYOUT: &str = "%Y%m%dT%H%M%S%.3fZ";
+
+/// Who took a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// A member, on schedule.
+    Member(u64),
+    /// `cstore backup`.
+    Manual,
+}
+
+/// Identifies a backup of a cluster. Later states sort last, whatever the members' clocks say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupName {
+    /// The last log entry in it.
+    pub index: u64,
+    /// When it was taken, in milliseconds since the epoch.
+    pub taken_ms: i64,
+    /// Who took it.
+    pub owner: Owner,
+}
+
+/// Identifies a WAL segment: consecutive entries that one member has shipped at once.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SegmentName {
+    pub first: u64,
+    pub last: u64,
+    /// The time of the last entry.
+    pub last_ms: i64,
+    pub member: u64,
+    /// A fingerprint of the last entry, by which a member recognizes its own history.
+    pub last_entry: String,
+}
+
+impl BackupName {
+    /// The directory of its data objects, which a member's backups share.
+    pub(crate) fn data_directory(&self) -> String {
+        match self.owner {
+            Owner::Member(id) => member_directory(id),
+            Owner::Manual => format!("manual-{}", compact(self.taken_ms)),
+        }
+    }
+}
+
+pub(crate) fn member_directory(id: u64) -> String {
+    format!("member-{id}")
+}
+
+impl fmt::Display for BackupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-", compact(self.taken_ms), self.index)?;
+        match self.owner {
+            Owner::Member(id) => write!(f, "member{id}"),
+            Owner::Manual => f.write_str("manual"),
+        }
+    }
+}
+
+impl FromStr for BackupName {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse = || {
+            let [time, index, owner] = *text.split('-').collect::<Vec<_>>() else {
+                return None;
+            };
+            let owner = match owner {
+                "manual" => Owner::Manual,
+                _ => Owner::Member(owner.strip_prefix("member")?.parse().ok()?),
+            };
+            Some(BackupName {
+                index: parse_index(index)?,
+                taken_ms: parse_compact(time)?,
+                owner,
+            })
+        };
+        let name = parse().filter(|name| name.to_string() == text);
+        name.ok_or("not the name of a backup; cstore backup --list shows the names")
+    }
+}
+
+impl SegmentName {
+    /// A text that sorts after the names of exactly the segments that end at or before `index`.
+    pub fn bound(index: u64) -> String {
+        format!("{index:020}.")
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        let [last, first, time, member, last_entry] = *text.split('-').collect::<Vec<_>>() else {
+            return None;
+        };
+        let name = SegmentName {
+            first: parse_index(first)?,
+            last: parse_index(last)?,
+            last_ms: parse_compact(time)?,
+            member: member.strip_prefix("member")?.parse().ok()?,
+            last_entry: last_entry.to_owned(),
+        };
+        // A copy such as `NAME.bak` is not a segment.
+        let is_plain = last_entry.bytes().all(|it| it.is_ascii_hexdigit());
+        (is_plain && (1..=name.last).contains(&name.first) && name.to_string() == text)
+            .then_some(name)
+    }
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (time, entry) = (compact(self.last_ms), &self.last_entry);
+        let (last, first, member) = (self.last, self.first, self.member);
+        write!(f, "{last:020}-{first}-{time}-member{member}-{entry}")
+    }
+}
+
+/// Formats milliseconds since the epoch as RFC 3339.
+pub fn format_time(ms: i64) -> String {
+    format!("{:.3}", timestamp(ms))
+}
+
+fn timestamp(ms: i64) -> Timestamp {
+    Timestamp::from_millisecond(ms.max(0)).unwrap_or(Timestamp::MAX)
+}
+
+fn compact(ms: i64) -> String {
+    timestamp(ms).strftime(TIME_LAYOUT).to_string()
+}
+
+fn parse_compact(text: &str) -> Option<i64> {
+    Some(text.parse::<Timestamp>().ok()?.as_millisecond())
+}
+
+fn parse_index(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|it| *it <= node::POSITION_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_read_as_they_are_written() {
+        let backup = BackupName {
+            index: 42,
+            taken_ms: 1_700_000_000_000,
+            owner: Owner::Member(2),
+        };
+        assert_eq!(backup.to_string(), "20231114T221320.000Z-42-member2");
+        assert_eq!(backup.to_string().parse(), Ok(backup));
+        assert!(format!("{backup}.bak").parse::<BackupName>().is_err());
+        let text = "00000000000000000050-43-20231114T221320.120Z-member1-00ff";
+        let segment = SegmentName::parse(text).expect("valid");
+        assert_eq!((segment.first, segment.last), (43, 50));
+        assert_eq!(format_time(segment.last_ms), "2023-11-14T22:13:20.120Z");
+        assert!(*SegmentName::bound(49) < *text && *text < *SegmentName::bound(50));
+        assert_eq!(SegmentName::parse(&format!("{text}.bak")), None);
+    }
+}

@@ -1,0 +1,252 @@
+//! Restores from a repository: chooses the backup and the WAL segments for a recovery target, and
+//! streams them into a new data directory.
+
+use std::collections::VecDeque;
+use std::io::Read;
+use std::path::Path;
+
+use node::{ArchivedEntry, Until, hex};
+use offline_tools::{
+    BackupHead, BackupReader, Base, Replay, RestoreError, RestoreStep, RestoreSummary,
+};
+use platform::{Clock, OsClock, OsDisk, OsEntropy};
+
+use crate::download::{ContentReader, in_parallel};
+use crate::error::Error;
+use crate::manifest::{Content, Manifest};
+use crate::names::{BackupName, SegmentName, format_time};
+use crate::repository::{ClusterDirectory, Repository};
+use crate::wal::chain;
+
+/// What to restore.
+#[derive(Debug, Clone, Copy)]
+pub struct Target {
+    /// Required if several clusters have a suitable backup.
+    pub cluster: Option<[u8; 16]>,
+    /// By default, the latest one that is not after `until`.
+    pub backup: Option<BackupName>,
+    /// Where the replay stops.
+    pub until: Until,
+}
+
+/// A backup and the segments that lead from it to a [`Target`].
+pub struct RestorePlan {
+    cluster: ClusterDirectory,
+    backup: BackupName,
+    manifest: Manifest,
+    until: Until,
+    segments: Vec<SegmentName>,
+    /// The gap after those segments.
+    gap: Option<Error>,
+}
+
+impl Repository {
+    /// Fails if the names of the objects already show that the target cannot be reached.
+    pub fn plan(&self, target: Target) -> Result<RestorePlan, Error> {
+        let (cluster, backup) = self.choose(target)?;
+        let manifest = cluster.manifest(&backup)?;
+        let listed = cluster.segments_after(backup.index)?;
+        let chain = chain(&listed, backup.index);
+        let mut segments: Vec<_> = chain.segments.iter().map(|it| it.name.clone()).collect();
+        let mut gap = cluster.gap(&chain);
+        let may_reach_target = match target.until {
+            Until::End => false,
+            Until::Time(asked) => segments.iter().any(|it| it.last_ms > asked),
+            Until::Index(asked) if asked > chain.end => {
+                let last = chain.end;
+                return Err(gap.unwrap_or(Error::Ends { last, asked }));
+            }
+            Until::Index(asked) => {
+                segments.retain(|it| it.first <= asked && backup.index < asked);
+                true
+            }
+        };
+        if !may_reach_target && let Some(gap) = gap.take() {
+            return Err(gap);
+        }
+        Ok(RestorePlan {
+            cluster,
+            backup,
+            manifest,
+            until: target.until,
+            segments,
+            gap,
+        })
+    }
+
+    fn choose(&self, target: Target) -> Result<(ClusterDirectory, BackupName), Error> {
+        let mut clusters = self.clusters(target.cluster)?;
+        for (_, backups) in &mut clusters {
+            backups.retain(|it| target.backup.is_none_or(|wanted| wanted == *it));
+        }
+        let precedes_target = |backup: &&BackupName| match target.until {
+            Until::End => true,
+            Until::Index(asked) => backup.index <= asked,
+            Until::Time(asked) => backup.taken_ms <= asked,
+        };
+        let latest = |(cluster, backups): &(ClusterDirectory, Vec<BackupName>)| {
+            Some((cluster.clone(), *backups.iter().rfind(precedes_target)?))
+        };
+        let mut candidates: Vec<_> = clusters.iter().filter_map(latest).collect();
+        let url = self.url();
+        if candidates.len() > 1 {
+            let described = candidates.iter().map(|(cluster, backup)| {
+                let time = format_time(backup.taken_ms);
+                format!("{} (backup of {time})", hex(&cluster.id))
+            });
+            let clusters = described.collect::<Vec<_>>().join(", ");
+            return Err(Error::SeveralClusters { url, clusters });
+        }
+        candidates.pop().ok_or_else(|| {
+            let all = clusters.iter().flat_map(|(_, backups)| backups);
+            match (all.min_by_key(|it| it.taken_ms), target.backup) {
+                (Some(&BackupName { index, taken_ms, .. }), _) => Error::TooEarly { taken_ms, index },
+                (None, named) => {
+                    let named = named.map(|it| it.to_string()).unwrap_or_default();
+                    let wanted = format!("backup {named}");
+                    Error::NoBackup { url, wanted }
+                }
+            }
+        })
+    }
+}
+
+impl RestorePlan {
+    /// The chosen backup.
+    pub fn backup(&self) -> BackupName {
+        self.backup
+    }
+
+    /// Its cluster and log position.
+    pub fn head(&self) -> BackupHead {
+        self.cluster.head(&self.backup, &self.manifest)
+    }
+
+    /// Its size.
+    pub fn bytes(&self) -> u64 {
+        self.manifest.bytes()
+    }
+
+    /// Creates the first member of a new cluster in `data_dir`, which must be empty.
+    pub fn restore(
+        self,
+        data_dir: &Path,
+        watch: impl Fn(RestoreStep) + Sync,
+    ) -> Result<RestoreSummary, Error> {
+        let mut content = self.content();
+        let base = match self.manifest.content {
+            Content::File => {
+                let content: Box<dyn Read> = Box::new(content);
+                Base::File(Box::new(BackupReader::open(content)?))
+            }
+            Content::Checkpoint => {
+                let next = move || content.next_chunk().map_err(failed).transpose();
+                Base::Checkpoint(self.head(), Box::new(std::iter::from_fn(next)))
+            }
+        };
+        let count = self.estimated_last() - self.backup.index;
+        let mut log = self.into_log();
+        let entries = Box::new(log.by_ref().map(|entry| entry.map_err(failed)));
+        let (replay, now_ms) = (Some(Replay { entries, count }), OsClock::new().wall_ms());
+        let summary = offline_tools::restore_from(
+            &OsDisk, &OsEntropy, data_dir, base, replay, now_ms, watch,
+        )?;
+        Ok(RestoreSummary {
+            ends_before_time: log.ends_before_time,
+            ..summary
+        })
+    }
+
+    pub(crate) fn content(&self) -> ContentReader {
+        ContentReader::new(&self.cluster, self.backup, &self.manifest)
+    }
+
+    fn estimated_last(&self) -> u64 {
+        let last = match self.until {
+            Until::Index(asked) => return asked,
+            Until::Time(asked) => self.segments.iter().find(|it| it.last_ms > asked),
+            Until::End => None,
+        };
+        let last = last.or(self.segments.last());
+        last.map_or(self.backup.index, |it| it.last)
+    }
+
+    pub(crate) fn into_log(self) -> Log {
+        let cluster = self.cluster;
+        let fetch = move |name: SegmentName| Ok((name.first, cluster.entries(&name)?));
+        Log {
+            segments: Box::new(in_parallel(self.segments, fetch)),
+            gap: self.gap,
+            until: self.until,
+            read: self.backup.index,
+            undecided: Vec::new(),
+            ready: VecDeque::new(),
+            is_at_target: self.until == Until::Index(self.backup.index),
+            ends_before_time: false,
+        }
+    }
+}
+
+/// The first index and the entries of a segment.
+type Fetched = Result<(u64, Vec<ArchivedEntry>), Error>;
+
+/// The entries after a backup, up to the recovery target.
+pub(crate) struct Log {
+    segments: Box<dyn Iterator<Item = Fetched>>,
+    gap: Option<Error>,
+    until: Until,
+    /// The last index that was taken from a segment.
+    read: u64,
+    /// Entries whose time is after the target but only an upper bound. They are replayed if a later
+    /// entry is.
+    undecided: Vec<ArchivedEntry>,
+    ready: VecDeque<ArchivedEntry>,
+    is_at_target: bool,
+    ends_before_time: bool,
+}
+
+impl Log {
+    fn take(&mut self, entry: ArchivedEntry) {
+        self.read += 1;
+        match self.until {
+            Until::Time(asked) if entry.time_ms > asked && entry.own_time => {
+                self.is_at_target = true;
+            }
+            Until::Time(asked) if entry.time_ms > asked => self.undecided.push(entry),
+            _ => {
+                self.ready.extend(self.undecided.drain(..).chain([entry]));
+                self.is_at_target = self.until == Until::Index(self.read);
+            }
+        }
+    }
+}
+
+impl Iterator for Log {
+    type Item = Result<ArchivedEntry, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while self.ready.is_empty() && !self.is_at_target {
+            let (first, entries) = match self.segments.next() {
+                Some(Ok(segment)) => segment,
+                Some(Err(error)) => return Some(Err(error)),
+                None => {
+                    self.ends_before_time =
+                        matches!(self.until, Until::Time(_)) && self.undecided.is_empty();
+                    return self.gap.take().map(Err);
+                }
+            };
+            assert!(first <= self.read + 1, "a chain has no gaps");
+            let overlap = (self.read + 1 - first) as usize;
+            for entry in entries.into_iter().skip(overlap) {
+                if !self.is_at_target {
+                    self.take(entry);
+                }
+            }
+        }
+        self.ready.pop_front().map(Ok)
+    }
+}
+
+fn failed(error: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
+    RestoreError::Source(Box::new(error))
+}

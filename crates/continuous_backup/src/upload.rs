@@ -1,0 +1,162 @@
+//! Writes one backup. Its content is cut into objects that are named by their fingerprints, so an
+//! object that an earlier backup or an interrupted attempt has stored is not uploaded again.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use offline_tools::BackupHead;
+
+use crate::error::Error;
+use crate::manifest::{Content, DataObject, Manifest, Section};
+use crate::names::{BackupName, Owner};
+use crate::repository::{ClusterDirectory, DATA, Repository, data_name, manifest_name};
+
+/// Bounds the memory of an upload, and the work that a failed request loses.
+const OBJECT_BYTES_MAX: usize = 8 << 20;
+
+/// A backup in progress. It is not listed before [`BackupUpload::finish`].
+pub struct BackupUpload {
+    cluster: ClusterDirectory,
+    name: BackupName,
+    manifest: Manifest,
+    /// The sizes of the objects in the data directory, by id.
+    stored: BTreeMap<String, u64>,
+    /// The complete objects of the current section.
+    objects: Vec<DataObject>,
+    pending: Vec<u8>,
+}
+
+impl Repository {
+    /// Begins a manual backup, to which the caller writes a backup file with this head.
+    pub fn upload(&self, head: &BackupHead) -> Result<BackupUpload, Error> {
+        let cluster = self.cluster(head.cluster_id);
+        BackupUpload::begin(cluster, head, Owner::Manual, Content::File)
+    }
+}
+
+impl BackupUpload {
+    pub(crate) fn begin(
+        cluster: ClusterDirectory,
+        head: &BackupHead,
+        owner: Owner,
+        content: Content,
+    ) -> Result<Self, Error> {
+        cluster.check_key()?;
+        let name = BackupName {
+            index: head.index,
+            taken_ms: head.taken_ms,
+            owner,
+        };
+        Ok(BackupUpload {
+            stored: stored_objects(&cluster, &name)?,
+            cluster,
+            name,
+            manifest: Manifest {
+                content,
+                term: head.term,
+                replica_set: head.replica_set.clone(),
+                uploaded_bytes: 0,
+                sections: Vec::new(),
+            },
+            objects: Vec::new(),
+            pending: Vec::new(),
+        })
+    }
+
+    fn has(&self, object: &DataObject) -> bool {
+        self.stored.get(&object.id) == Some(&self.cluster.stored_bytes(object.bytes))
+    }
+
+    /// Adds a section of an earlier backup, unless one of its objects is missing.
+    pub(crate) fn reuse(&mut self, section: &Section) -> bool {
+        assert!(
+            self.pending.is_empty() && self.objects.is_empty(),
+            "the previous section has ended"
+        );
+        let is_stored = section.objects.iter().all(|object| self.has(object));
+        self.manifest
+            .sections
+            .extend(is_stored.then(|| section.clone()));
+        is_stored
+    }
+
+    pub(crate) fn append(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
+        while !bytes.is_empty() {
+            let room = OBJECT_BYTES_MAX - self.pending.len();
+            let (taken, rest) = bytes.split_at(room.min(bytes.len()));
+            self.pending.extend(taken);
+            if self.pending.len() == OBJECT_BYTES_MAX {
+                self.store_pending()?;
+            }
+            bytes = rest;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn end_section(&mut self, name: Option<String>) -> Result<Section, Error> {
+        if !self.pending.is_empty() {
+            self.store_pending()?;
+        }
+        let objects = std::mem::take(&mut self.objects);
+        let section = Section { name, objects };
+        self.manifest.sections.push(section.clone());
+        Ok(section)
+    }
+
+    fn store_pending(&mut self) -> Result<(), Error> {
+        let object = DataObject {
+            id: self.cluster.fingerprint(&self.pending),
+            bytes: self.pending.len() as u64,
+        };
+        if !self.has(&object) {
+            let name = data_name(&self.name, &object.id);
+            self.cluster.put(&name, &self.pending)?;
+            let stored_bytes = self.cluster.stored_bytes(object.bytes);
+            self.stored.insert(object.id.clone(), stored_bytes);
+            self.manifest.uploaded_bytes += object.bytes;
+        }
+        self.pending.clear();
+        self.objects.push(object);
+        Ok(())
+    }
+
+    /// Completes the backup, and returns its name.
+    pub fn finish(self) -> Result<BackupName, Error> {
+        self.commit().map(|(name, _)| name)
+    }
+
+    pub(crate) fn commit(mut self) -> Result<(BackupName, Manifest), Error> {
+        if !(self.pending.is_empty() && self.objects.is_empty()) {
+            self.end_section(None)?;
+        }
+        // A long upload can outlast an object that it relies on, for example under a lifecycle rule.
+        self.stored = stored_objects(&self.cluster, &self.name)?;
+        if let Some(lost) = self.manifest.objects().find(|object| !self.has(object)) {
+            let url = self.cluster.url(&data_name(&self.name, &lost.id));
+            return Err(object_storage::Error::NotFound { url }.into());
+        }
+        let manifest = serde_json::to_vec(&self.manifest).expect("a manifest has no maps");
+        self.cluster.put(&manifest_name(&self.name), &manifest)?;
+        Ok((self.name, self.manifest))
+    }
+}
+
+impl io::Write for BackupUpload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.append(bytes).map_err(io::Error::other)?;
+        Ok(bytes.len())
+    }
+
+    /// Does nothing: only [`BackupUpload::finish`] makes the content visible.
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn stored_objects(
+    cluster: &ClusterDirectory,
+    backup: &BackupName,
+) -> Result<BTreeMap<String, u64>, Error> {
+    let objects = cluster.list(&format!("{DATA}/{}", backup.data_directory()), None)?;
+    Ok(objects.into_iter().map(|it| (it.key, it.bytes)).collect())
+}

@@ -1,0 +1,117 @@
+//! Shipped WAL: segments, each a small archive file, and the chains that they form. Segments of
+//! different members may overlap.
+
+use node::{ArchiveFile, ArchivedEntry};
+
+use crate::error::Error;
+use crate::names::SegmentName;
+use crate::repository::{ClusterDirectory, WAL};
+
+/// Hexadecimal digits of [`SegmentName::last_entry`].
+const FINGERPRINT_DIGITS: usize = 16;
+
+/// A stored segment.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Segment {
+    pub name: SegmentName,
+    pub bytes: u64,
+}
+
+/// The fewest segments that continue the log after some index.
+pub(crate) struct Chain<'a> {
+    pub segments: Vec<&'a Segment>,
+    /// The last index, or the starting one if there are no segments.
+    pub end: u64,
+    /// The first segment after a gap that ends the chain.
+    pub beyond: Option<&'a Segment>,
+}
+
+/// The chain after `index`. `segments` must be sorted.
+pub(crate) fn chain(segments: &[Segment], index: u64) -> Chain<'_> {
+    let mut chain = Chain {
+        segments: Vec::new(),
+        end: index,
+        beyond: None,
+    };
+    let mut rest = segments.iter().peekable();
+    loop {
+        let end = chain.end;
+        let adjoining = std::iter::from_fn(|| rest.next_if(|it| it.name.first <= end + 1));
+        match adjoining.max_by_key(|it| it.name.last) {
+            Some(furthest) if furthest.name.last > end => {
+                chain.end = furthest.name.last;
+                chain.segments.push(furthest);
+            }
+            _ => break,
+        }
+    }
+    chain.beyond = rest.next();
+    chain
+}
+
+pub(crate) fn object_name(segment: &SegmentName) -> String {
+    format!("{WAL}/{segment}")
+}
+
+impl ClusterDirectory {
+    /// The segments with entries after `index`, sorted.
+    pub fn segments_after(&self, index: u64) -> Result<Vec<Segment>, Error> {
+        let mut segments = Vec::new();
+        for object in self.list(WAL, Some(&SegmentName::bound(index)))? {
+            let (name, bytes) = (SegmentName::parse(&object.key), object.bytes);
+            segments.extend(name.map(|name| Segment { name, bytes }));
+        }
+        segments.sort();
+        Ok(segments)
+    }
+
+    pub fn entry_fingerprint(&self, entry: &ArchivedEntry) -> String {
+        self.fingerprint(&entry.payload)[..FINGERPRINT_DIGITS].to_owned()
+    }
+
+    /// Stores the entries from `first` on. Panics if there are none.
+    pub fn put_segment(
+        &self,
+        member: u64,
+        first: u64,
+        entries: Vec<ArchivedEntry>,
+    ) -> Result<SegmentName, Error> {
+        let last = entries.last().expect("a segment has entries");
+        let name = SegmentName {
+            first,
+            last: first + entries.len() as u64 - 1,
+            last_ms: last.time_ms,
+            member,
+            last_entry: self.entry_fingerprint(last),
+        };
+        let file = ArchiveFile {
+            cluster_id: self.id,
+            member,
+            first,
+            entries,
+        };
+        self.put(&object_name(&name), &file.encode(name.last_ms))?;
+        Ok(name)
+    }
+
+    /// All entries of a segment.
+    pub fn entries(&self, segment: &SegmentName) -> Result<Vec<ArchivedEntry>, Error> {
+        let name = object_name(segment);
+        let count = segment.last + 1 - segment.first;
+        match ArchiveFile::decode(&self.get(&name)?) {
+            Some(file) if (file.first, file.entries.len() as u64) == (segment.first, count) => {
+                Ok(file.entries)
+            }
+            _ => Err(self.altered(&name, "it does not hold the entries that its name states")),
+        }
+    }
+
+    /// The error for the gap that ends a chain, if there is one.
+    pub fn gap(&self, chain: &Chain<'_>) -> Option<Error> {
+        chain.beyond.map(|next| Error::Gap {
+            from: chain.end + 1,
+            to: next.name.first - 1,
+            next: self.url(&object_name(&next.name)),
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! The node's side of continuous backup: applied WAL entries, checkpoints, and the retention of
+//! entries that are not shipped yet. The node itself never contacts a backup store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use consensus::LogIndex;
+use parking_lot::Mutex;
+use state_machine::{AppliedPosition, Export, StorageFault};
+use storage_engine::{Checkpoint, Engine};
+use write_ahead_log::{WalError, WalReader};
+
+use crate::archive::ArchivedEntry;
+use crate::config::GROUP;
+use crate::events::Event;
+use crate::handle::Node;
+
+/// The longest wait for the leader's confirmation, and then for the flush.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const FLUSH_POLL: Duration = Duration::from_millis(20);
+
+/// The state of continuous backup, as one member knows it. Times are milliseconds since the epoch.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The value of `--backup-to`.
+    pub location: String,
+    /// The time between scheduled backups.
+    pub interval: Duration,
+    /// When this member began to watch the store.
+    pub started_ms: i64,
+    /// The time of the newest complete backup, by any member.
+    pub backup_ms: Option<i64>,
+    /// The index and time of the last shipped entry.
+    pub shipped: Option<(u64, i64)>,
+    /// When this member applied the oldest write that it does not know to be shipped.
+    pub unshipped_since_ms: Option<i64>,
+    /// The current failure.
+    pub error: Option<String>,
+}
+
+/// Exists while [`crate::NodeConfig::continuous_backup`] is set.
+pub(crate) struct BackupParts {
+    pub log: WalReader,
+    pub status: Mutex<Option<BackupStatus>>,
+}
+
+/// A member's state as of one log index.
+pub enum BackupContent {
+    /// The engine's files. The engine is kept because its directory must outlive them.
+    Files(Checkpoint, Arc<dyn Engine>),
+    /// The keys, for a cluster below feature level 9 or an engine that cannot flush.
+    Export(Export),
+}
+
+/// Why a member cannot provide its state now.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupSourceError {
+    /// No leader confirmed that the state is current.
+    #[error("this member is not in contact with a leader")]
+    NoLeader,
+    /// The engine did not flush in time, or the node is stopping.
+    #[error("the memtable was not flushed within {} s", WAIT_MAX.as_secs())]
+    NotFlushed,
+    /// The state is unreadable.
+    #[error(transparent)]
+    Storage(#[from] StorageFault),
+}
+
+/// See the module.
+#[derive(Clone)]
+pub struct BackupSource {
+    node: Node,
+    parts: Arc<BackupParts>,
+}
+
+impl Node {
+    /// `None` unless the node was started with [`crate::NodeConfig::continuous_backup`].
+    pub fn backup_source(&self) -> Option<BackupSource> {
+        Some(BackupSource {
+            parts: self.parts().backup.clone()?,
+            node: self.clone(),
+        })
+    }
+
+    /// The status that was last passed to [`BackupSource::publish`].
+    pub fn backup_status(&self) -> Option<BackupStatus> {
+        self.parts().backup.as_ref()?.status.lock().clone()
+    }
+}
+
+impl BackupSource {
+    /// The node.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The index before the WAL's first entry.
+    pub fn log_start(&self) -> u64 {
+        self.parts.log.start(GROUP.0).index
+    }
+
+    /// The last command that this process has applied, apart from the time marks of an idle cluster.
+    pub fn last_write_index(&self) -> u64 {
+        self.node.parts().gauges.worked.load(Ordering::Acquire)
+    }
+
+    /// Applied entries from `first` on, up to about `bytes_max`; none if `first` has left the WAL.
+    /// An entry without a planning time gets `fallback_ms(index)`.
+    pub fn entries(
+        &self,
+        first: u64,
+        bytes_max: usize,
+        fallback_ms: impl Fn(u64) -> i64,
+    ) -> Result<Vec<ArchivedEntry>, WalError> {
+        // Read first: an entry that is not applied yet may still be replaced.
+        let applied = self.node.indices().applied;
+        let records = self.parts.log.read(GROUP.0, first, bytes_max)?.into_iter();
+        let applied = records.take_while(|record| record.index <= applied);
+        let stamped = applied.map(|it| ArchivedEntry::of(it.payload, fallback_ms(it.index)));
+        Ok(stamped.collect())
+    }
+
+    /// Retains the WAL after `index`, within the limits that apply to a lagging member.
+    pub fn retain_after(&self, index: u64) {
+        let inbox = &self.node.parts().inboxes.core;
+        inbox.push(Event::Shipped(LogIndex(index)));
+    }
+
+    /// Sets the status that diagnostics show.
+    pub fn publish(&self, status: BackupStatus) {
+        *self.parts.status.lock() = Some(status);
+    }
+
+    /// A state with every write that was acknowledged before the call. Blocks for a flush.
+    pub fn capture(&self) -> Result<(AppliedPosition, BackupContent), BackupSourceError> {
+        let (sender, confirmed) = crossbeam_channel::bounded(1);
+        self.node
+            .read_index(Box::new(move |index| drop(sender.send(index))));
+        let Ok(Ok(_)) = confirmed.recv_timeout(WAIT_MAX) else {
+            return Err(BackupSourceError::NoLeader);
+        };
+        let export = self.export();
+        // Files have the current table format, which releases below feature level 9 cannot open.
+        if export.applied().checksum.is_some() {
+            drop(export);
+            if let Some((checkpoint, engine)) = self.flushed_files()? {
+                let position = AppliedPosition::of_checkpoint(&checkpoint)?;
+                return Ok((position, BackupContent::Files(checkpoint, engine)));
+            }
+        }
+        let export = self.export();
+        Ok((export.applied().clone(), BackupContent::Export(export)))
+    }
+
+    /// A snapshot knows its position only while it is the latest, so this retries after a write.
+    fn export(&self) -> Export {
+        loop {
+            if let Some(export) = Export::without_members(self.node.reader().snapshot()) {
+                return export;
+            }
+        }
+    }
+
+    /// `None` if the files are locked or the disk is full.
+    fn flushed_files(&self) -> Result<Option<(Checkpoint, Arc<dyn Engine>)>, BackupSourceError> {
+        let (sender, sealed) = crossbeam_channel::bounded(1);
+        self.node.flush(Box::new(move |it| drop(sender.send(it))));
+        let sealed = sealed.recv_timeout(WAIT_MAX);
+        let sealed = sealed.map_err(|_| BackupSourceError::NotFlushed)?;
+        for _ in 0..WAIT_MAX.div_duration_f64(FLUSH_POLL) as u32 {
+            let engine = self.node.reader().engine().clone();
+            match engine.checkpoint() {
+                Some(files) if files.version() >= sealed => return Ok(Some((files, engine))),
+                Some(files) if files.is_flush_blocked() => return Ok(None),
+                _ if self.node.parts().exit.wait_at_most(FLUSH_POLL) => break,
+                _ => {}
+            }
+        }
+        Err(BackupSourceError::NotFlushed)
+    }
+}

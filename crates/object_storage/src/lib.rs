@@ -1,2 +1,115 @@
 //! Blocking access to objects in an S3 bucket or a directory.
+//!
+//! Both kinds of [`Store`] behave alike: a reader never sees part of an object, and a write that
+//! returned `Ok` is durable. A write that returned an error may still have taken effect. This crate
+//! knows nothing about what the objects contain.
 #![forbid(unsafe_code)]
+
+mod directory;
+mod error;
+mod key;
+mod location;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use error::Error;
+pub use location::Location;
+
+/// Settings that do not come from the environment.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// S3 credentials, and optionally the region and endpoint, in AWS's INI format or as
+    /// `AWS_X=value` lines. Takes precedence over the environment; `~/.aws` is then not read.
+    pub credentials_file: Option<PathBuf>,
+}
+
+/// An entry of a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    /// Relative to the store's location, not to the listed directory.
+    pub key: String,
+    /// The size of the content.
+    pub bytes: u64,
+    /// Milliseconds since the Unix epoch, by the store's clock.
+    pub modified_ms: i64,
+}
+
+/// The objects below one [`Location`].
+///
+/// Keys are relative to the location, with `/` as separator. A segment must not be empty, `.` or
+/// `..`, and a key must not also be the directory of another key. All calls block, and may be made
+/// concurrently from any thread outside an async runtime's workers.
+pub trait Store: Send + Sync {
+    /// The address of an object, for messages. The key `""` gives the location.
+    fn url(&self, key: &str) -> String;
+
+    /// Creates or replaces an object.
+    fn put(&self, key: &str, content: Vec<u8>) -> Result<(), Error>;
+
+    /// Creates an object unless the key exists. Of concurrent calls, exactly one returns true.
+    fn create(&self, key: &str, content: Vec<u8>) -> Result<bool, Error>;
+
+    /// The content of an object, or [`Error::NotFound`].
+    fn get(&self, key: &str) -> Result<Vec<u8>, Error>;
+
+    /// Part of an object. The result is shorter than the range if the object ends first.
+    fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, Error>;
+
+    /// The size of an object in bytes, or [`Error::NotFound`].
+    fn size(&self, key: &str) -> Result<u64, Error>;
+
+    /// The objects below `directory` (recursively) whose key is greater than `after`, sorted by
+    /// key. A missing directory is empty; a missing bucket is an error.
+    fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<Object>, Error>;
+
+    /// The sorted names of the subdirectories of `directory` that contain an object.
+    fn list_directories(&self, directory: &str) -> Result<Vec<String>, Error>;
+
+    /// Deletes objects, in no particular order. Missing keys are ignored.
+    fn delete(&self, keys: &[String]) -> Result<(), Error>;
+
+    /// Starts to write a large object in bounded memory.
+    fn upload(&self, key: &str) -> Result<Box<dyn Upload>, Error>;
+}
+
+/// An object being written. It appears only at `finish`; dropping it aborts the upload.
+pub trait Upload: io::Write + Send {
+    /// Makes the object visible and durable. Fails if an earlier write failed.
+    fn finish(self: Box<Self>) -> Result<(), Error>;
+}
+
+/// Opens a store. Makes no request and creates nothing.
+///
+/// # Errors
+/// For S3, if the settings in the environment and the credentials file are invalid or incomplete.
+pub fn open(location: &Location, options: &Options) -> Result<Arc<dyn Store>, Error> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    open_with_environment(location, options, &variables.collect())
+}
+
+/// Like [`open`], with the given variables in place of the process's environment.
+///
+/// # Errors
+/// As for [`open`].
+pub fn open_with_environment(
+    location: &Location,
+    options: &Options,
+    environment: &BTreeMap<String, String>,
+) -> Result<Arc<dyn Store>, Error> {
+    match location {
+        Location::Directory(root) => Ok(Arc::new(directory::DirectoryStore::new(root.clone()))),
+        Location::S3 { .. } => {
+            let _ = (options, environment);
+            Err(Error::failed(
+                "open",
+                location.to_string(),
+                "S3 is not supported yet",
+            ))
+        }
+    }
+}

@@ -1,12 +1,16 @@
-//! What tests of several crates need from their environment: the `cstore` program, and a way to
-//! report that the machine cannot run a test.
+//! What tests of several crates need from their environment: the `cstore` program, an S3 server,
+//! and a way to report that the machine cannot run a test.
 #![forbid(unsafe_code)]
+
+mod minio;
 
 use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+
+pub use minio::Minio;
 
 /// Reports that the calling test lacks a privilege, a program or a kernel feature.
 ///

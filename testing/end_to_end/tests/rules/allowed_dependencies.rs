@@ -58,7 +58,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "write_ahead_log",
         ],
     ),
-    ("object_storage", &["platform"]),
+    ("object_storage", &[]),
     ("parquet_files", &["document"]),
     (
         "continuous_backup",
@@ -245,7 +245,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("loopback_ports", &[]),
     ("tls", &[]),
     ("test_certificates", &[]),
-    ("test_support", &[]),
+    ("test_support", &["loopback_ports"]),
 ];
 
 /// Third-party crates of the deterministic parts; nothing else may come in.

@@ -1,0 +1,41 @@
+//! The crate's error. Every message is one line and contains no secret.
+
+use std::fmt::Display;
+
+/// Why a location could not be parsed or opened, or a call on a store failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The object does not exist. A missing bucket is [`Error::Failed`].
+    #[error("{url} does not exist")]
+    NotFound {
+        /// The object.
+        url: String,
+    },
+    /// The store is unreachable or rejected the call, or the key or the settings are invalid.
+    #[error("cannot {action} {url}: {cause}")]
+    Failed {
+        /// A verb, such as "read".
+        action: &'static str,
+        /// The object or directory.
+        url: String,
+        /// What happened and, if known, what to do.
+        cause: String,
+    },
+    /// The text does not name a location. It is not repeated, because it may contain a password.
+    #[error("invalid storage location: {reason}")]
+    InvalidLocation {
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+impl Error {
+    pub(crate) fn failed(action: &'static str, url: String, cause: impl Display) -> Error {
+        let one_line = |text: String| text.replace(char::is_control, " ");
+        Error::Failed {
+            action,
+            url: one_line(url),
+            cause: one_line(cause.to_string()),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Where a store is: parsing and printing of `s3://` URLs, `file://` URLs and paths.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::error::Error;
+use crate::key;
+
+const FORMS: &str = "use s3://BUCKET/PREFIX, file:///PATH or a path";
+
+/// A directory, or a prefix in an S3 bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// A directory of a local or network file system. The first write creates it.
+    Directory(PathBuf),
+    /// A prefix in an existing bucket.
+    S3 {
+        /// The name of the bucket.
+        bucket: String,
+        /// Has no leading or trailing `/`, and may be empty.
+        prefix: String,
+    },
+}
+
+impl Location {
+    /// Parses `s3://bucket[/prefix]`, `file:///path` or a path.
+    ///
+    /// # Errors
+    /// For another `scheme://`, an empty text, or an invalid bucket or prefix.
+    pub fn parse(text: &str) -> Result<Location, Error> {
+        match split_scheme(text) {
+            None if text.is_empty() => Err(invalid(format!("it is empty; {FORMS}"))),
+            None => Ok(Location::Directory(text.into())),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => parse_s3(rest),
+            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("file") => parse_file(rest),
+            Some((scheme, _)) => Err(invalid(format!("{scheme}:// is not supported; {FORMS}"))),
+        }
+    }
+
+    /// Whether the text starts with `scheme://`, as opposed to being a plain path.
+    #[must_use]
+    pub fn is_url(text: &str) -> bool {
+        split_scheme(text).is_some()
+    }
+
+    /// For a location that names one object: its parent, and its name.
+    ///
+    /// # Errors
+    /// If the location is a whole bucket, or a path without a file name.
+    pub fn split_last(&self) -> Result<(Location, String), Error> {
+        let no_name = || invalid(format!("{self} does not end in a file name"));
+        match self {
+            Location::Directory(path) => {
+                let name = path.file_name().and_then(|name| name.to_str());
+                let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
+                let parent = Location::Directory(parent.unwrap_or(Path::new(".")).into());
+                Ok((parent, name.ok_or_else(no_name)?.to_owned()))
+            }
+            Location::S3 { prefix, .. } if prefix.is_empty() => Err(no_name()),
+            Location::S3 { bucket, prefix } => {
+                let (prefix, name) = prefix.rsplit_once('/').unwrap_or(("", prefix));
+                let (bucket, prefix) = (bucket.clone(), prefix.to_owned());
+                Ok((Location::S3 { bucket, prefix }, name.to_owned()))
+            }
+        }
+    }
+
+    pub(crate) fn url(&self, key: &str) -> String {
+        let location = self.to_string();
+        if key.is_empty() {
+            return location;
+        }
+        format!("{}/{key}", location.trim_end_matches('/'))
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Location::Directory(path) => path.display().fmt(f),
+            Location::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            Location::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+        }
+    }
+}
+
+fn split_scheme(text: &str) -> Option<(&str, &str)> {
+    text.split_once("://").filter(|(scheme, _)| {
+        scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+            && (scheme.chars()).all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+    })
+}
+
+fn parse_s3(rest: &str) -> Result<Location, Error> {
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    if bucket.contains([':', '@']) {
+        return Err(invalid(
+            "an s3:// URL cannot contain credentials or a host; set AWS_ACCESS_KEY_ID, \
+             AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL instead",
+        ));
+    }
+    // Upper case and underscores occur in old buckets and in other vendors' stores.
+    let is_name = bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && (bucket.chars()).all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if !is_name {
+        return Err(invalid(
+            "s3:// must be followed by a bucket name of letters, digits, '-', '.' and '_'",
+        ));
+    }
+    let prefix = prefix.trim_matches('/');
+    key::directory_prefix(prefix).map_err(invalid)?;
+    let (bucket, prefix) = (bucket.to_owned(), prefix.to_owned());
+    Ok(Location::S3 { bucket, prefix })
+}
+
+fn parse_file(rest: &str) -> Result<Location, Error> {
+    let path = rest.strip_prefix("localhost").unwrap_or(rest);
+    if !path.starts_with('/') {
+        return Err(invalid(
+            "a file:// URL needs an absolute path, as in file:///PATH",
+        ));
+    }
+    let path = percent_encoding::percent_decode_str(path).decode_utf8();
+    let path = path.map_err(|_| invalid("the path of the file:// URL is not UTF-8"))?;
+    Ok(Location::Directory(path.as_ref().into()))
+}
+
+fn invalid(reason: impl Into<String>) -> Error {
+    let reason = reason.into();
+    Error::InvalidLocation { reason }
+}

@@ -25,7 +25,8 @@ pub struct MigrateOptions {
     /// Exclude namespaces that match this pattern
     #[arg(long, alias = "nsExclude", value_name = "DB.COLL", value_parser = pattern)]
     ns_exclude: Vec<String>,
-    /// Skip and report unsupported options, indexes, views and users
+    /// Skip and report unsupported options, indexes, views and users. A collection that cannot be
+    /// created is skipped entirely, with all its documents
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
     /// Discard the unfinished migration's copy of these namespaces; '*' starts over

@@ -38,7 +38,8 @@ pub struct RestoreOptions {
         conflicts_with_all = ["db", "collection", "ns_include", "ns_exclude", "ns_from"]
     )]
     pub(crate) oplog_replay: bool,
-    /// Skip and report unsupported collection options, indexes and views
+    /// Skip and report unsupported collection options, indexes and views. A collection that cannot
+    /// be created is skipped entirely, with all its documents
     #[arg(long)]
     pub(crate) skip_unsupported: bool,
     /// Do not restore indexes

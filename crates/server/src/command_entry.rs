@@ -30,6 +30,8 @@ pub(crate) enum Class {
     DocumentWrite,
     /// `hello`, which may wait on purpose.
     Handshake,
+    /// A status request that `cstore status`, `top`, `check` and others repeat.
+    Status,
     Other,
 }
 
@@ -173,6 +175,12 @@ impl Class {
     pub(crate) fn writes_documents(self) -> bool {
         use Class::{BulkWrite, DocumentWrite, Insert, Remove, Update};
         matches!(self, Insert | Update | Remove | BulkWrite | DocumentWrite)
+    }
+
+    /// Whether our own tools poll it. The dashboard omits such commands from its slow and running
+    /// operations, where they would displace the applications' commands.
+    pub(crate) fn is_polled(self) -> bool {
+        matches!(self, Class::Handshake | Class::Status)
     }
 
     /// MongoDB's `op` field.

@@ -91,6 +91,7 @@ async function failOver(browser) {
     const [asked, other] = cluster.members.filter((member) => member !== first);
     // Everything is slow, so that the page has something to tell.
     await client.db('admin').command({ profile: 0, slowms: -1 });
+    await status();
     stop = work(client);
     const session = client.startSession();
     session.startTransaction();
@@ -100,6 +101,7 @@ async function failOver(browser) {
     await shows(page, '#state', `leader ${leader},`);
     assert.equal(await page.locator('#members tbody tr').count(), 3);
     for (const place of ['#collections', '#slow']) await shows(page, place, COLLECTION);
+    assert.doesNotMatch(await page.locator('#slow').textContent(), /cstoreStatus|hello/);
     await shows(page, '#transactions', APPLICATION);
     await page.locator('#operations path.write').waitFor({ state: 'attached' });
     assert.equal(await page.locator('main img, #injected').count(), 0, 'a name has become HTML');

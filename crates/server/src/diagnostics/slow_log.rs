@@ -112,8 +112,11 @@ impl SlowLog {
 
     /// Logs a command if it is selected, or if the log level is debug.
     pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
-        if self.tells_of(Part::Command, is_chosen) {
-            self.write(|| line(ended));
+        if self.tells_of(Part::Command, is_chosen)
+            && let Some(line) = self.write(|| line(ended))
+            && !ended.command.class.is_polled()
+        {
+            self.latest.keep(&line);
         }
     }
 
@@ -130,16 +133,15 @@ impl SlowLog {
         }
     }
 
-    fn write(&self, line: impl FnOnce() -> Document) {
-        let Some(left_out) = self.written.lock().admit(wall_ms()) else {
-            return;
-        };
+    /// Returns the line, unless the rate limit has suppressed it.
+    fn write(&self, line: impl FnOnce() -> Document) -> Option<Document> {
+        let left_out = self.written.lock().admit(wall_ms())?;
         let mut line = line();
         if left_out > 0 {
             line.insert("linesLeftOut", left_out);
         }
-        self.latest.keep(&line);
         self.log.write_document(&line);
+        Some(line)
     }
 }
 

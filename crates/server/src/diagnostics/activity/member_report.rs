@@ -13,7 +13,6 @@ use node::{Detail, Severity};
 use serde::{Deserialize, Serialize};
 
 use super::history::Sample;
-use crate::command_entry::Class;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::Happening;
 
@@ -235,9 +234,9 @@ fn running(diagnostics: &Diagnostics, member: u64) -> Vec<RunningCommand> {
         .into_iter()
         .filter_map(|report| {
             let command = report.command?;
-            // Awaitable cursors and `hello` are expected to block.
-            let waits = command.waits || command.class == Class::Handshake;
-            (!waits && command.running >= RUNNING_MIN).then(|| RunningCommand {
+            // Awaitable cursors are expected to block.
+            let is_listed = !command.waits && !command.class.is_polled();
+            (is_listed && command.running >= RUNNING_MIN).then(|| RunningCommand {
                 member,
                 id: command.id,
                 command: command.name.to_owned(),

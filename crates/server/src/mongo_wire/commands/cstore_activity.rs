@@ -4,6 +4,7 @@
 use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
+use crate::command_entry::Class;
 use crate::diagnostics::activity;
 use crate::mongo_wire::invocation::Invocation;
 use crate::request::Fields;
@@ -14,6 +15,7 @@ pub(super) static COMMAND: Command = Command {
         known: &["since"],
         refused: &[],
     }),
+    class: Class::Status,
     admin_only: true,
     ..Command::new(
         "cstoreActivity",

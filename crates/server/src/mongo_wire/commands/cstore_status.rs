@@ -6,6 +6,7 @@ use node::hex;
 use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
+use crate::command_entry::Class;
 use crate::diagnostics::{cluster_status, layout_warnings};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
@@ -13,12 +14,15 @@ use crate::security::{Needs, actions};
 /// Maximum number of collections listed.
 const COLLECTIONS_MAX: usize = 20;
 
-pub(super) static COMMAND: Command = Command::new(
-    "cstoreStatus",
-    "report members, roles and log positions",
-    Needs::Cluster(actions!("replSetGetStatus")),
-    run,
-);
+pub(super) static COMMAND: Command = Command {
+    class: Class::Status,
+    ..Command::new(
+        "cstoreStatus",
+        "report members, roles and log positions",
+        Needs::Cluster(actions!("replSetGetStatus")),
+        run,
+    )
+};
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {

@@ -11,7 +11,7 @@ use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 
 use super::{Command, CommandFuture};
-use crate::command_entry::Threads;
+use crate::command_entry::{Class, Threads};
 use crate::diagnostics::operation::{CommandReport, Report, TransactionName};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -24,6 +24,7 @@ use crate::security::{Login, Needs, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
+    class: Class::Status,
     threads: Threads::Exempt,
     ..Command::lenient("currentOp", "list running operations", Needs::Login, run)
 };

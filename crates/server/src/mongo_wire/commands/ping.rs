@@ -3,12 +3,13 @@
 use document::raw::DocumentWriter;
 
 use super::{Command, CommandFuture};
-use crate::command_entry::Threads;
+use crate::command_entry::{Class, Threads};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::Needs;
 
 pub(super) static COMMAND: Command = Command {
     in_api_1: true,
+    class: Class::Status,
     threads: Threads::Exempt,
     ..Command::new(
         "ping",

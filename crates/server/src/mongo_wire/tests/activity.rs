@@ -126,6 +126,34 @@ async fn slow_commands_are_told_without_values_and_only_with_the_token() {
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn polled_commands_are_logged_but_not_listed_as_slow() {
+    let server = TestServer::start_with(|settings| settings.slow_ms = -1).await;
+    let mut client = server.connect().await;
+    let polled = [
+        "cstoreStatus",
+        "cstoreActivity",
+        "currentOp",
+        "hello",
+        "ping",
+    ];
+    for name in polled {
+        client.command(&doc! {name: 1, "$db": "admin"}).await;
+    }
+    client.command(&doc! {"find": "c", "$db": "shop"}).await;
+    let slow = |reply: &Document| -> Vec<Bson> {
+        let rows = reply.get_array("slow").expect("the slow commands").iter();
+        rows.filter_map(|row| row.as_document()?.get("command").cloned())
+            .collect()
+    };
+    let find = Bson::from("find");
+    let reply = activity_that(&mut client, |reply| slow(reply).contains(&find)).await;
+    assert_eq!(slow(&reply), [find]);
+    let log = server.slow_lines.lock().join("\n");
+    assert!(log.contains("cstoreStatus"), "{log}");
+    server.stop().await;
+}
+
 /// Time spent waiting for change events does not count towards the slow operation threshold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_for_changes_is_no_work() {

@@ -105,6 +105,9 @@ async function failOver(browser) {
     await shows(page, '#transactions', APPLICATION);
     await page.locator('#operations path.write').waitFor({ state: 'attached' });
     assert.equal(await page.locator('main img, #injected').count(), 0, 'a name has become HTML');
+    for (const [place, span] of [['#members-title', 'last 5 s'], ['#operations h2', 'last second'], ['#collections-title', 'last 5-10 s']]) {
+      await shows(page, place, span);
+    }
     await checkLegends(page);
     await picture(page, 'working');
 
@@ -137,6 +140,7 @@ async function failOver(browser) {
     await picture(page, 'lost');
     await page.locator('#lost a', { hasText: other.admin }).click();
     await shows(page, '#state', 'no leader');
+    await shows(page, '#state', /unreachable: members \d+, \d+/);
     cluster.start(first);
     await shows(page, '#state', /leader \d+,/);
     passed = true;

@@ -40,8 +40,9 @@ fn state(activity: &Activity) -> Line {
     let lost = activity.members.iter().filter(|it| !it.status.reachable);
     let lost: Vec<String> = lost.map(|member| member.status.id.to_string()).collect();
     if !lost.is_empty() {
+        let noun = if lost.len() == 1 { "member" } else { "members" };
         line.push(piece(
-            format!("  unreachable: member {}", lost.join(", ")),
+            format!("  unreachable: {noun} {}", lost.join(", ")),
             Style::Bad,
         ));
     }
@@ -125,6 +126,9 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
     }
     let warnings = activity.warnings.iter();
     lines.extend(warnings.map(|warning| vec![piece(warning, Style::Bad)]));
+    // Not in the headers, where it would push other columns off a narrow terminal.
+    let window = "writes/s and reads/s: average of the last 5 s";
+    lines.push(vec![piece(window, Style::Quiet)]);
     lines
 }
 
@@ -137,7 +141,7 @@ fn course(course: &Course, width: usize) -> Vec<Line> {
     let columns = || {
         vec![
             Column::new(
-                "operations",
+                "last second",
                 0,
                 vec![piece("writes", Style::Plain), piece("reads", Style::Plain)],
             ),
@@ -228,7 +232,11 @@ fn list<T>(
 fn collections(activity: &Activity, width: usize) -> Vec<Line> {
     list(&activity.collections, width, |cells| {
         vec![
-            Column::new("busiest collections", 0, cells(|it| it.namespace.clone())),
+            Column::new(
+                "busiest collections (5-10 s)",
+                0,
+                cells(|it| it.namespace.clone()),
+            ),
             Column::numbers("writes/s", 1, cells(|it| rate(it.writes))),
             Column::numbers("avg write", 3, cells(|it| mean(it.write_ms, it.writes))),
             Column::numbers("reads/s", 1, cells(|it| rate(it.reads))),
@@ -396,7 +404,7 @@ mod tests {
             "rs  leader 3, term 5  unreachable: member 2",
             "member 2: h:2: connection refused",
             "1,235",
-            "writes          1",
+            "writes           1",
             "70 ms",
             " █▄",
             "member 3 elected leader\n",
@@ -404,6 +412,28 @@ mod tests {
         ] {
             assert!(wide.contains(expected), "{expected:?} in\n{wide}");
         }
+    }
+
+    #[test]
+    fn every_rate_names_its_window() {
+        let mut busy = activity();
+        busy.collections = vec![Default::default()];
+        let text = plain(&lines(&busy, super::super::PIPE));
+        for window in [
+            "average of the last 5 s",
+            "last second  ops/s",
+            "(5-10 s)  writes/s",
+        ] {
+            assert!(text.contains(window), "{window:?} in\n{text}");
+        }
+    }
+
+    #[test]
+    fn several_unreachable_members_are_a_plural() {
+        let mut degraded = activity();
+        degraded.members[0].status.reachable = false;
+        let text = plain(&[state(&degraded)]);
+        assert!(text.contains("unreachable: members 1, 2"), "{text}");
     }
 
     #[test]

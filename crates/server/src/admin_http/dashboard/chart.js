@@ -59,11 +59,11 @@ function gather(values, from, to, step, how) {
  * A chart in `place`. `series`: `{ name, kind, values, how }`, with values by second; the legend has those of the last second, or
  * of the one under the pointer. `scale` names one of `scales`, `write` makes texts of values, `label` those of the axis.
  */
-export function chart(place, title, { scale, write, label = write, unit }) {
+export function chart(place, title, { scale, write, label = write }) {
   const legend = element('ul', { class: 'legend' });
   const drawing = shape('svg', { height: HEIGHT, role: 'img', 'aria-label': title });
   const reading = element('small', { class: 'reading' });
-  place.append(element('h2', {}, title, unit ? element('small', {}, ` ${unit}`) : null, reading), legend, element('div', { class: 'drawing' }, drawing));
+  place.append(element('h2', {}, title, reading), legend, element('div', { class: 'drawing' }, drawing));
   let last = null;
   let pointer = null;
 
@@ -110,14 +110,14 @@ export function chart(place, title, { scale, write, label = write, unit }) {
     }
 
     let shown = series.map((one) => one.values.get(to));
-    reading.textContent = '';
+    reading.textContent = 'last second';
     if (pointer !== null && pointer >= left) {
       const at = Math.min(to, from + ((pointer - left) / (width - left - RIGHT)) * (to - from));
       const second = Math.floor(at / step) * step;
       const near = x(second + step / 2);
       shapes.push(shape('line', { class: 'pointer', x1: near, x2: near, y1: ABOVE, y2: HEIGHT - BELOW }));
       shown = lines.map((line) => line.points.find((point) => point.second === second)?.value);
-      reading.textContent = `at ${moment(second * 1000, second * 1000)}`;
+      reading.textContent = `${step} s from ${moment(second * 1000, second * 1000)}`;
     }
     legend.replaceChildren(...series.map(({ name, kind }, at) => element('li', { class: kind }, element('b', {}, write(shown[at] ?? null)), name)));
     drawing.setAttribute('width', width);

@@ -19,7 +19,7 @@ let timer = null;
 let turns = 0;
 
 const charts = {
-  operations: chart(at('operations'), 'Operations', { scale: 'linear', write: (value) => (value === null ? '–' : rate(value)), unit: 'per second' }),
+  operations: chart(at('operations'), 'Operations', { scale: 'linear', write: (value) => (value === null ? '–' : rate(value)) }),
   writes: chart(at('writes'), 'Write latency', { scale: 'logarithmic', write: milliseconds, label: power }),
   reads: chart(at('reads'), 'Read latency', { scale: 'logarithmic', write: milliseconds, label: power }),
 };
@@ -51,7 +51,7 @@ function drawCharts() {
   const marks = latest.events
     .filter((event) => event.part === 'election')
     .map((event) => ({ second: event.at_ms / 1000, text: event.sentence }));
-  charts.operations({ from, to, marks, series: [line('writes', 'writes', 'write'), line('reads', 'reads', 'read')] });
+  charts.operations({ from, to, marks, series: [line('writes', 'writes/s', 'write'), line('reads', 'reads/s', 'read')] });
   for (const [place, kind] of [['writes', 'write'], ['reads', 'read']]) {
     charts[place]({ from, to, marks, series: [
       line(`${kind}_p99`, 'p99', 'p99', 'greatest'),
@@ -68,7 +68,7 @@ function drawCharts() {
 function showState({ members, leader, term, joint, warnings }) {
   const lost = members.filter((member) => !member.reachable);
   const texts = [leader === null ? 'no leader: writes are blocked' : `leader ${leader}, term ${term}`];
-  if (lost.length > 0) texts.push(`unreachable: member ${lost.map((member) => member.id).join(', ')}`);
+  if (lost.length > 0) texts.push(`unreachable: ${lost.length === 1 ? 'member' : 'members'} ${lost.map((member) => member.id).join(', ')}`);
   if (members.some((member) => member.disk_full)) texts.push('a disk is full');
   if (joint) texts.push('membership change in progress');
   texts.push(...warnings);

@@ -96,7 +96,7 @@ async fn files_go_in_whole_or_not_at_all_and_come_out_as_they_were() {
     let stopped = ["import", &change, "-d=shop", "-c=people", "--stopOnError"];
     let refusal = cluster.cstore_refuses(&stopped).await;
     assert!(
-        refusal.contains("1 documents were rejected") && refusal.contains("E11000"),
+        refusal.contains("1 document was rejected") && refusal.contains("E11000"),
         "{refusal}"
     );
     let expected = [doc! { "_id": 1, "m": 1 }, stored[1].clone()];

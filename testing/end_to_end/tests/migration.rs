@@ -218,7 +218,7 @@ async fn the_source_is_verified_with_the_system_trust_store_and_its_password_sta
 
     let from = format!("mongodb://me@{}/?tls=true", source.listen(0));
     for (roots, password, code, words) in [
-        (&trusted, "top-secret", 0, "1 users"),
+        (&trusted, "top-secret", 0, "1 user,"),
         (&trusted, "wrong-secret", 1, "Authentication failed"),
         (&untrusted, "top-secret", 1, "UnknownIssuer"),
     ] {

@@ -20,7 +20,7 @@ use node::{hex, unhex};
 use offline_tools::{BackupHead, BackupReader, BackupSummary, BackupWriter};
 
 use super::status::MemberStatus;
-use super::{CliError, ClusterArgs, status};
+use super::{CliError, ClusterArgs, counted, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that sends no chunk within this time is considered unreachable.
@@ -259,9 +259,9 @@ impl Pace {
 pub(super) fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
     let total = summary.total();
     format!(
-        "{} collections, {} documents ({}; {} stored) of cluster {} as of entry {}, {}",
-        summary.collections.len(),
-        HumanCount(total.documents),
+        "{}, {} ({}; {} stored) of cluster {} as of entry {}, {}",
+        counted(summary.collections.len(), "collection", "collections"),
+        counted(HumanCount(total.documents), "document", "documents"),
         HumanBytes(total.bytes),
         HumanBytes(summary.chunk_bytes),
         hex(&head.cluster_id),
@@ -309,10 +309,14 @@ fn verify(file: &Path, quiet: bool) -> Result<(), CliError> {
     );
     for collection in &summary.collections {
         text.push_str(&format!(
-            "  {}  {}  {} documents\n",
+            "  {}  {}  {}\n",
             hex(&collection.hash),
             collection.namespace,
-            HumanCount(collection.counts.documents)
+            counted(
+                HumanCount(collection.counts.documents),
+                "document",
+                "documents"
+            )
         ));
     }
     super::print(&text)

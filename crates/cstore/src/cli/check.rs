@@ -15,7 +15,7 @@ use data_transfer::progress::{TransferProgress, Unit};
 use offline_tools::DirectoryReport;
 use platform::OsDisk;
 
-use super::{CliError, ClusterArgs, status};
+use super::{CliError, ClusterArgs, counted, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For each reply during authentication.
@@ -304,13 +304,18 @@ fn as_text(found: &Comparison, differences: &BTreeSet<String>, verified: bool) -
     let count = hashes.values().map(BTreeMap::len).max().unwrap_or(0);
     let mut text = if differences.is_empty() {
         format!(
-            "{count} collections are identical on {} members at index {index}\n",
-            hashes.len()
+            "{} identical on {} at index {index}\n",
+            counted(count, "collection is", "collections are"),
+            counted(hashes.len(), "member", "members")
         )
     } else {
         format!(
-            "{} collections DIFFER at index {index}:\n",
-            differences.len()
+            "{} at index {index}:\n",
+            counted(
+                differences.len(),
+                "collection DIFFERS",
+                "collections DIFFER"
+            )
         )
     };
     for name in differences {
@@ -374,7 +379,7 @@ mod tests {
         assert!(found.is_sound(&BTreeSet::new()));
         assert_eq!(
             as_text(&found, &BTreeSet::new(), true),
-            "1 collections are identical on 2 members at index 9\nindexes are consistent with documents on every member\n"
+            "1 collection is identical on 2 members at index 9\nindexes are consistent with documents on every member\n"
         );
     }
 

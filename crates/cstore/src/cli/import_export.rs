@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
 use client::Access;
 use data_transfer::TransferError;
 
-use super::{CliError, ClusterArgs};
+use super::{CliError, ClusterArgs, counted};
 
 const DATABASE_DEFAULT: &str = "test";
 
@@ -163,9 +163,8 @@ pub(super) fn warn(text: &str) {
 /// The error for documents that the server rejected.
 pub(super) fn rejected(count: u64, first_errors: &[String]) -> CliError {
     let shown = first_errors.join("\n  ");
-    CliError::Failed(format!(
-        "{count} documents were rejected; first errors:\n  {shown}"
-    ))
+    let documents = counted(count, "document was", "documents were");
+    CliError::Failed(format!("{documents} rejected; first errors:\n  {shown}"))
 }
 
 const PASSWORD: &str = "the password would be visible in the process list; enter it at the \

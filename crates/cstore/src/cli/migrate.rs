@@ -15,7 +15,7 @@ use migration::{
 use parking_lot::Mutex;
 
 use super::import_export::{ConnectionArgs, warn};
-use super::{CliError, password, print, table};
+use super::{CliError, counted, password, print, table};
 
 /// Between progress lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -151,14 +151,14 @@ fn status_text(status: &Status) -> String {
     let total = status.documents_total.max(status.documents);
     let percent = (status.documents * 100).checked_div(total).unwrap_or(100);
     let documents = format!(
-        "{} of {} documents ({percent}%)",
+        "{} of {} ({percent}%)",
         HumanCount(status.documents),
-        HumanCount(total)
+        counted(HumanCount(total), "document", "documents")
     );
     let lag = status.lag_seconds.unwrap_or(0);
     let changes = format!(
-        "{} changes applied, lag {lag} s",
-        HumanCount(status.changes)
+        "{} applied, lag {lag} s",
+        counted(HumanCount(status.changes), "change", "changes")
     );
     match status.phase {
         Phase::Starting => "starting".to_owned(),
@@ -184,9 +184,13 @@ fn report_text(report: &Report) -> String {
         ..
     } = report;
     let mut text = format!(
-        "source: {source}\n{collections} collections, about {} documents, {indexes} indexes, {views} views, \
-         {users} users, {roles} roles\n",
-        HumanCount(report.documents)
+        "source: {source}\n{}, about {}, {}, {}, {}, {}\n",
+        counted(collections, "collection", "collections"),
+        counted(HumanCount(report.documents), "document", "documents"),
+        counted(indexes, "index", "indexes"),
+        counted(views, "view", "views"),
+        counted(users, "user", "users"),
+        counted(roles, "role", "roles")
     );
     text += &lines("note", &report.notes);
     text += &lines("unsupported", &report.unsupported);
@@ -206,7 +210,8 @@ fn outcome_text(outcome: &Outcome) -> String {
         let target = if it.source_hash == it.target_hash {
             "equal".to_owned()
         } else {
-            format!("{} documents, {}", it.target_documents, it.target_hash)
+            let documents = counted(it.target_documents, "document", "documents");
+            format!("{documents}, {}", it.target_hash)
         };
         rows.push(vec![
             it.namespace.clone(),

@@ -243,6 +243,12 @@ fn print(text: &str) -> Result<(), CliError> {
         .map_err(CliError::Output)
 }
 
+/// A number with the singular or the plural of its noun.
+fn counted(count: impl std::fmt::Display, one: &str, many: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {}", if count == "1" { one } else { many })
+}
+
 /// Formats rows as aligned columns; the first row is the header.
 fn table(rows: &[Vec<String>]) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);

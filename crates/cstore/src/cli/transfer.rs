@@ -7,7 +7,7 @@ use data_transfer::{dump, export, import};
 use indicatif::{HumanBytes, HumanCount};
 
 use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, warn};
-use super::{CliError, print};
+use super::{CliError, counted, print};
 
 /// The flags of `import` or `export`.
 #[derive(clap::Args, Debug)]
@@ -43,8 +43,9 @@ pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitC
     let done = import::run(&args.options, &args.server.database(), &connect, &warn)?;
     let (documents, outcome, seconds) = (done.documents, &done.outcome, done.seconds);
     let rate = documents as f64 / seconds.max(1e-9);
+    let documents = counted(documents, "document", "documents");
     print(&format!(
-        "{documents} documents {outcome} in {seconds:.1} s ({rate:.0}/s)\n"
+        "{documents} {outcome} in {seconds:.1} s ({rate:.0}/s)\n"
     ))?;
     if done.rejected > 0 {
         return Err(rejected(done.rejected, &done.errors));
@@ -58,7 +59,8 @@ pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitC
     let connect = || args.server.connection.access();
     let count = export::run(&args.options, &database, &connect, &warn)?;
     if !args.options.quiet {
-        eprintln!("{count} documents exported from {database}.{collection}");
+        let documents = counted(count, "document", "documents");
+        eprintln!("{documents} exported from {database}.{collection}");
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -68,9 +70,9 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
     args.options.db = args.options.db.or(args.connection.database());
     let done = dump::run(&args.options, &|| args.connection.access(), &warn)?;
     let text = format!(
-        "{} collections, {} documents ({}) from {} in {:.1} s\n",
-        done.collections,
-        HumanCount(done.documents),
+        "{}, {} ({}) from {} in {:.1} s\n",
+        counted(done.collections, "collection", "collections"),
+        counted(HumanCount(done.documents), "document", "documents"),
         HumanBytes(done.bytes),
         done.address,
         started.elapsed().as_secs_f64()

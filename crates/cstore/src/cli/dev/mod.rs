@@ -13,7 +13,7 @@ use bson::rawdoc;
 use client::{ClientError, Connection};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::CliError;
+use super::{CliError, counted};
 pub(crate) use processes::stop_with_parent;
 use processes::{Death, Node, Plan};
 
@@ -68,7 +68,7 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
         () = stop.asked() => None,
         outcome = look_after(&mut nodes, &args) => Some(outcome),
     };
-    eprintln!("stopping {} nodes", nodes.len());
+    eprintln!("stopping {}", counted(nodes.len(), "node", "nodes"));
     // A second Ctrl-C kills the nodes immediately.
     tokio::select! {
         biased;

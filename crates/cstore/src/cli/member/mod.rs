@@ -18,7 +18,7 @@ use bson::{Document, RawDocument, RawDocumentBuf, rawdoc};
 use client::{Access, Client, ClientError};
 
 use super::status::{self, MemberStatus};
-use super::{CliError, ClusterArgs};
+use super::{CliError, ClusterArgs, counted};
 
 /// What can be done about members.
 #[derive(clap::Subcommand, Debug)]
@@ -210,10 +210,6 @@ impl Cluster {
         );
         format!("the cluster now has {voters} and tolerates the loss of {losses}")
     }
-}
-
-fn counted(count: usize, one: &str, many: &str) -> String {
-    format!("{count} {}", if count == 1 { one } else { many })
 }
 
 /// Ids in a reply's array.

@@ -9,7 +9,7 @@ use std::time::Instant;
 use indicatif::HumanCount;
 
 use super::import_export::{rejected, warn};
-use super::{CliError, print};
+use super::{CliError, counted, print};
 pub(crate) use arguments::RestoreArgs;
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
@@ -20,8 +20,9 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     let connect = || args.connection.access();
     let done = data_transfer::restore::run(args.from(), &args.dump, args.quiet, &connect, &warn)?;
     let seconds = started.elapsed().as_secs_f64();
-    let (collections, documents) = (done.collections, HumanCount(done.documents));
-    let mut text = format!("{collections} collections, {documents} documents");
+    let collections = counted(done.collections, "collection", "collections");
+    let documents = counted(HumanCount(done.documents), "document", "documents");
+    let mut text = format!("{collections}, {documents}");
     if args.dump.dry_run {
         text = format!("dry run: {text} passed validation; nothing was changed");
     } else {
@@ -29,7 +30,8 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
         text += &format!(" restored in {seconds:.1} s ({rate:.0}/s)");
     }
     if done.entries > 0 {
-        text += &format!(", {} oplog entries applied", HumanCount(done.entries));
+        let entries = counted(HumanCount(done.entries), "oplog entry", "oplog entries");
+        text += &format!(", {entries} applied");
     }
     print(&format!("{text}\n"))?;
     done.refused_indexes.iter().for_each(|why| warn(why));

@@ -11,7 +11,7 @@ use offline_tools::{BackupHead, BackupSummary, RestoreStep, RestoreSummary};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
 use super::super::backup::{describe, open, time};
-use super::super::{CliError, print};
+use super::super::{CliError, counted, print};
 use super::RestoreArgs;
 
 /// Parses the value of `--to-time` into milliseconds since the epoch.
@@ -86,8 +86,8 @@ fn conclusion(
             None => String::new(),
         };
         text.push_str(&format!(
-            "{} entries replayed{made}\n",
-            HumanCount(restored.replayed)
+            "{} replayed{made}\n",
+            counted(HumanCount(restored.replayed), "entry", "entries")
         ));
     }
     if restored.ends_before_time {

@@ -19,20 +19,10 @@ fn metrics_in(text: &str) -> BTreeSet<&str> {
     words.filter(|word| word.starts_with("cstore_")).collect()
 }
 
-/// The metrics that a member always has, and those that depend on its options and stand in the code alone.
-fn known() -> BTreeSet<String> {
-    let always = read("crates/server/src/mongo_wire/tests/metrics.txt");
-    let code = read("crates/server/src/admin_http/metrics.rs");
-    let search = read("crates/server/src/admin_http/search_metrics.rs");
-    let all = [&always, &code, &search]
-        .into_iter()
-        .flat_map(|text| metrics_in(text));
-    all.map(str::to_owned).collect()
-}
-
 #[test]
 fn dashboards_and_alerts_name_metrics_that_there_are() {
-    let known = known();
+    let reference = read("docs/metrics.md");
+    let known = metrics_in(&reference);
     for file in ["grafana.json", "alerts.yaml", "alerts_test.yaml"] {
         let text = read(&format!("deploy/monitoring/{file}"));
         let named = metrics_in(&text);

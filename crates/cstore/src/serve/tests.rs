@@ -1,5 +1,6 @@
 //! Each option of `serve`, as a flag and in the configuration file.
 
+mod reference;
 mod shipped;
 
 use std::collections::BTreeSet;

@@ -90,7 +90,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         ),
         (
             "cstore_checksum_mismatches",
-            "Members whose checksum of the applied writes differs from this member's.",
+            "Members that have diverged: their checksum of the applied writes differs from this member's.",
             checksums.mismatches.len() as u64,
         ),
         (
@@ -149,13 +149,13 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
     // Writing to a string cannot fail.
     let _ = write!(
         text,
-        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
+        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member; a leader reports that of its farthest voter.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
         diagnostics.node.election_timeout().as_secs_f64()
     );
     if let Some(won) = diagnostics.elections.last() {
         let _ = write!(
             text,
-            "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
+            "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit; absent until it wins one.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
             won.writable.as_secs_f64()
         );
     }

@@ -82,7 +82,8 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
 fn write_states(text: &mut String, labeled: &[(String, &SearchIndexStatus)]) {
     use SearchIndexState::{Building, Failed, Pending, Ready};
     let name = "cstore_search_index_state";
-    let help = "1 for the state of the search index on this member, 0 for the other states.";
+    let help =
+        "1 for the index's state on this member (pending, building, ready or failed), else 0.";
     let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} gauge\n");
     for (labels, status) in labeled {
         for state in [Pending, Building, Ready, Failed(String::new())] {

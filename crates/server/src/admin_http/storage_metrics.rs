@@ -52,7 +52,7 @@ pub(super) fn render(text: &mut String, diagnostics: &Diagnostics) {
         ),
         (
             "cstore_apply_prefetched_keys_total",
-            "Keys prefetched from disk for entries waiting to be applied.",
+            "Keys prefetched from disk for entries waiting to be applied; grows only when the data does not fit in RAM.",
             "counter",
             metrics.prefetched_keys,
         ),
@@ -137,7 +137,7 @@ fn transfers(text: &mut String, diagnostics: &Diagnostics) {
         ),
         (
             "cstore_snapshot_remaining_seconds",
-            "Estimated time until those transfers finish; 0 if unknown.",
+            "Estimated time until the snapshot transfers finish; 0 if unknown.",
             "gauge",
             seconds_left.unwrap_or(0),
         ),

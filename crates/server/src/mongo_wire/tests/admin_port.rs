@@ -1,8 +1,4 @@
-//! The admin port. `tests/metrics.txt` lists the names and types of all metrics, because dashboards
-//! rely on them. Set `CSTORE_ACCEPT=1` to update the list, and review the diff.
-
-use std::collections::BTreeSet;
-use std::path::Path;
+//! The admin port. `reference.rs` checks the names and types of its metrics.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,53 +21,6 @@ pub(super) async fn get_with(address: &str, path: &str, head: &str) -> String {
     let received = stream.read_to_string(&mut response).await;
     received.expect("a response in UTF-8");
     response
-}
-
-/// `NAME KIND` of each metric, in order. Every sample must belong to the preceding `# TYPE` line.
-fn described(metrics: &str) -> String {
-    let mut list = String::new();
-    let mut names = BTreeSet::new();
-    let mut last = "";
-    for line in metrics.lines() {
-        if let Some(metric) = line.strip_prefix("# TYPE ") {
-            last = metric.split(' ').next().expect("a name");
-            assert!(names.insert(last), "{last} is described twice");
-            list.push_str(&format!("{metric}\n"));
-        } else if !line.starts_with('#') {
-            let (sample, value) = line.rsplit_once(' ').expect("a value");
-            assert!(sample.starts_with(last), "{line} after {last}");
-            assert!(value.parse::<f64>().is_ok(), "{line}");
-        }
-    }
-    list
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_keep_their_names_and_kinds() {
-    let server = TestServer::start().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    tokio::spawn(admin_http::serve(
-        server.server.diagnostics.clone(),
-        listener,
-    ));
-    let ready = get(&address, "/health/ready").await;
-    assert!(ready.starts_with("HTTP/1.1 200 OK"), "{ready}");
-    let response = get(&address, "/metrics").await;
-    let (_, metrics) = response.split_once("\r\n\r\n").expect("a head and a body");
-    let list = described(metrics);
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/mongo_wire/tests/metrics.txt");
-    if std::env::var_os("CSTORE_ACCEPT").is_some() {
-        std::fs::write(&path, &list).expect("writable");
-    } else {
-        let expected = std::fs::read_to_string(&path).expect("the list");
-        let lines = |text: &str| text.lines().map(str::to_owned).collect::<BTreeSet<_>>();
-        let (now, before) = (lines(&list), lines(&expected));
-        let gone: Vec<_> = before.difference(&now).collect();
-        let new: Vec<_> = now.difference(&before).collect();
-        assert_eq!(list, expected, "gone: {gone:?}, new: {new:?}");
-    }
-    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -91,6 +91,7 @@ async function failOver(browser) {
     const [asked, other] = cluster.members.filter((member) => member !== first);
     // Everything is slow, so that the page has something to tell.
     await client.db('admin').command({ profile: 0, slowms: -1 });
+    await status();
     stop = work(client);
     const session = client.startSession();
     session.startTransaction();
@@ -100,9 +101,13 @@ async function failOver(browser) {
     await shows(page, '#state', `leader ${leader},`);
     assert.equal(await page.locator('#members tbody tr').count(), 3);
     for (const place of ['#collections', '#slow']) await shows(page, place, COLLECTION);
+    assert.doesNotMatch(await page.locator('#slow').textContent(), /cstoreStatus|hello/);
     await shows(page, '#transactions', APPLICATION);
     await page.locator('#operations path.write').waitFor({ state: 'attached' });
     assert.equal(await page.locator('main img, #injected').count(), 0, 'a name has become HTML');
+    for (const [place, span] of [['#members-title', 'last 5 s'], ['#operations h2', 'last second'], ['#collections-title', 'last 5-10 s']]) {
+      await shows(page, place, span);
+    }
     await checkLegends(page);
     await picture(page, 'working');
 
@@ -135,6 +140,7 @@ async function failOver(browser) {
     await picture(page, 'lost');
     await page.locator('#lost a', { hasText: other.admin }).click();
     await shows(page, '#state', 'no leader');
+    await shows(page, '#state', /unreachable: members \d+, \d+/);
     cluster.start(first);
     await shows(page, '#state', /leader \d+,/);
     passed = true;

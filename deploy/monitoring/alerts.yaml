@@ -125,7 +125,7 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B free on the WAL disk"
           description: >-
             Up to a tenth of the disk, or 4 GiB if that is more, is retained as WAL for unreachable members and for a failing
-            archive.
+            archive or backup.
 
       - alert: CstoreArchiveFailing
         expr: cstore_archive_failing == 1 or cstore_archive_gap == 1
@@ -137,6 +137,35 @@ groups:
           description: >-
             Point-in-time recovery cannot reach the present. `cstore status` shows the cause. After a gap, take a new backup
             with `cstore backup`.
+
+      - alert: CstoreBackupWalBehind
+        expr: min by (job) (cstore_backup_wal_lag_seconds) > 120
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }}: writes have not been shipped for {{ $value | humanizeDuration }}"
+          description: >-
+            Losing all members now would lose these writes. `cstore status` shows the cause. Raise the threshold if
+            backup_wal_interval is above a minute.
+
+      - alert: CstoreBackupOld
+        expr: min by (job) (cstore_backup_age_seconds / cstore_backup_interval_seconds) > 2
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the last backup is more than two intervals old"
+          description: A restore must replay all WAL since then, and nothing expires. `cstore status` shows the cause.
+
+      - alert: CstoreBackupFailing
+        expr: cstore_backup_failing == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: continuous backup is failing"
+          description: Other members may still be doing the work. `cstore status` shows the cause.
 
       - alert: CstoreDamage
         expr: cstore_damaged_bytes > 0

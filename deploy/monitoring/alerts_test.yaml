@@ -157,6 +157,25 @@ tests:
           - { labels: 'ALERTS{alertname="CstoreDamage", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreCertificateEnds", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
 
+  - name: continuous backup fails on one member of a cluster, and on all of another
+    interval: 1m
+    input_series:
+      - { series: 'cstore_backup_failing{job="one", instance="a"}', values: "1x20" }
+      - { series: 'cstore_backup_wal_lag_seconds{job="one", instance="a"}', values: "0+60x20" }
+      - { series: 'cstore_backup_wal_lag_seconds{job="one", instance="b"}', values: "9x20" }
+      - { series: 'cstore_backup_age_seconds{job="one", instance="b"}', values: "90000x20" }
+      - { series: 'cstore_backup_interval_seconds{job="one", instance="b"}', values: "86400x20" }
+      - { series: 'cstore_backup_wal_lag_seconds{job="all", instance="c"}', values: "0+60x20" }
+      - { series: 'cstore_backup_age_seconds{job="all", instance="c"}', values: "180000x20" }
+      - { series: 'cstore_backup_interval_seconds{job="all", instance="c"}', values: "86400x20" }
+    promql_expr_test:
+      - expr: 'ALERTS{alertstate="firing"}'
+        eval_time: 18m
+        exp_samples:
+          - { labels: 'ALERTS{alertname="CstoreBackupFailing", alertstate="firing", instance="a", job="one", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreBackupOld", alertstate="firing", job="all", severity="warning"}', value: 1 }
+          - { labels: 'ALERTS{alertname="CstoreBackupWalBehind", alertstate="firing", job="all", severity="critical"}', value: 1 }
+
   - name: a search index that has failed on one member
     interval: 30s
     input_series:

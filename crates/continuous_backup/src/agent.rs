@@ -107,5 +107,8 @@ fn spawn(
             context.report::<()>(task, Err(error));
         }
     };
-    thread::Builder::new().name(name.into()).spawn(run).map(drop)
+    thread::Builder::new()
+        .name(name.into())
+        .spawn(run)
+        .map(drop)
 }

@@ -62,7 +62,7 @@ pub enum Error {
         index: u64,
     },
     /// A restore could use the backups of several clusters.
-    #[error("{url} contains backups of several clusters; choose one with --cluster: {clusters}")]
+    #[error("{url} contains backups of several clusters; choose one with --cluster-id: {clusters}")]
     SeveralClusters {
         /// The repository.
         url: String,

@@ -100,7 +100,12 @@ impl Repository {
         candidates.pop().ok_or_else(|| {
             let all = clusters.iter().flat_map(|(_, backups)| backups);
             match (all.min_by_key(|it| it.taken_ms), target.backup) {
-                (Some(&BackupName { index, taken_ms, .. }), _) => Error::TooEarly { taken_ms, index },
+                (
+                    Some(&BackupName {
+                        index, taken_ms, ..
+                    }),
+                    _,
+                ) => Error::TooEarly { taken_ms, index },
                 (None, named) => {
                     let named = named.map(|it| it.to_string()).unwrap_or_default();
                     let wanted = format!("backup {named}");

@@ -8,6 +8,7 @@ mod cluster_time;
 mod compatibility;
 #[cfg(target_os = "linux")]
 mod containers;
+mod continuous_backup;
 mod control;
 mod damage;
 mod deploy;

@@ -41,7 +41,11 @@ impl Retention {
 
     /// Makes a pass if there may be something to delete. `backups` must be listed after this
     /// member's last attempt. Returns whether it made one.
-    pub fn step(&mut self, context: &Context, backups: &[(BackupName, i64)]) -> Result<bool, Error> {
+    pub fn step(
+        &mut self,
+        context: &Context,
+        backups: &[(BackupName, i64)],
+    ) -> Result<bool, Error> {
         let (expired, kept) = backups.split_at(expired_count(context, backups));
         let kept: Vec<_> = kept.iter().map(|(name, _)| *name).collect();
         let is_unchanged = expired.is_empty() && kept == self.passed && self.marked.is_empty();

@@ -84,7 +84,12 @@ impl Scheduler {
         let period_ms = self.context.periods(IDLE_POLL).as_millis().max(1) as i64;
         let now_ms = self.context.member.wall_ms();
         let to_poll = Duration::from_millis((period_ms - now_ms.rem_euclid(period_ms)) as u64);
-        to_poll.min(self.context.settings.interval.saturating_sub(self.age(newest)))
+        to_poll.min(
+            self.context
+                .settings
+                .interval
+                .saturating_sub(self.age(newest)),
+        )
     }
 
     /// A backup from the future counts as old, so that a wrong clock cannot suspend the schedule.
@@ -120,7 +125,9 @@ impl Scheduler {
         }
 
         let started = context.member.now();
-        let own = backups.iter().rfind(|it| it.owner == Owner::Member(view.id));
+        let own = backups
+            .iter()
+            .rfind(|it| it.owner == Owner::Member(view.id));
         let taken = backup::take(&context, claim, own.copied(), &mut self.tables);
         let Some((name, manifest)) = context.report(Task::Backup, taken) else {
             self.retention.unmark();
@@ -174,7 +181,11 @@ impl Scheduler {
         let bytes: u64 = chain.segments.iter().map(|it| it.bytes).sum();
         let is_long = bytes > REPLAY_BYTES && bytes > context.cluster.manifest(&newest)?.bytes();
         self.checked_period = period;
-        context.progress.lock().gap_at.take_if(|at| Some(*at) == gap_at);
+        context
+            .progress
+            .lock()
+            .gap_at
+            .take_if(|at| Some(*at) == gap_at);
         if chain.end < shipped {
             let text = format!(
                 "the shipped WAL has a gap after entry {}; no later point can be restored until \

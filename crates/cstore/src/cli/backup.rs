@@ -1,5 +1,5 @@
-//! `cstore backup`: writes a consistent online backup, as of one log index, to a file or to stdout.
-//! Uses a follower if there is one. `--verify` reads a backup and reports where it is corrupt.
+//! `cstore backup`: writes a consistent online backup, as of one log index, to a file, to stdout or
+//! to a repository. Uses a follower if there is one. `--verify` reports where a backup is corrupt.
 //!
 //! Each chunk is verified on arrival, and the trailer holds the hash of every collection. The
 //! output is written to `FILE.part` and renamed once it is complete and synced.
@@ -13,12 +13,14 @@ use std::time::{Duration, Instant};
 
 use bson::raw::RawBsonRef;
 use bson::{RawDocument, rawdoc};
-use client::{Access, Client, ClientError, integer};
+use client::{Access, Client, ClientError, Connection, integer};
+use continuous_backup::{Repository, format_time};
 use data_transfer::progress::TransferProgress;
 use indicatif::{HumanBytes, HumanCount};
 use node::{hex, unhex};
 use offline_tools::{BackupHead, BackupReader, BackupSummary, BackupWriter};
 
+use super::repository::{self, RepositoryArgs};
 use super::status::MemberStatus;
 use super::{CliError, ClusterArgs, counted, status};
 
@@ -28,16 +30,20 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The flags of `backup`.
 #[derive(clap::Args, Debug)]
-#[command(group = clap::ArgGroup::new("what").required(true).args(["out", "verify"]))]
+#[command(group = clap::ArgGroup::new("what").required(true).args(["out", "verify", "list"]))]
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     cluster: ClusterArgs,
-    /// Backup file to write, or - for standard output
-    #[arg(long, value_name = "FILE")]
+    /// Backup file to write, - for standard output, or a repository: s3://BUCKET/PREFIX or an
+    /// existing directory
+    #[arg(long, value_name = "LOCATION", conflicts_with = "cluster_id")]
     out: Option<PathBuf>,
-    /// Verify an existing backup instead of taking one; - reads standard input
-    #[arg(long, value_name = "FILE")]
+    /// Verify a backup file, or all backups and WAL in a repository; - reads standard input
+    #[arg(long, value_name = "LOCATION")]
     verify: Option<PathBuf>,
+    /// List the backups in a repository, and the periods that can be restored
+    #[arg(long, value_name = "LOCATION")]
+    list: Option<PathBuf>,
     /// Overwrite the output file if it exists
     #[arg(long, requires = "out")]
     force: bool,
@@ -50,19 +56,35 @@ pub(crate) struct BackupArgs {
     /// Do not show a progress bar
     #[arg(long, short)]
     quiet: bool,
+    #[command(flatten)]
+    repository: RepositoryArgs,
 }
 
 pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
-    match (&args.out, &args.verify) {
-        (_, Some(file)) => verify(file, args.quiet)?,
-        (Some(out), None) if out == Path::new("-") => {
-            let (_, text) = take(args, io::stdout().lock())?;
-            eprint!("{text}");
-        }
-        (Some(out), None) => into_file(args, out)?,
-        (None, None) => unreachable!("clap demands one of them"),
+    let access = &args.repository;
+    match (&args.out, &args.verify, &args.list) {
+        (_, _, Some(place)) => repository::list(&access.open(place)?, access)?,
+        (_, Some(place), _) => match access.open_unless_file(place)? {
+            Some(repository) => repository::verify(&repository, access, args.quiet)?,
+            None => verify(place, args.quiet)?,
+        },
+        (Some(place), ..) => match access.open_unless_file(place)? {
+            Some(repository) => into_repository(args, &repository)?,
+            None if place == Path::new("-") => {
+                let (_, text) = take(args, |_| Ok(io::stdout().lock()))?;
+                eprint!("{text}");
+            }
+            None => into_file(args, place)?,
+        },
+        (None, None, None) => unreachable!("clap demands one of them"),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn into_repository(args: &BackupArgs, repository: &Repository) -> Result<(), CliError> {
+    let (upload, text) = take(args, |head| Ok(repository.upload(head)?))?;
+    let name = upload.finish()?;
+    super::print(&format!("{}, backup {name}: {text}", repository.url()))
 }
 
 fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
@@ -80,7 +102,7 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
         file: File::create(&part).map_err(failed)?,
         unsynced_bytes: 0,
     };
-    let taken = take(args, file).and_then(|(InSyncedPieces { file, .. }, text)| {
+    let taken = take(args, |_| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {
         file.sync_all().map_err(failed)?;
         std::fs::rename(&part, out).map_err(failed)?;
         let directory = match out.parent() {
@@ -135,8 +157,11 @@ fn file_error(path: &Path, reason: String) -> CliError {
     }
 }
 
-/// Writes a backup to `output`. Returns the flushed writer and a summary for the operator.
-fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError> {
+/// Writes a backup to what `open` returns. Returns the flushed writer and a summary for the operator.
+fn take<W: Write>(
+    args: &BackupArgs,
+    open: impl FnOnce(&BackupHead) -> Result<W, CliError>,
+) -> Result<(W, String), CliError> {
     let started = Instant::now();
     let access = args.cluster.access()?;
     let member = match &args.member {
@@ -146,42 +171,55 @@ fn take<W: Write>(args: &BackupArgs, output: W) -> Result<(W, String), CliError>
     let mut connection = access.enter(&member, CONNECT_TIMEOUT, REPLY_TIMEOUT)?;
     let begun = connection.run("admin", rawdoc! { "cstoreBackup": 1 })?;
     let (id, head) = begin(&member, &begun)?;
-    let expected = integer(&begun, "bytes").and_then(|bytes| u64::try_from(bytes).ok());
-    let progress = TransferProgress::new(expected, args.quiet);
-    let failed = |error: offline_tools::BackupError| CliError::Failed(format!("backup: {error}"));
-    let mut writer = BackupWriter::new(output, &head).map_err(failed)?;
-    let mut pace = Pace::new(args.mib_per_second.saturating_mul(1 << 20));
-    while !writer.is_whole() {
-        let reply = connection.run("admin", rawdoc! { "cstoreBackupNext": id })?;
-        let chunks = reply
-            .get_array("chunks")
-            .map_err(|_| CliError::Reply(member.clone(), "chunks"))?;
-        for chunk in chunks {
-            let Ok(RawBsonRef::Binary(chunk)) = chunk else {
-                return Err(CliError::Reply(member, "chunks"));
-            };
-            let taken = writer.chunk(chunk.bytes);
-            if taken.is_err() {
-                // Best effort: the member expires an abandoned backup, and the chunk's error is the
-                // one to report.
-                connection
-                    .run("admin", rawdoc! { "cstoreBackupEnd": id })
-                    .ok();
-            }
-            taken.map_err(failed)?;
-            pace.passed(chunk.bytes.len());
-        }
-        let total = writer.total();
-        progress.at(total.bytes, total.documents);
+    let written = open(&head).and_then(|output| {
+        let writer = BackupWriter::new(output, &head).map_err(failed)?;
+        let expected = integer(&begun, "bytes").and_then(|bytes| u64::try_from(bytes).ok());
+        copy(args, &mut connection, id, writer, expected)
+    });
+    if matches!(written, Err(CliError::Failed(_))) {
+        // Best effort: the member expires an abandoned backup, and the first error is the one to
+        // report.
+        let end = rawdoc! { "cstoreBackupEnd": id };
+        connection.run("admin", end).ok();
     }
-    let (output, summary) = writer.finish().map_err(failed)?;
-    progress.finish();
+    let (output, summary) = written?;
     let seconds = started.elapsed().as_secs_f64();
     let text = format!(
         "{}, taken from {member} in {seconds:.1} s\n",
         describe(&head, &summary)
     );
     Ok((output, text))
+}
+
+fn failed(error: offline_tools::BackupError) -> CliError {
+    CliError::Failed(format!("backup: {error}"))
+}
+
+/// Pulls the chunks of the backup `id`.
+fn copy<W: Write>(
+    args: &BackupArgs,
+    connection: &mut Connection,
+    id: i64,
+    mut writer: BackupWriter<W>,
+    expected_bytes: Option<u64>,
+) -> Result<(W, BackupSummary), CliError> {
+    let progress = TransferProgress::new(expected_bytes, args.quiet);
+    let mut pace = Pace::new(args.mib_per_second.saturating_mul(1 << 20));
+    while !writer.is_whole() {
+        let reply = connection.run("admin", rawdoc! { "cstoreBackupNext": id })?;
+        let malformed = || CliError::Reply(connection.address().to_owned(), "chunks");
+        for chunk in reply.get_array("chunks").map_err(|_| malformed())? {
+            let Ok(RawBsonRef::Binary(chunk)) = chunk else {
+                return Err(malformed());
+            };
+            writer.chunk(chunk.bytes).map_err(failed)?;
+            pace.passed(chunk.bytes.len());
+        }
+        let total = writer.total();
+        progress.at(total.bytes, total.documents);
+    }
+    progress.finish();
+    writer.finish().map_err(failed)
 }
 
 fn begin(member: &str, reply: &RawDocument) -> Result<(i64, BackupHead), CliError> {
@@ -256,7 +294,7 @@ impl Pace {
 }
 
 /// A one-line summary of a backup.
-pub(super) fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
+fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
     let total = summary.total();
     format!(
         "{}, {} ({}; {} stored) of cluster {} as of entry {}, {}",
@@ -266,15 +304,8 @@ pub(super) fn describe(head: &BackupHead, summary: &BackupSummary) -> String {
         HumanBytes(summary.chunk_bytes),
         hex(&head.cluster_id),
         head.index,
-        time(head.taken_ms)
+        format_time(head.taken_ms)
     )
-}
-
-/// Formats a time as RFC 3339, which `--to-time` accepts.
-pub(super) fn time(milliseconds: i64) -> String {
-    let date = bson::DateTime::from_millis(milliseconds);
-    let text = date.try_to_rfc3339_string();
-    text.unwrap_or_else(|_| format!("{milliseconds} ms since 1970"))
 }
 
 /// A backup being read, from a file or a pipe.
@@ -362,7 +393,7 @@ mod tests {
 
     #[test]
     fn times_are_written_as_they_are_read() {
-        let text = time(1_700_000_000_123);
+        let text = format_time(1_700_000_000_123);
         let read = bson::DateTime::parse_rfc3339_str(&text).expect("a time");
         assert_eq!(read.timestamp_millis(), 1_700_000_000_123);
     }

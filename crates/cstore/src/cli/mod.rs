@@ -13,6 +13,7 @@ mod member;
 mod migrate;
 mod password;
 mod recover;
+mod repository;
 mod restore;
 mod shell;
 mod status;

@@ -53,6 +53,8 @@ pub(crate) struct MemberStatus {
     pub transfers: Vec<TransferStatus>,
     /// Why WAL archiving is behind, or which entries the archive lacks.
     pub archive_error: Option<String>,
+    /// Set if it has `--backup-to`.
+    pub backup: Option<BackupStatus>,
     /// The write that failed, while its disk is full.
     pub disk_full: Option<String>,
     /// The members whose checksum differs from its own.
@@ -60,6 +62,17 @@ pub(crate) struct MemberStatus {
     /// Why it is not reachable.
     pub error: Option<String>,
     pub space: SpaceStatus,
+}
+
+/// One member's view of continuous backup.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupStatus {
+    pub location: String,
+    pub backup_age_s: Option<u64>,
+    pub shipped_index: Option<u64>,
+    pub shipped_age_s: Option<u64>,
+    pub error: Option<String>,
 }
 
 /// A snapshot transfer in progress.
@@ -283,9 +296,31 @@ fn member_table(document: &Document) -> Result<String, CliError> {
     Ok(super::table(&rows))
 }
 
+/// A line for each backup repository, with the most recent knowledge of any member.
+pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Vec<String> {
+    let mut by_location: BTreeMap<&str, Vec<&BackupStatus>> = BTreeMap::new();
+    for view in members.filter_map(|member| member.backup.as_ref()) {
+        by_location.entry(&view.location).or_default().push(view);
+    }
+    let age = |seconds: Option<u64>| match seconds {
+        None => "none yet".to_owned(),
+        Some(seconds @ ..120) => format!("{seconds} s old"),
+        Some(seconds @ ..7_200) => format!("{} min old", seconds / 60),
+        Some(seconds) => format!("{} h old", seconds / 3_600),
+    };
+    let line = |(location, views): (&str, Vec<&BackupStatus>)| {
+        let backup = age(views.iter().filter_map(|it| it.backup_age_s).min());
+        let furthest = views.iter().max_by_key(|it| it.shipped_index);
+        let entry = age(furthest.and_then(|it| it.shipped_age_s));
+        format!("backup to {location}: last backup {backup}, last shipped entry {entry}")
+    };
+    by_location.into_iter().map(line).collect()
+}
+
 /// Per-member warnings and snapshot transfers.
 fn troubles(members: &[MemberStatus]) -> String {
-    let mut text = String::new();
+    let backups = backups(members.iter()).into_iter();
+    let mut text: String = backups.map(|line| format!("\n{line}\n")).collect();
     for member in members {
         let id = member.id;
         for transfer in &member.transfers {
@@ -301,6 +336,9 @@ fn troubles(members: &[MemberStatus]) -> String {
         }
         if let Some(error) = &member.archive_error {
             text.push_str(&format!("\nmember {id}, archive: {error}\n"));
+        }
+        if let Some(error) = member.backup.as_ref().and_then(|it| it.error.as_ref()) {
+            text.push_str(&format!("\nmember {id}: {error}\n"));
         }
         if let Some(what) = &member.disk_full {
             text.push_str(&format!("\nmember {id}: disk is full ({what})\n"));

@@ -1,6 +1,7 @@
 //! `cstore serve`: resolves the options, starts the node, and shuts it down cleanly on a signal.
 
 mod addresses;
+mod backup;
 pub(crate) mod initdb;
 mod journal;
 mod listeners;

@@ -11,6 +11,8 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 pub(crate) use node::StartMode as Topology;
 use serde::Deserialize;
 
+use super::backup::Period;
+
 /// What an operator can say to `serve`. `None`: what follows from the others, as the help says.
 #[derive(Debug, Clone, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -258,10 +260,40 @@ pub(crate) struct ServeOptions {
     #[arg(long, value_name = "LEVEL", value_delimiter = ',')]
     #[arg(help_heading = "Server log")]
     pub log_level: Vec<String>,
+    /// Take scheduled backups and ship the WAL to this repository: s3://BUCKET/PREFIX or a
+    /// directory.
+    #[arg(long, value_name = "LOCATION")]
+    #[arg(help_heading = "Backup")]
+    pub backup_to: Option<String>,
+    /// Encrypt and authenticate the repository with the secret in this file. Keep a copy: nothing
+    /// can be restored without it.
+    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Backup")]
+    pub backup_key_file: Option<PathBuf>,
+    /// Read S3 credentials from this file instead of the `AWS_*` environment variables.
+    #[arg(long, value_name = "FILE")]
+    #[arg(help_heading = "Backup")]
+    pub s3_credentials_file: Option<PathBuf>,
+    /// Time between backups, in s, m, h or d.
+    #[arg(long, value_name = "PERIOD", default_value = "24h")]
+    #[arg(help_heading = "Backup")]
+    pub backup_interval: Period,
+    /// How far back a restore must reach; older backups and WAL are deleted.
+    #[arg(long, value_name = "PERIOD", default_value = "7d")]
+    #[arg(help_heading = "Backup")]
+    pub backup_retention: Period,
+    /// Time after which a write is shipped, and so about the most that a disaster loses.
+    #[arg(long, value_name = "PERIOD", default_value = "10s")]
+    #[arg(help_heading = "Backup")]
+    pub backup_wal_interval: Period,
+    /// Rate limit of scheduled backups; 0 for no limit.
+    #[arg(long, value_name = "MIB", default_value_t = 32)]
+    #[arg(help_heading = "Backup")]
+    pub backup_mib_per_second: u64,
     /// Archive the committed WAL in this directory, ideally on another disk, for point-in-time
     /// recovery (`cstore restore --to-time` or `--to-index`).
     #[arg(long, value_name = "DIR")]
-    #[arg(help_heading = "Storage")]
+    #[arg(help_heading = "Backup")]
     pub archive_dir: Option<PathBuf>,
     /// Maximum number of WAL entries retained for lagging members [default: as many as --memory
     /// allows].

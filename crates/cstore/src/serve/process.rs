@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use continuous_backup::Agent;
 use node::{ExitReason, Node, NodeConfig, Part, Platform, StartError, StartMode};
 use platform::{OsClock, OsDisk, OsEntropy};
 use server::{LogFormat, ProgramLog, RunningServer};
@@ -88,6 +89,7 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             clients,
             admins,
         );
+        let backup = start_backup(&settings, &node)?;
         // As in mongod, a removed member keeps running: a supervisor would restart it in a loop.
         let exits_if_removed = node.start_mode() == StartMode::Automatic;
         tokio::select! {
@@ -99,18 +101,38 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             () = server.shutdown_requested() => {}
             Ok(text) = removal(&node), if exits_if_removed => announce(&settings.log, text),
             () = server.invited() => {
-                stop_both(server, node).await?;
+                stop_all(server, node, backup).await?;
                 continue;
             }
         }
         drop(sockets);
-        return stop_both(server, node).await;
+        return stop_all(server, node, backup).await;
     }
 }
 
-async fn stop_both(server: RunningServer, node: Node) -> Result<(), ServeError> {
+fn start_backup(settings: &Settings, node: &Node) -> Result<Option<Agent>, ServeError> {
+    let (Some((repository, schedule)), Some(source)) = (&settings.backup, node.backup_source())
+    else {
+        return Ok(None);
+    };
+    let agent = Agent::start(source, repository, schedule.clone(), settings.log.notices());
+    agent.map(Some).map_err(ServeError::Runtime)
+}
+
+async fn stop_all(
+    server: RunningServer,
+    node: Node,
+    backup: Option<Agent>,
+) -> Result<(), ServeError> {
     server.stop().await;
-    let stopping = tokio::task::spawn_blocking(move || node.stop());
+    let stopping = tokio::task::spawn_blocking(move || {
+        let reason = node.stop();
+        // Last, so that a slow store does not delay the leadership transfer.
+        if let Some(backup) = backup {
+            backup.stop();
+        }
+        reason
+    });
     match stopping.await.expect("stopping a node does not panic") {
         ExitReason::Stopped => Ok(()),
         reason => Err(ServeError::Ended(reason)),

@@ -5,12 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use continuous_backup::{AgentSettings, Repository};
 use node::{
     HistoryLimits, MEMORY_BYTES_MIN, MemoryBudget, NodeConfig, Notices, PeerCompression, TagError,
 };
 use server::{BadLevel, ProgramLog};
 
 use super::addresses::NodeAddresses;
+use super::backup::{self, BackupOptionError};
 use super::listeners::Sockets;
 use super::log_output;
 use super::options::{ConfigError, PeerCompressionOption, ServeOptions, TransactionLevel};
@@ -35,6 +37,8 @@ pub(crate) struct Settings {
     pub log_dir: Option<PathBuf>,
     /// The server log.
     pub log: Arc<ProgramLog>,
+    /// Set if continuous backup is enabled.
+    pub backup: Option<(Repository, AgentSettings)>,
     pub node: NodeConfig,
     pub server: server::Settings,
 }
@@ -46,6 +50,8 @@ pub(crate) enum SettingsError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Protection(#[from] ProtectionError),
+    #[error(transparent)]
+    Backup(#[from] BackupOptionError),
     #[error("no data directory: set --data-dir DIR (or data_dir in the configuration file)")]
     NoDataDir,
     #[error("--{flag} {value}: invalid address ({reason}); expected HOST:PORT")]
@@ -130,6 +136,7 @@ impl Settings {
             sockets: Sockets::default(),
             worker_threads: worker_threads(options),
             log_dir: options.log_dir.clone(),
+            backup: backup::resolve(options)?,
             server: server::Settings {
                 data_dir: data_dir.clone(),
                 listen: addresses.listen,
@@ -232,6 +239,7 @@ fn node_config(
             PeerCompressionOption::Never => PeerCompression::Never,
         },
         archive_dir: options.archive_dir.clone(),
+        continuous_backup: options.backup_to.is_some(),
         history: HistoryLimits {
             bytes: mib(options.change_history_mib),
             age: Duration::from_secs(3_600 * u64::from(options.change_history_hours)),

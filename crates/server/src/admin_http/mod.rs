@@ -4,6 +4,7 @@
 //! Answers GET and HEAD, one request per connection, and reads at most a few kilobytes of it. Shows
 //! no documents. The health routes require neither the token nor TLS.
 
+mod backup_metrics;
 mod connections;
 mod dashboard;
 mod metrics;

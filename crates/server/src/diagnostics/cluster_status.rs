@@ -72,6 +72,7 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         memory: named_numbers(memory_use::report(diagnostics)),
         archived_index: archive.as_ref().map(|archive| archive.archived_index),
         archive_error: archive.and_then(|archive| archive.trouble()),
+        backup: diagnostics.node.backup_status().map(Into::into),
         disk_full: status.disk_full.clone(),
         checksum_mismatches: mismatches.into_keys().map(|id| id.0).collect(),
         space: named_numbers(space_report::of_member(diagnostics)),

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use bson::{Document, Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::backup_report::BackupReport;
+
 /// A member's own report, its membership record, and whether it is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -82,6 +84,9 @@ pub(crate) struct MemberStatus {
     /// Why archiving fails, or which entries the archive lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_error: Option<String>,
+    /// Its view of continuous backup, if that is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupReport>,
     /// The component that ran out of space, while its disk is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_full: Option<String>,

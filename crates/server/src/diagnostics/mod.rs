@@ -2,6 +2,7 @@
 //! latencies, and the status of the other members. Nothing here changes data.
 
 pub(crate) mod activity;
+pub(crate) mod backup_report;
 pub(crate) mod cluster_status;
 mod counters;
 pub(crate) mod elections;

@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
+use continuous_backup::BackupName;
 use data_transfer::restore::RestoreOptions;
 
 use super::super::import_export::{ConnectionArgs, ForeignFlags};
+use super::super::repository::RepositoryArgs;
 
 /// The flags of `restore`.
 #[derive(clap::Args, Debug)]
@@ -17,12 +19,14 @@ use super::super::import_export::{ConnectionArgs, ForeignFlags};
      With --data-dir, restores a backup (from cstore backup) into an empty directory as the \
      first member of a new cluster. Start it with cstore serve, then add members as usual. \
      The cluster has a new ID and rejects members of the old one.\n\n\
-     For point-in-time recovery, add --archive-dir to replay the WAL archive written by \
-     cstore serve --archive-dir, either completely or up to --to-index or --to-time. If the \
-     archive has a gap, the missing entries are reported and nothing is restored."
+     From a repository (cstore serve --backup-to), the latest suitable backup is restored and \
+     its WAL replayed, either completely or up to --to-index or --to-time. For a backup file, \
+     add --archive-dir to replay the WAL archive written by cstore serve --archive-dir. If the \
+     WAL has a gap, the missing entries are reported and nothing is restored."
 )]
 pub(crate) struct RestoreArgs {
-    /// Backup or dump to restore, or - for standard input [default: ./dump]
+    /// Backup file, repository (s3://BUCKET/PREFIX or a directory) or dump to restore, or - for
+    /// standard input [default: ./dump]
     #[arg(long, value_name = "PATH", alias = "dir")]
     from: Option<PathBuf>,
     /// Same as --from
@@ -58,9 +62,11 @@ pub(crate) struct RestoreArgs {
     pub quiet: bool,
     #[command(flatten)]
     _foreign: ForeignFlags<true>,
+    #[command(flatten)]
+    pub repository: RepositoryArgs,
 }
 
-/// What is about a new cluster.
+/// The flags that apply only with `--data-dir`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct NewClusterArgs {
     /// WAL archive to replay (the old cluster's --archive-dir)
@@ -70,13 +76,21 @@ pub(crate) struct NewClusterArgs {
     #[arg(
         long,
         value_name = "N",
-        requires = "archive_dir",
+        requires = "data_dir",
         conflicts_with = "to_time"
     )]
     pub to_index: Option<u64>,
     /// Replay writes up to this time, for example 2026-05-01T12:30:00Z
-    #[arg(long, value_name = "RFC3339", requires = "archive_dir", value_parser = super::new_cluster::parse_time)]
+    #[arg(long, value_name = "RFC3339", requires = "data_dir", value_parser = super::new_cluster::parse_time)]
     pub to_time: Option<i64>,
+    /// Backup to start from, as cstore backup --list names it [default: the latest suitable one]
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "data_dir",
+        help_heading = "Backup repository"
+    )]
+    pub backup: Option<BackupName>,
 }
 
 impl RestoreArgs {

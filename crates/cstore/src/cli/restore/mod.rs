@@ -16,6 +16,13 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     if let Some(data_dir) = &args.data_dir {
         return new_cluster::run(args, data_dir);
     }
+    if super::repository::is_url(args.from()) {
+        return Err(CliError::Failed(
+            "a backup repository is restored as a new cluster: set --data-dir".to_owned(),
+        ));
+    }
+    args.repository
+        .reject("without --data-dir this restores a dump")?;
     let started = Instant::now();
     let connect = || args.connection.access();
     let done = data_transfer::restore::run(args.from(), &args.dump, args.quiet, &connect, &warn)?;

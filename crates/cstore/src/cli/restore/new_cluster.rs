@@ -1,16 +1,17 @@
-//! `cstore restore --data-dir`: creates the first member of a new cluster from a backup, optionally
-//! replaying a WAL archive up to an index or a time.
+//! `cstore restore --data-dir`: creates the first member of a new cluster from a backup file or a
+//! repository, optionally replaying the WAL up to an index or a time.
 
 use std::path::Path;
 use std::process::ExitCode;
 
+use continuous_backup::{Repository, Target, format_time};
 use data_transfer::progress::{TransferProgress, Unit};
-use indicatif::HumanCount;
+use indicatif::{HumanBytes, HumanCount};
 use node::{Until, hex};
-use offline_tools::{BackupHead, BackupSummary, RestoreStep, RestoreSummary};
+use offline_tools::{BackupHead, RestoreStep, RestoreSummary};
 use platform::{Clock, OsClock, OsDisk, OsEntropy};
 
-use super::super::backup::{describe, open, time};
+use super::super::backup::open;
 use super::super::{CliError, counted, print};
 use super::RestoreArgs;
 
@@ -26,21 +27,98 @@ pub(super) fn parse_time(text: &str) -> Result<i64, String> {
 }
 
 pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliError> {
-    refuse_dump(args.from())?;
-    let (backup, length) = open(args.from())?;
-    let head = backup.head().clone();
     let until = match (args.new_cluster.to_index, args.new_cluster.to_time) {
         (Some(index), _) => Until::Index(index),
         (None, Some(time)) => Until::Time(time),
         (None, None) => Until::End,
     };
-    let archive = args
-        .new_cluster
-        .archive_dir
-        .as_ref()
-        .map(|directory| (directory.as_path(), until));
+    let repository = args.repository.open_unless_file(args.from())?;
+    let (head, restored) = match &repository {
+        Some(repository) => from_repository(args, repository, data_dir, until)?,
+        None => from_file(args, data_dir, until)?,
+    };
+    let counts = || restored.collections.iter().map(|(_, counts)| counts);
+    let documents = HumanCount(counts().map(|it| it.documents).sum());
+    let mut text = format!(
+        "{}, {} ({}) from the backup of cluster {} as of entry {}, {}\n",
+        counted(restored.collections.len(), "collection", "collections"),
+        counted(documents, "document", "documents"),
+        HumanBytes(counts().map(|it| it.bytes).sum()),
+        hex(&head.cluster_id),
+        head.index,
+        format_time(head.taken_ms)
+    );
+    let has_wal = repository.is_some() || args.new_cluster.archive_dir.is_some();
+    text.push_str(&conclusion(has_wal, data_dir, &head, &restored));
+    print(&text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn from_file(
+    args: &RestoreArgs,
+    data_dir: &Path,
+    until: Until,
+) -> Result<(BackupHead, RestoreSummary), CliError> {
+    let archive_dir = args.new_cluster.archive_dir.as_deref();
+    if args.new_cluster.backup.is_some() {
+        return Err(usage("--backup applies only to a backup repository"));
+    }
+    if until != Until::End && archive_dir.is_none() {
+        return Err(usage(
+            "with a backup file, --to-time and --to-index require --archive-dir",
+        ));
+    }
+    if data_transfer::restore::is_dump(args.from())? {
+        return Err(not_a_backup(args.from()));
+    }
+    let (backup, length) = open(args.from())?;
+    let head = backup.head().clone();
+    let archive = archive_dir.map(|directory| (directory, until));
     let progress = TransferProgress::new(length, args.quiet);
-    let watch = |step: RestoreStep| match step {
+    let (now_ms, watch) = (OsClock::new().wall_ms(), |step| show(&progress, step));
+    let restored = offline_tools::restore(
+        &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
+    );
+    progress.finish();
+    Ok((head, restored?))
+}
+
+fn from_repository(
+    args: &RestoreArgs,
+    repository: &Repository,
+    data_dir: &Path,
+    until: Until,
+) -> Result<(BackupHead, RestoreSummary), CliError> {
+    if args.new_cluster.archive_dir.is_some() {
+        return Err(usage(
+            "--archive-dir applies only to a backup file; a repository has its own WAL",
+        ));
+    }
+    let (cluster, backup) = (args.repository.cluster_id, args.new_cluster.backup);
+    let is_unspecific = args.from().is_dir() && cluster.is_none() && backup.is_none();
+    let plan = match repository.plan(Target {
+        cluster,
+        backup,
+        until,
+    }) {
+        Err(continuous_backup::Error::NoBackup { .. }) if is_unspecific => {
+            return Err(not_a_backup(args.from()));
+        }
+        plan => plan?,
+    };
+    let head = plan.head();
+    let progress = TransferProgress::new(Some(plan.bytes()), args.quiet);
+    let restored = plan.restore(data_dir, |step| show(&progress, step));
+    progress.finish();
+    Ok((head, restored?))
+}
+
+fn show(progress: &TransferProgress, step: RestoreStep) {
+    match step {
+        RestoreStep::Reading {
+            bytes,
+            documents: 0,
+        } => progress.at_least(bytes),
         RestoreStep::Reading { bytes, documents } => progress.at(bytes, documents),
         RestoreStep::Comparing { done, of } => {
             progress.in_phase("verifying the restored data", Unit::Bytes, done, of);
@@ -48,41 +126,32 @@ pub(super) fn run(args: &RestoreArgs, data_dir: &Path) -> Result<ExitCode, CliEr
         RestoreStep::Replaying { done, of } => {
             progress.in_phase("archived entries", Unit::Pieces, done, of);
         }
-    };
-    let now_ms = OsClock::new().wall_ms();
-    let restored = offline_tools::restore(
-        &OsDisk, &OsEntropy, data_dir, backup, archive, now_ms, watch,
-    );
-    progress.finish();
-    let restored = restored?;
-    let mut text = format!("{}\n", describe(&head, &restored.summary));
-    text.push_str(&conclusion(args, data_dir, &head, &restored));
-    print(&text)?;
-    Ok(ExitCode::SUCCESS)
+    }
 }
 
-/// Rejects a dump, which cannot initialize a cluster, with a hint.
-fn refuse_dump(path: &Path) -> Result<(), CliError> {
-    match data_transfer::restore::is_dump(path)? {
-        false => Ok(()),
-        true => Err(CliError::File {
-            path: path.display().to_string(),
-            reason: "not a backup; to restore a dump into a running cluster, omit --data-dir"
-                .to_owned(),
-        }),
+fn usage(message: &str) -> CliError {
+    CliError::Failed(message.to_owned())
+}
+
+/// A dump cannot initialize a cluster.
+fn not_a_backup(path: &Path) -> CliError {
+    CliError::File {
+        path: path.display().to_string(),
+        reason: "not a backup; to restore a dump into a running cluster, omit --data-dir"
+            .to_owned(),
     }
 }
 
 fn conclusion(
-    args: &RestoreArgs,
+    has_wal: bool,
     data_dir: &Path,
     head: &BackupHead,
     restored: &RestoreSummary,
 ) -> String {
     let mut text = String::new();
-    if args.new_cluster.archive_dir.is_some() {
+    if has_wal {
         let made = match restored.last_ms {
-            Some(last) => format!(", the last written at or before {}", time(last)),
+            Some(last) => format!(", the last written at or before {}", format_time(last)),
             None => String::new(),
         };
         text.push_str(&format!(
@@ -96,7 +165,7 @@ fn conclusion(
              were not restored\n",
         );
     }
-    if let Some(users) = users(&restored.summary) {
+    if let Some(users) = users(restored) {
         text.push_str(&format!(
             "users restored: {}, with their passwords and roles; enable authentication with \
              cstore serve --auth\n",
@@ -132,11 +201,11 @@ fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The number of users in the backup, if there are any.
-fn users(summary: &BackupSummary) -> Option<u64> {
-    let mut collections = summary.collections.iter();
-    let users = collections.find(|it| it.namespace.to_string() == "admin.system.users")?;
-    Some(users.counts.documents).filter(|count| *count > 0)
+/// The number of restored users, if there are any.
+fn users(restored: &RestoreSummary) -> Option<u64> {
+    let mut collections = restored.collections.iter();
+    let (_, users) = collections.find(|(name, _)| name.to_string() == "admin.system.users")?;
+    Some(users.documents).filter(|count| *count > 0)
 }
 
 #[cfg(test)]

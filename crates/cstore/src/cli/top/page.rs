@@ -117,7 +117,11 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
             .archive_error
             .as_ref()
             .map(|what| format!("archive: {what}"));
-        for trouble in [status.error.clone(), full, archive].into_iter().flatten() {
+        let backup = status.backup.as_ref().and_then(|it| it.error.clone());
+        for trouble in [status.error.clone(), full, archive, backup]
+            .into_iter()
+            .flatten()
+        {
             lines.push(vec![piece(
                 format!("member {}: {trouble}", status.id),
                 Style::Bad,

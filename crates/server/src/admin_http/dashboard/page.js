@@ -93,8 +93,9 @@ function show(answer) {
   drawCharts();
   // Who marks a text wants to copy it: it stays until that is done.
   if (!window.getSelection()?.isCollapsed) return;
+  at('backups-card').hidden = !answer.members.some((member) => member.backup);
   at('search-card').hidden = answer.search_indexes.length === 0;
-  for (const name of ['members', 'collections', 'events', 'search', 'slow', 'running', 'transactions']) {
+  for (const name of ['members', 'collections', 'events', 'backups', 'search', 'slow', 'running', 'transactions']) {
     at(name).replaceChildren(sections[name](answer));
   }
 }

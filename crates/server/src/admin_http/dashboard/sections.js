@@ -51,6 +51,7 @@ function troubles(member) {
   if (member.error) what.push(member.error);
   if (member.disk_full) what.push(`disk is full (${member.disk_full})`);
   if (member.archive_error) what.push(`archive: ${member.archive_error}`);
+  if (member.backup?.error) what.push(member.backup.error);
   return what.map((text) => element('span', { class: 'trouble' }, text));
 }
 
@@ -104,6 +105,17 @@ export function events({ events: all, members: { length }, now_ms: now }) {
       element('time', { datetime: new Date(event.at_ms).toISOString() }, moment(event.at_ms, now)),
       element('span', {}, event.sentence, by));
   }));
+}
+
+export function backups({ members: all }) {
+  const age = (seconds) => (seconds === undefined ? 'none yet' : `${duration(seconds)} old`);
+  return table([
+    ['member', ({ id }) => String(id)],
+    ['repository', ({ backup }) => backup.location, 'long'],
+    ['last backup', ({ backup }) => age(backup.backup_age_s), 'number'],
+    ['last shipped entry', ({ backup }) => age(backup.shipped_age_s), 'number'],
+    ['oldest unshipped write', ({ backup }) => (backup.lag_s > 0 ? age(backup.lag_s) : 'none'), 'number'],
+  ], all.filter((member) => member.backup));
 }
 
 export function search({ search_indexes: all }) {

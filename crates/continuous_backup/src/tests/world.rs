@@ -1,0 +1,371 @@
+//! A simulated cluster and store around the production shipper and scheduler. A request can fail
+//! before or after it takes effect, and other tasks can run for any time while it is in flight.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use node::{ArchivedEntry, Notices};
+use object_storage::{Object, Store, Upload};
+use offline_tools::BackupHead;
+use parking_lot::Mutex;
+use splitmix::Random;
+
+use crate::agent::context::Context;
+use crate::agent::member::{Capture, Chunks, Member, View};
+use crate::agent::scheduler::Scheduler;
+use crate::agent::shipper::Shipper;
+use crate::{AgentSettings, Error, Key, Repository};
+
+pub const CLUSTER: [u8; 16] = [7; 16];
+pub const START_MS: i64 = 1_800_000_000_000;
+pub const MEMBERS: Range<u64> = 1..4;
+const TICK: Duration = Duration::from_millis(500);
+const ENTRIES_PER_TABLE: usize = 20;
+
+pub struct World {
+    pub state: Mutex<State>,
+    settings: AgentSettings,
+    key: Option<Key>,
+    agents: BTreeMap<u64, Agent>,
+}
+
+pub struct State {
+    pub random: Random,
+    pub now: Duration,
+    /// The committed log; entry `n` is at position `n - 1`.
+    pub log: Vec<ArchivedEntry>,
+    last_write: u64,
+    pub leader: u64,
+    pub members: BTreeMap<u64, Replica>,
+    pub objects: BTreeMap<String, (Vec<u8>, i64)>,
+    /// The member and the key of every upload.
+    pub puts: Vec<(u64, String)>,
+    /// The share of requests that fail, and of those that are slow.
+    pub fault_percent: u64,
+}
+
+#[derive(Default)]
+pub struct Replica {
+    pub applied: u64,
+    pub log_start: u64,
+    pub retained_after: u64,
+    pub is_lagging: bool,
+    pub is_cut_off: bool,
+}
+
+#[derive(Default)]
+struct Agent {
+    context: Mutex<Option<Arc<Context>>>,
+    shipper: Mutex<Option<Shipper>>,
+    scheduler: Mutex<Option<Scheduler>>,
+}
+
+/// One member's connection to the world; member 0 is a tool, which meets no faults.
+struct Port(Weak<World>, u64);
+
+impl State {
+    pub fn wall_ms(&self) -> i64 {
+        START_MS + self.now.as_millis() as i64
+    }
+
+    /// Commits an entry. A time mark is no write, and a drop carries no time.
+    pub fn append(&mut self, kind: &str) {
+        self.log.push(ArchivedEntry {
+            time_ms: self.wall_ms(),
+            own_time: kind != "drop",
+            payload: format!("{kind} {}", self.random.next()).into_bytes(),
+        });
+        if kind != "mark" {
+            self.last_write = self.log.len() as u64;
+        }
+        self.replicate();
+    }
+
+    fn replicate(&mut self) {
+        for (id, member) in &mut self.members {
+            if !member.is_lagging || *id == self.leader {
+                member.applied = self.log.len() as u64;
+            }
+        }
+    }
+
+    /// The chunks of a member's tables as of `index`, one for each table.
+    pub fn tables(&self, member: u64, index: u64) -> Vec<Vec<u8>> {
+        let table = |entries: &[ArchivedEntry]| {
+            let payloads = entries.iter().flat_map(|it| it.payload.iter().copied());
+            payloads.chain([member as u8]).collect()
+        };
+        let applied = &self.log[..index as usize];
+        applied.chunks(ENTRIES_PER_TABLE).map(table).collect()
+    }
+}
+
+impl World {
+    /// Ships every 2 s, takes a backup every `interval_s`, and retains three intervals.
+    pub fn new(seed: u64, interval_s: u64) -> Arc<World> {
+        let world = Arc::new(World {
+            state: Mutex::new(State {
+                random: Random::new(seed),
+                now: Duration::ZERO,
+                log: Vec::new(),
+                last_write: 0,
+                leader: 1,
+                members: MEMBERS.map(|id| (id, Replica::default())).collect(),
+                objects: BTreeMap::new(),
+                puts: Vec::new(),
+                fault_percent: 0,
+            }),
+            settings: AgentSettings {
+                interval: Duration::from_secs(interval_s),
+                retention: Duration::from_secs(3 * interval_s),
+                wal_interval: Duration::from_secs(2),
+                bytes_per_second: 0,
+                replica_set: "set".to_owned(),
+            },
+            key: seed.is_multiple_of(2).then(|| Key::derive(b"secret")),
+            agents: MEMBERS.map(|id| (id, Agent::default())).collect(),
+        });
+        world.state.lock().append("write");
+        MEMBERS.for_each(|id| world.restart(id));
+        world
+    }
+
+    pub fn repository(self: &Arc<Self>) -> Repository {
+        Repository::new(Arc::new(Port(Arc::downgrade(self), 0)), self.key.clone())
+    }
+
+    /// The member loses everything that its agent had in memory.
+    pub fn restart(self: &Arc<Self>, id: u64) {
+        let port = Arc::new(Port(Arc::downgrade(self), id));
+        let cluster = Repository::new(port.clone(), self.key.clone()).cluster(CLUSTER);
+        let context = Context::new(port, cluster, self.settings.clone(), Notices::default());
+        let agent = &self.agents[&id];
+        *agent.shipper.lock() = Some(Shipper::new(context.clone()));
+        *agent.scheduler.lock() = Some(Scheduler::new(context.clone()));
+        *agent.context.lock() = Some(context);
+    }
+
+    pub fn status(&self, id: u64) -> node::BackupStatus {
+        let context = self.agents[&id].context.lock().clone();
+        context.expect("started").sample()
+    }
+
+    /// Advances the time, and steps every task that is not waiting for the store.
+    pub fn tick(&self) {
+        let mut order: Vec<u64> = MEMBERS.collect();
+        let mut state = self.state.lock();
+        state.now += TICK;
+        state.replicate();
+        state.random.shuffle(&mut order);
+        drop(state);
+        for id in order {
+            self.status(id);
+            if let Some(mut shipper) = self.agents[&id].shipper.try_lock() {
+                while shipper.as_mut().expect("started").step(false) {}
+            }
+            if let Some(mut scheduler) = self.agents[&id].scheduler.try_lock() {
+                scheduler.as_mut().expect("started").step();
+            }
+        }
+    }
+
+    /// Commits an entry of `kind` on every tick.
+    pub fn run(&self, seconds: u64, kind: &str) {
+        for _ in 0..2 * seconds {
+            self.state.lock().append(kind);
+            self.tick();
+        }
+    }
+
+    pub fn keys(&self, directory: &str) -> Vec<String> {
+        let state = self.state.lock();
+        let keys = state.objects.keys().filter(|key| key.contains(directory));
+        keys.cloned().collect()
+    }
+}
+
+type Answer<T> = Result<T, object_storage::Error>;
+
+impl Port {
+    fn world(&self) -> Arc<World> {
+        self.0.upgrade().expect("the world outlives its members")
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        work(&mut self.world().state.lock())
+    }
+
+    /// Lets other tasks run, and may fail.
+    fn travel(&self) -> Answer<()> {
+        let chance = |it: &mut State| self.1 != 0 && it.random.chance(it.fault_percent, 100);
+        if self.with(chance) {
+            // Only the outermost delay is long, which bounds the recursion.
+            let percent = self.with(|it| std::mem::take(&mut it.fault_percent));
+            let ticks = self.with(|it| *it.random.choose(&[1, 1, 2, 40]).expect("not empty"));
+            (0..ticks).for_each(|_| self.world().tick());
+            self.with(|it| it.fault_percent = percent);
+        }
+        if self.with(|it| chance(it) || it.members.get(&self.1).is_some_and(|it| it.is_cut_off)) {
+            let (action, url, cause) = ("reach", self.url(""), "timeout".to_owned());
+            return Err(object_storage::Error::Failed { action, url, cause });
+        }
+        Ok(())
+    }
+
+    fn request<T>(&self, work: impl FnOnce(&mut State) -> T) -> Answer<T> {
+        self.travel()?;
+        let result = self.with(work);
+        self.travel().map(|()| result)
+    }
+
+    fn write(&self, key: &str, content: Vec<u8>, replaces: bool) -> Answer<bool> {
+        self.request(|state| {
+            let is_written = replaces || !state.objects.contains_key(key);
+            if is_written {
+                let object = (content, state.wall_ms());
+                state.objects.insert(key.to_owned(), object);
+                state.puts.push((self.1, key.to_owned()));
+            }
+            is_written
+        })
+    }
+}
+
+impl Store for Port {
+    fn url(&self, key: &str) -> String {
+        format!("store/{key}")
+    }
+
+    fn put(&self, key: &str, content: Vec<u8>) -> Answer<()> {
+        self.write(key, content, true).map(drop)
+    }
+
+    fn create(&self, key: &str, content: Vec<u8>) -> Answer<bool> {
+        self.write(key, content, false)
+    }
+
+    fn get(&self, key: &str) -> Answer<Vec<u8>> {
+        let found = self.request(|it| it.objects.get(key).map(|it| it.0.clone()))?;
+        found.ok_or_else(|| object_storage::Error::NotFound { url: self.url(key) })
+    }
+
+    fn list(&self, directory: &str, after: Option<&str>) -> Answer<Vec<Object>> {
+        let prefix = format!("{directory}/");
+        self.request(|state| {
+            let all = state.objects.iter();
+            let listed = all.filter(|(key, _)| key.starts_with(&prefix) && Some(&***key) > after);
+            let objects = listed.map(|(key, (content, modified_ms))| Object {
+                key: key.clone(),
+                bytes: content.len() as u64,
+                modified_ms: *modified_ms,
+            });
+            objects.collect()
+        })
+    }
+
+    fn list_directories(&self, _: &str) -> Answer<Vec<String>> {
+        let top = |key: &String| Some(key.split_once('/')?.0.to_owned());
+        let names: BTreeSet<_> = self.request(|it| it.objects.keys().filter_map(top).collect())?;
+        Ok(names.into_iter().collect())
+    }
+
+    fn delete(&self, keys: &[String]) -> Answer<()> {
+        let (first, second) = keys.split_at(keys.len() / 2);
+        let remove =
+            |keys: &[String]| self.request(|it| it.objects.retain(|key, _| !keys.contains(key)));
+        remove(second).and_then(|()| remove(first))
+    }
+
+    fn get_range(&self, _: &str, _: Range<u64>) -> Answer<Vec<u8>> {
+        unreachable!("repositories read whole objects")
+    }
+
+    fn size(&self, _: &str) -> Answer<u64> {
+        unreachable!("listings have the sizes")
+    }
+
+    fn upload(&self, _: &str) -> Answer<Box<dyn Upload>> {
+        unreachable!("objects are small")
+    }
+}
+
+impl Member for Port {
+    fn now(&self) -> Duration {
+        self.with(|it| it.now)
+    }
+
+    fn wall_ms(&self) -> i64 {
+        self.with(|it| it.wall_ms())
+    }
+
+    fn pause(&self, _: Duration) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn view(&self) -> View {
+        self.with(|state| {
+            let own = &state.members[&self.1];
+            View {
+                id: self.1,
+                leader: Some(state.leader),
+                members: MEMBERS.collect(),
+                is_ready: true,
+                is_leader: state.leader == self.1,
+                log_start: own.log_start,
+                applied: own.applied,
+                last: own.applied,
+                last_write: state.last_write.min(own.applied),
+            }
+        })
+    }
+
+    fn entries(
+        &self,
+        first: u64,
+        bytes_max: usize,
+        fallback_ms: &dyn Fn(u64) -> i64,
+    ) -> Result<Vec<ArchivedEntry>, Error> {
+        let view = self.view();
+        let indexes = (first..=view.applied).filter(|_| first > view.log_start);
+        let entry = |index: u64| {
+            let mut entry = self.with(|it| it.log[index as usize - 1].clone());
+            if !entry.own_time {
+                entry.time_ms = fallback_ms(index);
+            }
+            entry
+        };
+        // Small segments, so that a backlog takes several.
+        Ok(indexes.take(bytes_max.min(25)).map(entry).collect())
+    }
+
+    fn retain_after(&self, index: u64) {
+        self.with(|it| {
+            it.members
+                .get_mut(&self.1)
+                .expect("a member")
+                .retained_after = index
+        });
+    }
+
+    fn capture(&self) -> Result<(BackupHead, Capture), Error> {
+        self.with(|state| {
+            let index = state.log.len() as u64;
+            state.members.get_mut(&self.1).expect("a member").applied = index;
+            let head = BackupHead {
+                cluster_id: CLUSTER,
+                index,
+                term: 1,
+                taken_ms: state.wall_ms(),
+                replica_set: None,
+            };
+            let tables = state.tables(self.1, index).into_iter().enumerate();
+            let sections = tables.map(|(number, chunk)| {
+                let name = Some(format!("{number}-{}", chunk.len()));
+                (name, Box::new(std::iter::once(Ok(chunk))) as Chunks)
+            });
+            Ok((head, Capture::Checkpoint(sections.collect())))
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! Validates the options of continuous backup.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use continuous_backup::{AgentSettings, Repository};
+use object_storage::{Location, Options};
+use serde::Deserialize;
+
+use super::options::ServeOptions;
+
+const UNITS: [(&str, u64); 4] = [("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
+const PERIOD_SECONDS_MAX: u64 = 100 * 366 * 86_400;
+
+/// A positive duration with a unit, such as `10s` or `7d`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Period(Duration);
+
+impl FromStr for Period {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let in_unit = |(unit, seconds): (&str, u64)| {
+            let number: u64 = text.strip_suffix(unit)?.trim().parse().ok()?;
+            number.checked_mul(seconds)
+        };
+        let seconds = UNITS.into_iter().find_map(in_unit);
+        let seconds = seconds.filter(|it| (1..=PERIOD_SECONDS_MAX).contains(it));
+        let seconds =
+            seconds.ok_or("expected a positive whole number and s, m, h or d, such as 12h")?;
+        Ok(Period(Duration::from_secs(seconds)))
+    }
+}
+
+impl TryFrom<String> for Period {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+/// Invalid options of continuous backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupOptionError {
+    #[error("--backup-to: {0}")]
+    Repository(#[from] continuous_backup::Error),
+    #[error("--backup-to must be outside the data directory, ideally on another machine")]
+    InsideDataDir,
+    #[error("--{0} has no effect without --backup-to")]
+    NoLocation(&'static str),
+}
+
+/// Reads the credentials and the key, but does not contact the store: a member must start during an
+/// outage.
+pub(super) fn resolve(
+    options: &ServeOptions,
+) -> Result<Option<(Repository, AgentSettings)>, BackupOptionError> {
+    let Some(location) = &options.backup_to else {
+        return match (&options.backup_key_file, &options.s3_credentials_file) {
+            (Some(_), _) => Err(BackupOptionError::NoLocation("backup-key-file")),
+            (_, Some(_)) => Err(BackupOptionError::NoLocation("s3-credentials-file")),
+            (None, None) => Ok(None),
+        };
+    };
+    let location = Location::parse(location).map_err(continuous_backup::Error::from)?;
+    if let (Location::Directory(directory), Some(data_dir)) = (&location, &options.data_dir)
+        && let (Ok(directory), Ok(data_dir)) = (
+            std::path::absolute(directory),
+            std::path::absolute(data_dir),
+        )
+        && directory.starts_with(data_dir)
+    {
+        return Err(BackupOptionError::InsideDataDir);
+    }
+    let credentials_file = options.s3_credentials_file.clone();
+    let key_file = options.backup_key_file.as_deref();
+    let repository = Repository::open(&location, &Options { credentials_file }, key_file)?;
+    let settings = AgentSettings {
+        interval: options.backup_interval.0,
+        retention: options.backup_retention.0,
+        wal_interval: options.backup_wal_interval.0,
+        bytes_per_second: options.backup_mib_per_second.saturating_mul(1 << 20),
+        replica_set: options.replica_set.clone(),
+    };
+    Ok(Some((repository, settings)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_needs_a_unit_and_a_positive_number() {
+        let seconds = |text: &str| text.parse().map(|it: Period| it.0.as_secs()).ok();
+        assert_eq!(seconds("10s"), Some(10));
+        assert_eq!(seconds("7 d"), Some(604_800));
+        for invalid in ["", "7", "0s", "-1h", "1.5h", "10ms", "99999999999999999d"] {
+            assert_eq!(seconds(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn useless_combinations_are_rejected() {
+        let error = |backup_to: Option<&str>, key: Option<&str>| {
+            let options = ServeOptions {
+                data_dir: Some("data".into()),
+                backup_to: backup_to.map(str::to_owned),
+                backup_key_file: key.map(Into::into),
+                ..ServeOptions::default()
+            };
+            resolve(&options).err().expect("invalid").to_string()
+        };
+        assert!(error(Some("./data/backups"), None).contains("outside the data directory"));
+        assert!(error(None, Some("key")).contains("without --backup-to"));
+        assert!(error(Some("backups"), Some("missing.key")).contains("missing.key"));
+        assert!(error(Some("ftp://host/backups"), None).contains("ftp"));
+    }
+}

@@ -187,7 +187,7 @@ impl<T> Watch<T> {
             source: Some(source),
             failure: None,
             token,
-            control: Control::new(instance.layer.runtime.clone()),
+            control: Control::new(instance.layer.runtime().clone()),
             instance,
             marker: PhantomData,
         })

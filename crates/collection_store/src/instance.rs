@@ -91,7 +91,7 @@ impl Instance {
         };
         let layer = database::Database::new(node.clone(), settings, runtime, config.notices);
         let lifetime = options.transaction_lifetime;
-        layer.transactions.set_lifetime(lifetime);
+        layer.transactions().set_lifetime(lifetime);
         let is_closing = Arc::new(AtomicBool::new(false));
         let closing = is_closing.clone();
         let killed =
@@ -131,7 +131,7 @@ impl Instance {
         let work = || self.layer.operation_memory().during(work);
         match on_large_stack(|| interruption::during(self.application.clone(), work)) {
             Err(Error::Closed) => {
-                block_on(self.layer.runtime.timeout(EXIT_TIMEOUT, self.ended())).ok();
+                block_on(self.layer.runtime().timeout(EXIT_TIMEOUT, self.ended())).ok();
                 self.check_running()?;
                 Err(Error::Internal("the node rejected the operation".into()))
             }
@@ -141,7 +141,7 @@ impl Instance {
 
     /// The time, random numbers and resources for evaluating one query.
     pub fn evaluation(&self) -> Context {
-        let runtime = &self.layer.runtime;
+        let runtime = self.layer.runtime();
         let context = database::query_context(runtime.wall_ms(), runtime.object_id());
         self.layer.with_resources(context, true)
     }
@@ -203,9 +203,9 @@ fn start_background_tasks(layer: &Arc<database::Database>) -> watch::Receiver<bo
     // A process may live for less than one TTL interval. The next pass reports any failure.
     let expiring = layer.clone();
     let first_pass = async move { drop(database::ttl::pass(&expiring).await) };
-    layer.runtime.spawn(Box::pin(first_pass));
-    let (node, (end, ended)) = (layer.node.clone(), watch::channel(false));
-    layer.runtime.spawn_blocking(Box::new(move || {
+    layer.runtime().spawn(Box::pin(first_pass));
+    let (node, (end, ended)) = (layer.node().clone(), watch::channel(false));
+    layer.runtime().spawn_blocking(Box::new(move || {
         // After a fault this also unlocks the directory, so that it can be opened again.
         node.wait();
         end.send_replace(true);

@@ -175,7 +175,7 @@ impl<T: DeserializeOwned> Find<T> {
 
     /// Compares strings by a collation, for example `doc! { "locale": "en", "strength": 2 }`.
     pub fn collation(self, collation: Document) -> Self {
-        let catalog = self.collection.instance.layer.node.reader().catalog();
+        let catalog = self.collection.instance.layer.catalog();
         let collation = argument(collation)
             .map(|given| catalog.resolve_collation(&self.collection.namespace, given))
             .and_then(|resolved| Collation::parse(&resolved).translate());

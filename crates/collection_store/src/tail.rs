@@ -45,7 +45,7 @@ impl<T: DeserializeOwned> TailCursor<T> {
         source.suspend();
         Ok(TailCursor {
             source: Some(source),
-            control: Control::new(collection.instance.layer.runtime.clone()),
+            control: Control::new(collection.instance.layer.runtime().clone()),
             instance: collection.instance.clone(),
             marker: PhantomData,
         })

@@ -88,7 +88,7 @@ impl Database {
         isolation: Isolation,
         mut work: impl FnMut(&Transaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let give_up = Instant::now() + self.instance.layer.transactions.lifetime();
+        let give_up = Instant::now() + self.instance.layer.transactions().lifetime();
         loop {
             let transaction = self.begin(isolation)?;
             let state = transaction.state.clone();
@@ -246,7 +246,7 @@ impl SessionPool {
         }
         let mut id = *b"cstore-embed\0\0\0\0";
         id[12..].copy_from_slice(&sessions.created.to_be_bytes());
-        let latest = layer.node.reader().snapshot().latest_transaction(&id);
+        let latest = layer.local_snapshot().latest_transaction(&id);
         let number = latest.translate()?.map_or(1, |(latest, _)| latest + 1);
         sessions.created += 1;
         Ok(Session { id, number })

@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use node::{MemoryBudget, Node, Notices};
+use bson::Timestamp;
+use node::{HistorySize, MemoryBudget, Node, NodeStatus, Notices};
 use platform::{Disk, OsDisk};
 use query_language::Context;
 use query_language::resources::{MemoryPool, OperationMemory};
-use state_machine::{Catalog, Command, Edition, PendingWrites, Snapshot};
+use state_machine::{Catalog, Command, Edition, PendingWrites, Snapshot, StorageFault};
 
 use crate::backups::Backups;
 use crate::change_streams::{self, ChangeFeed};
@@ -23,7 +24,7 @@ use crate::queue::Queue;
 use crate::runtime::{BoxFuture, Runtime};
 use crate::search::{self, SearchService};
 use crate::spill::Spill;
-use crate::topology::Topology;
+use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
 
@@ -51,38 +52,22 @@ pub struct Config {
 
 /// The database on one member.
 pub struct Database {
-    /// The underlying replica.
-    pub node: Node,
-    /// Its clocks, timers and tasks.
-    pub runtime: Runtime,
-    /// The server log.
-    pub notices: Notices,
-    /// The member's role, as operations and clients see it.
-    pub topology: Topology,
-    /// The open transactions.
-    pub transactions: Transactions,
-    /// The state that change streams share.
-    pub changes: ChangeFeed,
-    /// The open cursors.
-    pub cursors: Cursors,
-    /// Limits how many batches copy large documents at once.
-    pub large_reads: LargeReads,
-    /// The running backups.
-    pub backups: Backups,
-    /// Deletes expired documents.
-    pub ttl: TtlMonitor,
-    /// Blocks writes while files are copied.
-    pub fsync_lock: FsyncLock,
-    /// Counts the operations that wait.
-    pub queue: Queue,
-    /// The memory of sorts, groups and transactions.
-    pub query_memory: Arc<MemoryPool>,
-    /// Disk space for sorts and groups that do not fit in memory.
-    pub spill: Arc<Spill>,
-    /// Disk space for [`crate::spool`].
-    pub spool: Spill,
-    /// The total time by which backpressure has delayed writes.
-    pub throttled_micros: AtomicU64,
+    pub(crate) node: Node,
+    pub(crate) runtime: Runtime,
+    pub(crate) notices: Notices,
+    pub(crate) topology: Topology,
+    pub(crate) transactions: Transactions,
+    pub(crate) changes: ChangeFeed,
+    pub(crate) cursors: Cursors,
+    pub(crate) large_reads: LargeReads,
+    pub(crate) backups: Backups,
+    pub(crate) ttl: TtlMonitor,
+    pub(crate) fsync_lock: FsyncLock,
+    pub(crate) queue: Queue,
+    pub(crate) query_memory: Arc<MemoryPool>,
+    pub(crate) spill: Arc<Spill>,
+    pub(crate) spool: Spill,
+    pub(crate) throttled_micros: AtomicU64,
     overdraft: Arc<OverdraftQueue>,
     pub(crate) config: Config,
     pub(crate) blocked_writers: BlockedWriters,
@@ -193,6 +178,46 @@ impl Database {
         self.node.reader().applied_index()
     }
 
+    /// The state at an earlier log index; `None` if it is not applied yet or no longer retained.
+    pub fn snapshot_at(&self, index: u64) -> Result<Option<Snapshot>, StorageFault> {
+        self.node.reader().snapshot_at(index)
+    }
+
+    /// The cluster time at the applied index.
+    pub fn applied_time(&self) -> Timestamp {
+        self.node.reader().clock().time
+    }
+
+    /// The wall time of the last applied write, if it is known.
+    pub fn last_write_ms(&self) -> Option<i64> {
+        self.node.written_ms()
+    }
+
+    /// Changes whenever users or roles may have changed. Read it before the snapshot to cache.
+    pub fn accounts_version(&self) -> u64 {
+        self.node.reader().access_since()
+    }
+
+    /// Like [`Database::accounts_version`], for `config.settings`.
+    pub fn settings_version(&self) -> u64 {
+        self.node.reader().settings_since()
+    }
+
+    /// The extent of the change history.
+    pub fn change_history(&self) -> HistorySize {
+        self.node.change_history()
+    }
+
+    /// The member's role, as operations and clients see it.
+    pub fn view(&self) -> Arc<View> {
+        self.topology.view()
+    }
+
+    /// The term, the leader and the members.
+    pub fn status(&self) -> Arc<NodeStatus> {
+        self.node.status()
+    }
+
     /// The lowest feature level of the members.
     pub fn feature_level(&self) -> u32 {
         self.node.status().feature_level
@@ -218,6 +243,86 @@ impl Database {
     /// and compiled patterns.
     pub fn operation_memory(&self) -> OperationMemory {
         OperationMemory::new(self.overdraft.clone())
+    }
+
+    /// The numbers of waiting readers and writers.
+    pub fn queue_lengths(&self) -> (usize, usize) {
+        self.queue.lengths()
+    }
+
+    /// The total time by which backpressure has delayed writes.
+    pub fn throttled_micros(&self) -> u64 {
+        self.throttled_micros.load(Ordering::Relaxed)
+    }
+
+    /// The replica, for membership changes, peer requests and diagnostics only.
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The clocks, timers and tasks.
+    pub fn runtime(&self) -> &Runtime {
+        &self.runtime
+    }
+
+    /// The server log.
+    pub fn notices(&self) -> &Notices {
+        &self.notices
+    }
+
+    /// The publisher of [`Database::view`].
+    pub fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
+    /// The open transactions.
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
+    }
+
+    /// The state that change streams share.
+    pub fn changes(&self) -> &ChangeFeed {
+        &self.changes
+    }
+
+    /// The open cursors.
+    pub fn cursors(&self) -> &Cursors {
+        &self.cursors
+    }
+
+    /// Limits how many batches copy large documents at once.
+    pub fn large_reads(&self) -> &LargeReads {
+        &self.large_reads
+    }
+
+    /// The running backups.
+    pub fn backups(&self) -> &Backups {
+        &self.backups
+    }
+
+    /// Deletes expired documents.
+    pub fn ttl(&self) -> &TtlMonitor {
+        &self.ttl
+    }
+
+    /// Blocks writes while files are copied.
+    pub fn fsync_lock(&self) -> &FsyncLock {
+        &self.fsync_lock
+    }
+
+    /// The memory of sorts, groups and transactions.
+    pub fn query_memory(&self) -> &Arc<MemoryPool> {
+        &self.query_memory
+    }
+
+    /// Disk space for sorts and groups that do not fit in memory.
+    pub fn spill(&self) -> &Spill {
+        &self.spill
+    }
+
+    /// Disk space for [`crate::spool`].
+    pub fn spool(&self) -> &Spill {
+        &self.spool
     }
 
     async fn sweep(self: Arc<Self>) {

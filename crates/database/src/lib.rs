@@ -58,6 +58,5 @@ pub use concerns::{Acknowledgement, ReadConcern, ReadLevel, WriteConcern};
 pub use context::{Caller, ClientId, OperationContext, Principal, Uninterrupted, query_context};
 pub use error::{Error, ErrorKind, MissingTransaction, Resource, Retry};
 pub use instance::{Config, Database};
-pub use queue::Queue;
 pub use runtime::{BoxFuture, Elapsed, Executor, Runtime, block_on};
 pub use tokio_executor::{TokioExecutor, hand_off, wall_ms};

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use bson::RawArrayBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
-use database::{ReadLevel, WriteConcern, values};
+use database::{Database, ReadLevel, WriteConcern, values};
 use document::DocumentError;
-use node::Node;
 use state_machine::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
 use state_machine::{Namespace, SessionStamp};
 use wire_protocol::frame::Sequence;
@@ -44,7 +43,7 @@ pub struct Request<'a> {
     /// A fail point's limit on the number of write statements that run.
     pub statements_max: usize,
     /// The member that runs the command; `None` until it is dispatched, and in a dry run.
-    pub node: Option<&'a Node>,
+    pub member: Option<&'a Database>,
     /// The value of `$$USER_ROLES`; `None` until the command is dispatched.
     pub user_roles: Option<Arc<RawArrayBuf>>,
 }
@@ -275,17 +274,17 @@ impl<'a> Request<'a> {
             exhaust_allowed,
             is_silent: false,
             statements_max: usize::MAX,
-            node: None,
+            member: None,
             user_roles: None,
         })
     }
 
     /// See [`state_machine::Catalog::resolve_collation`].
     pub fn resolve_collation(&self, namespace: &Namespace, collation: &mut Option<RawDocumentBuf>) {
-        if let Some(node) = self.node
+        if let Some(member) = self.member
             && let Some(given) = collation.take()
         {
-            *collation = Some(node.reader().catalog().resolve_collation(namespace, given));
+            *collation = Some(member.catalog().resolve_collation(namespace, given));
         }
     }
 

@@ -73,7 +73,7 @@ impl RootUser {
     ) -> Result<bool, RootUserError> {
         let runtime = Runtime::new(TokioExecutor::current());
         let database = Database::new(node, settings.database(), runtime, notices);
-        let mut views = database.topology.subscribe();
+        let mut views = database.topology().subscribe();
         // The sender lives as long as `database`.
         let _ = views.wait_for(|view| view.is_primary()).await;
         let security = Security::new(database.clone(), settings);

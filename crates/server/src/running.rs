@@ -56,16 +56,16 @@ impl RunningServer {
         if let Some(mongod) = &server.settings.mongod {
             let database = &server.database;
             database
-                .ttl
+                .ttl()
                 .set_pace(|pace| pace.enabled = mongod.is_ttl_enabled);
             if let Some(lifetime) = mongod.transaction_lifetime {
-                database.transactions.set_lifetime(lifetime);
+                database.transactions().set_lifetime(lifetime);
             }
             if let Some(timeout_ms) = mongod.lock_timeout_ms {
-                database.transactions.set_lock_timeout_ms(timeout_ms);
+                database.transactions().set_lock_timeout_ms(timeout_ms);
             }
             if let Some(timeout_ms) = mongod.cursor_timeout_ms {
-                database.cursors.set_timeout_ms(timeout_ms);
+                database.cursors().set_timeout_ms(timeout_ms);
             }
             diagnostics
                 .slow_log
@@ -73,7 +73,7 @@ impl RunningServer {
             let log = diagnostics.log.clone();
             tokio::spawn(announce_when_ready(
                 mongod.clone(),
-                server.node.clone(),
+                server.database.node().clone(),
                 log,
             ));
         }
@@ -114,16 +114,16 @@ impl RunningServer {
     /// node afterwards.
     pub async fn stop(self) {
         let server = &self.server;
-        server.database.fsync_lock.release();
-        let others = server.node.status().membership.voters.len() > 1;
-        let mut views = server.database.topology.subscribe();
+        server.database.fsync_lock().release();
+        let others = server.database.status().membership.voters.len() > 1;
+        let mut views = server.database.topology().subscribe();
         if others && views.borrow_and_update().is_primary() {
-            server.node.transfer_leadership();
+            server.database.node().transfer_leadership();
             let handed_over = views.wait_for(|view| !view.is_primary() && view.primary.is_some());
             // If the transfer times out, the others elect a leader after this member exits.
             let _ = timeout(TRANSFER_TIMEOUT, handed_over).await;
         }
-        server.database.topology.announce_stop();
+        server.database.topology().announce_stop();
         self.accepting.abort();
         if others {
             sleep(ANNOUNCE_TIME).await;

@@ -406,6 +406,22 @@ fn the_database_layer_uses_only_its_injected_runtime() {
     }
 }
 
+/// The other code asks `Database` for what it needs.
+#[test]
+fn the_server_uses_the_node_only_for_administration_and_diagnostics() {
+    let allowed = "admin_http/ diagnostics/ replica_set/ forwarded_output/ server_status/ \
+        /repl_set_ /cstore_member.rs /cstore_status.rs /conn_pool_stats.rs /compact.rs /running.rs";
+    let mut files = Vec::new();
+    sources(&crate_dir("server").join("src"), &mut files);
+    for path in files.iter().filter(|path| !is_test(path)) {
+        let text = std::fs::read_to_string(path).expect("readable");
+        let name = path.to_string_lossy();
+        let is_allowed = allowed.split_whitespace().any(|it| name.contains(it));
+        let uses_node = text.contains(".node()") || text.contains("diagnostics.node");
+        assert!(is_allowed || !uses_node, "{name} uses the node");
+    }
+}
+
 #[test]
 fn files_hold_one_thought() {
     let files = all_sources();

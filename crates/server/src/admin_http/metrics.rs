@@ -48,18 +48,18 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         (
             "cstore_expired_documents_total",
             "Documents deleted by TTL indexes while this member was the leader.",
-            &diagnostics.database.ttl.deleted,
+            &diagnostics.database.ttl().deleted,
         ),
         (
             "cstore_expiry_passes_total",
             "Passes of the TTL monitor.",
-            &diagnostics.database.ttl.passes,
+            &diagnostics.database.ttl().passes,
         ),
     ] {
         metric(&mut text, name, help, "counter", Counters::read(value));
     }
     commands(&mut text, counters);
-    let view = diagnostics.database.topology.view();
+    let view = diagnostics.database.view();
     let indices = diagnostics.node.indices();
     let checksums = diagnostics.node.checksum_status();
     for (name, help, value) in [
@@ -71,12 +71,12 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         (
             "cstore_cursors",
             "Open cursors.",
-            diagnostics.database.cursors.count() as u64,
+            diagnostics.database.cursors().count() as u64,
         ),
         (
             "cstore_change_streams",
             "Open change streams and tailable cursors.",
-            diagnostics.database.changes.streams() as u64,
+            diagnostics.database.changes().streams() as u64,
         ),
         (
             "cstore_is_primary",
@@ -137,7 +137,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         "cstore_topology_changes_total",
         "Changes of role, leader or membership reported to clients.",
         "counter",
-        diagnostics.database.topology.changes(),
+        diagnostics.database.topology().changes(),
     );
     metric(
         &mut text,

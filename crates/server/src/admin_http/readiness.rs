@@ -40,7 +40,7 @@ async fn confirmed_primary(diagnostics: &Diagnostics) -> Result<String, &'static
 }
 
 fn known_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
-    let view = diagnostics.database.topology.view();
+    let view = diagnostics.database.view();
     if view.stopping {
         return Err("stopping");
     }

@@ -41,14 +41,14 @@ pub(crate) fn own(diagnostics: &Diagnostics) -> MemberStatus {
         hidden: recorded.hidden,
         tags: recorded.tags,
         recovering: !status.caught_up
-            || diagnostics.database.topology.view().kind == database::topology::Kind::Maintenance,
+            || diagnostics.database.view().kind == database::topology::Kind::Maintenance,
         round_trip_ms: round_trip.map(|time| time.as_micros() as f64 / 1_000.0),
         elected_ms: won.map(|won| won.after(won.elected)),
         priority: recorded.priority,
         feature_level: recorded.feature_level,
         held_feature_level: diagnostics.node.held_feature_level(),
         pid: std::process::id(),
-        listen: diagnostics.database.topology.view().me.clone(),
+        listen: diagnostics.database.view().me.clone(),
         peer_listen: configured
             .unwrap_or_default()
             .peer_address(&settings.peer_advertise),

@@ -20,9 +20,12 @@ pub(crate) fn by_part(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
         ("messages", (diagnostics.message_bytes)() as u64),
         (
             "queries",
-            diagnostics.database.query_memory.held_bytes() as u64,
+            diagnostics.database.query_memory().held_bytes() as u64,
         ),
-        ("cursors", diagnostics.database.cursors.small_bytes() as u64),
+        (
+            "cursors",
+            diagnostics.database.cursors().small_bytes() as u64,
+        ),
     ]
 }
 

@@ -61,8 +61,8 @@ impl Diagnostics {
         message_bytes: impl Fn() -> usize + Send + Sync + 'static,
     ) -> Arc<Self> {
         let diagnostics = Arc::new(Diagnostics {
-            node: database.node.clone(),
-            notices: database.notices.clone(),
+            node: database.node().clone(),
+            notices: database.notices().clone(),
             counters: Counters::default(),
             operations: Default::default(),
             slow_log: slow_log::SlowLog::new(settings.slow_ms, log.clone()),
@@ -85,7 +85,7 @@ impl Diagnostics {
         let weak = Arc::downgrade(&diagnostics);
         diagnostics
             .database
-            .transactions
+            .transactions()
             .on_end(move |transaction, outcome| {
                 if let Some(this) = weak.upgrade() {
                     let open = transaction.began.elapsed();
@@ -152,7 +152,7 @@ pub(crate) struct TransactionTotals {
 }
 
 pub(crate) fn transaction_totals(diagnostics: &Diagnostics) -> TransactionTotals {
-    let transactions = &diagnostics.database.transactions;
+    let transactions = diagnostics.database.transactions();
     let open = transactions.open();
     let under_way = diagnostics.operations.transactions_under_way();
     let is_active = |it: &SessionTransaction| under_way.contains_key(&it.name());

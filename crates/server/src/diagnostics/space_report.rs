@@ -47,7 +47,7 @@ pub(crate) fn files(diagnostics: &Diagnostics) -> Vec<Gauge> {
     numbers.push(gauge(
         "spilled_bytes",
         "Size of the spill files of sorts and groups.",
-        diagnostics.database.spill.used_bytes(),
+        diagnostics.database.spill().used_bytes(),
     ));
     // The WAL directory may be a symlink to another disk.
     let log = diagnostics.settings.data_dir.join("wal");

@@ -73,7 +73,7 @@ pub(crate) fn first_of(
     namespace: Namespace,
     open: impl FnOnce(Interrupt) -> Result<Source, Failure>,
 ) -> Result<Answer, Failure> {
-    let control = Control::new(invocation.server.database.runtime.clone());
+    let control = Control::new(invocation.server.database.runtime().clone());
     control.limit(invocation.context.remaining());
     invocation.session.operation.runs_under(&control);
     let run = || {
@@ -121,7 +121,7 @@ pub(crate) fn first_of(
             if !cursor.suspend(&invocation.server.database) {
                 return Err(cursor_limit(!invocation.context.write.has_proposed()));
             }
-            invocation.server.database.cursors.keep(cursor)
+            invocation.server.database.cursors().keep(cursor)
         } else {
             0
         };
@@ -142,7 +142,7 @@ pub(crate) fn first_of(
         // The number of worker threads already limits these reads.
         return run();
     }
-    let large_reads = &invocation.server.database.large_reads;
+    let large_reads = invocation.server.database.large_reads();
     let (answer, lease) =
         large_reads.run(invocation.session.client_id(), || query(invocation, run));
     let mut answer = answer?;
@@ -173,7 +173,7 @@ pub(crate) async fn next(
     namespace: &Namespace,
     batch_size: Option<u64>,
 ) -> Result<Answer, Failure> {
-    if let Some(owner) = invocation.server.database.cursors.owner(id) {
+    if let Some(owner) = invocation.server.database.cursors().owner(id) {
         Ownership::check(
             owner.as_ref(),
             invocation.subject(),
@@ -184,7 +184,7 @@ pub(crate) async fn next(
     let mut cursor = invocation
         .server
         .database
-        .cursors
+        .cursors()
         .take(id, &namespace.to_string())?;
     let await_ms = invocation.request.options.await_ms;
     if await_ms.is_some_and(|ms| ms > 0) && !cursor.accepts_await_time() {
@@ -215,7 +215,7 @@ pub(crate) async fn next(
         Some(tail) => tail.limiter(),
         // An oplog scan, or a stream whose previous batch was full.
         None => (cursor.is_tail() && cursor.may_be_long()).then(|| {
-            let quotas = &invocation.server.database.changes.quotas;
+            let quotas = &invocation.server.database.changes().quotas;
             quotas
                 .of(invocation.session.client_id())
                 .lagging_threads
@@ -233,7 +233,7 @@ pub(crate) async fn next(
         }
         _ => {
             let (is_tail, may_be_long) = (cursor.is_tail(), cursor.may_be_long());
-            let large_reads = &invocation.server.database.large_reads;
+            let large_reads = invocation.server.database.large_reads();
             let fill = || cursor.fill(&mut fields, batch_size, &mut capacity);
             let (more, lease) = large_reads.run(invocation.session.client_id(), || match is_tail {
                 true => long(may_be_long, fill),
@@ -338,7 +338,7 @@ pub(crate) fn query<T>(invocation: &Invocation<'_>, work: impl FnOnce() -> T) ->
     if invocation.request.body.as_bytes().len() > QUICKLY_PARSED_BYTES_MAX {
         return long(true, work);
     }
-    invocation.server.database.runtime.query(work)
+    invocation.server.database.runtime().query(work)
 }
 
 /// Runs `work` on this thread. If it `may_be_long`, first moves the thread's other tasks away.

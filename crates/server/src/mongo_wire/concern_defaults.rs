@@ -9,9 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
-use database::{ReadLevel, WriteConcern, wall_ms};
+use database::{Database, ReadLevel, WriteConcern, wall_ms};
 use document::raw::DocumentWriter;
-use node::Node;
 use parking_lot::Mutex;
 use state_machine::{Namespace, Snapshot};
 
@@ -152,18 +151,17 @@ impl ConcernDefaults {
     }
 
     /// The current defaults, and the wall time at which this member loaded them.
-    pub(crate) fn current(&self, node: &Node) -> Result<(Arc<Concerns>, i64), Failure> {
-        self.refresh(node)?;
+    pub(crate) fn current(&self, database: &Database) -> Result<(Arc<Concerns>, i64), Failure> {
+        self.refresh(database)?;
         Ok(self.known.lock().clone())
     }
 
-    fn refresh(&self, node: &Node) -> Result<(), Failure> {
-        let reader = node.reader();
-        let since = reader.settings_since();
+    fn refresh(&self, database: &Database) -> Result<(), Failure> {
+        let since = database.settings_version();
         if self.read_since.load(Ordering::Acquire) == since {
             return Ok(());
         }
-        let concerns = Concerns::read(&reader.snapshot())?;
+        let concerns = Concerns::read(&database.local_snapshot())?;
         let mut known = self.known.lock();
         let is_set = concerns.read.is_some() || concerns.write.is_some();
         self.is_set.store(is_set, Ordering::Relaxed);
@@ -178,7 +176,7 @@ impl ConcernDefaults {
     /// the transaction's concerns, and change streams have their own read level.
     pub(crate) fn apply(
         &self,
-        node: &Node,
+        database: &Database,
         command: &Entry,
         reads_changes: bool,
         request: &mut Request<'_>,
@@ -190,7 +188,7 @@ impl ConcernDefaults {
         if !(reads || writes) || request.options.is_in_transaction() {
             return Ok(());
         }
-        self.refresh(node)?;
+        self.refresh(database)?;
         if !self.is_set.load(Ordering::Relaxed) {
             return Ok(());
         }

@@ -41,7 +41,7 @@ struct UnsentCursor<'a> {
 impl Drop for UnsentCursor<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.id {
-            self.database.cursors.close(id);
+            self.database.cursors().close(id);
         }
     }
 }

@@ -67,7 +67,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
             operation: server.diagnostics.operations.open(
                 id,
                 identity,
-                server.database.runtime.clone(),
+                server.database.runtime().clone(),
             ),
             tls: None,
         },
@@ -226,7 +226,7 @@ impl Connection<'_> {
     /// closing the connection, so the cursor is closed if the send fails.
     async fn repeat(&mut self, message: &Incoming, cursor: i64) -> Result<NextStep, Ending> {
         if let Err(ending) = self.io.flush().await {
-            self.server.database.cursors.close(cursor);
+            self.server.database.cursors().close(cursor);
             return Err(ending);
         }
         self.answered = Some(self.next_request_id - 1);

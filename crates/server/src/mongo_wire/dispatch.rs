@@ -235,7 +235,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     }
     let checked = checked.and_then(|()| {
         let defaults = &server.concern_defaults;
-        defaults.apply(&server.node, command, reads_changes, &mut request)
+        defaults.apply(&server.database, command, reads_changes, &mut request)
     });
     let mut context = Context::of(command, &request, reads_changes);
     if let Err(failure) = checked {
@@ -265,7 +265,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
         && failure.code.is_not_primary()
     {
         // Delay the error until a leader is known, because the driver looks for one immediately.
-        server.database.topology.await_leader().await;
+        server.database.topology().await_leader().await;
     }
     let concern = if cut.close {
         None
@@ -315,7 +315,7 @@ fn check(
 fn reads_changes(server: &Server, command: &Command, request: &Request<'_>) -> bool {
     match request.target {
         RawBsonRef::Int64(cursor) if command.class == Class::GetMore => {
-            server.database.cursors.awaits_rows(cursor)
+            server.database.cursors().awaits_rows(cursor)
         }
         _ => request.name == "aggregate" && is_change_stream(request),
     }
@@ -511,7 +511,7 @@ async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Resul
             Ok(outcome) => outcome,
             Err(_) => {
                 let (runtime, progress) = (
-                    &invocation.server.database.runtime,
+                    invocation.server.database.runtime(),
                     &invocation.context.write,
                 );
                 proposals::finish_late(runtime, progress, running).await?

@@ -35,7 +35,7 @@ impl<'a> Invocation<'a> {
         clearance: Clearance,
         deadline: Option<Instant>,
     ) -> Self {
-        request.node = Some(&server.node);
+        request.member = Some(&server.database);
         if command.access != Access::Free {
             let subject = server.security.subject(&session.operation.identity);
             // After a storage fault the variable is unavailable, which fails any use of it.

@@ -69,7 +69,7 @@ fn record_refusal(server: &Server, peer: SocketAddr, reason: &str) {
 }
 
 fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
-    let descriptor = server.database.spill.reserve_descriptor();
+    let descriptor = server.database.spill().reserve_descriptor();
     if descriptor.is_none() || !server.connection_limit.lock().admits(peer.ip()) {
         let reason = "too many open connections; close unused ones, or raise --connections-max \
                       and the open-files limit";

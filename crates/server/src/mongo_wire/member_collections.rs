@@ -76,7 +76,7 @@ pub(crate) fn size(
         });
     }
     if is_oplog(database, collection) {
-        let history = server.node.change_history();
+        let history = server.database.change_history();
         return Some(MemberCollectionSize {
             documents: None,
             bytes: history.bytes,

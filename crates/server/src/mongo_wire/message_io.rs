@@ -174,7 +174,7 @@ impl<'s> MessageIo<'s> {
             {
                 self.require_login()?;
                 let permit = self.client.spool_permit(length).await;
-                if let Ok(spool) = SpoolWriter::new(&server.database.spool, permit, &self.input) {
+                if let Ok(spool) = SpoolWriter::new(server.database.spool(), permit, &self.input) {
                     let missing = length - std::mem::take(&mut self.input).len();
                     drop(memory);
                     return self.receive_spooled(spool, missing, peak_bytes).await;
@@ -217,7 +217,7 @@ impl<'s> MessageIo<'s> {
             memory = self.execution_memory(peak_bytes).await;
         }
         Ok((
-            spooled.read_all(&self.server.database.runtime)?.into(),
+            spooled.read_all(self.server.database.runtime())?.into(),
             memory,
         ))
     }
@@ -345,7 +345,7 @@ impl<'s> MessageIo<'s> {
         self.output_memory = Reservation::default();
         let permit = self.client.try_spool_permit(unsent.len());
         let spooled =
-            permit.and_then(|permit| Spooled::write(&server.database.spool, permit, unsent).ok());
+            permit.and_then(|permit| Spooled::write(server.database.spool(), permit, unsent).ok());
         let Some(mut spooled) = spooled else {
             let memory = server.budget.try_reserve(&self.client, output.capacity());
             let _memory = memory.ok_or(Ending::Overloaded)?;

@@ -59,7 +59,7 @@ pub(crate) fn spilling(
         Some(allowed) => !values::boolean("allowDiskUse", allowed)?,
         None => false,
     };
-    let context = context.with_cluster_time(server.node.reader().clock().time);
+    let context = context.with_cluster_time(server.database.applied_time());
     Ok(server.database.with_resources(context, !refused))
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     // These members serve no replicated data, but scripts and tools still read their own state.
     let serves_only_local = || {
         replica_set::is_uninitiated(invocation.server)
-            || invocation.server.database.topology.view().kind == Kind::Maintenance
+            || invocation.server.database.view().kind == Kind::Maintenance
     };
     if invocation.request.database == "local" && serves_only_local() {
         return Ok(invocation.server.database.local_snapshot());
@@ -48,7 +48,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     // The not-primary error takes precedence over this one.
     if concern.level == Some(ReadLevel::Snapshot)
         && !invocation.command.reads_snapshots
-        && (concern.allows_follower || invocation.server.database.topology.view().is_primary())
+        && (concern.allows_follower || invocation.server.database.view().is_primary())
     {
         return Err(Failure::new(
             Code::InvalidOptions,

@@ -28,7 +28,6 @@ use crate::settings::Settings;
 /// The wire protocol server of one process.
 pub(crate) struct Server {
     pub database: Arc<Database>,
-    pub node: Node,
     pub settings: Settings,
     pub security: Security,
     pub diagnostics: Arc<Diagnostics>,
@@ -61,7 +60,7 @@ impl Server {
         let notices = log.notices();
         log.started();
         let runtime = Runtime::new(TokioExecutor::current());
-        let database = Database::new(node.clone(), settings.database(), runtime, notices);
+        let database = Database::new(node, settings.database(), runtime, notices);
         let budget = Arc::new(Budget::new(settings.memory.message_bytes()));
         let messages = budget.clone();
         Arc::new(Server {
@@ -84,7 +83,6 @@ impl Server {
             budget,
             database,
             settings,
-            node,
         })
     }
 

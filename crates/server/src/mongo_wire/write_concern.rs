@@ -48,7 +48,7 @@ impl Requirement {
             }
             Acknowledgement::Tags(counts) => Requirement::Tags(counts.clone()),
             Acknowledgement::Tagged(name) => {
-                let modes = server.node.status().write_concern_modes();
+                let modes = server.database.status().write_concern_modes();
                 let counts = modes.get(name).ok_or_else(|| {
                     let message = format!(
                         "No write concern mode named '{name}' found in replica set configuration"
@@ -58,7 +58,7 @@ impl Requirement {
                 Requirement::Tags(counts.clone())
             }
         };
-        requirement.check_satisfiable(&server.node.status())?;
+        requirement.check_satisfiable(&server.database.status())?;
         Ok(Some(requirement))
     }
 
@@ -108,7 +108,7 @@ impl Requirement {
         let is_max_time = deadline == context.deadline.map(Instant::from);
         let mut others = BTreeSet::new();
         loop {
-            let status = server.node.status();
+            let status = server.database.status();
             if self.is_met(&status, |id| id == status.id || others.contains(&id)) {
                 return Ok(());
             }
@@ -123,7 +123,7 @@ impl Requirement {
             }
             // A member may have been removed, or have changed its tags.
             self.check_satisfiable(&status)?;
-            if !server.database.topology.view().is_primary() {
+            if !server.database.view().is_primary() {
                 return Err(stepped_down());
             }
             if status.feature_level < FEATURE_LEVEL_NON_VOTING {

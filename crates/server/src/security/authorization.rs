@@ -119,14 +119,13 @@ impl Subject<'_> {
         let Some(login) = self.identity.login() else {
             return Ok(None);
         };
-        let reader = self.security.database.node.reader();
-        let since = reader.access_since();
+        let since = self.security.database.accounts_version();
         if let Some((cached_since, grants)) = &*self.identity.grants.lock()
             && *cached_since == since
         {
             return Ok(Some(grants.clone()));
         }
-        let snapshot = reader.snapshot();
+        let snapshot = self.security.database.local_snapshot();
         let user = login
             .name
             .find(&snapshot)?

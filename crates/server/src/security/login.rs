@@ -125,7 +125,7 @@ const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
 /// started or been elected could reject a valid user, and a password change would not take effect
 /// everywhere at once. The wait does not depend on the user, so it reveals nothing about one.
 pub(crate) async fn know_latest_users(database: &Database) {
-    let patience = match database.topology.view().primary {
+    let patience = match database.view().primary {
         Some(_) => LATEST_USERS_PATIENCE,
         None => LEADERLESS_PATIENCE,
     };
@@ -316,8 +316,8 @@ pub(crate) async fn sasl_continue(
 
 /// To the client, an unmet restriction looks like a wrong password.
 async fn check_restrictions(subject: Subject<'_>, user: &User) -> Result<(), Failure> {
-    let reader = subject.security.database.node.reader();
-    if user.may_connect(&reader.snapshot(), subject.identity.endpoints)? {
+    let database = &subject.security.database;
+    if user.may_connect(&database.local_snapshot(), subject.identity.endpoints)? {
         return Ok(());
     }
     let why = "the connection does not meet the authenticationRestrictions";
@@ -327,7 +327,7 @@ async fn check_restrictions(subject: Subject<'_>, user: &User) -> Result<(), Fai
 
 /// The error for a login that the stored users do not allow.
 fn refusal(subject: Subject<'_>) -> Failure {
-    if subject.security.database.node.status().caught_up {
+    if subject.security.database.status().caught_up {
         return refused();
     }
     Failure::new(

@@ -52,7 +52,7 @@ impl Security {
                 .is_none_or(|it| it.has_localhost_exception),
             mechanisms: settings.mechanisms.clone(),
             logins: login::Logins::new(),
-            audit: audit::AuditLog::new(settings.audit_log.clone(), database.notices.clone()),
+            audit: audit::AuditLog::new(settings.audit_log.clone(), database.notices().clone()),
             database,
         }
     }

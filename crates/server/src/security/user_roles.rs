@@ -13,7 +13,7 @@ impl Subject<'_> {
     /// The user's current roles, including inherited ones; none without a login.
     pub(crate) fn user_roles(self) -> Result<Arc<RawArrayBuf>, Failure> {
         let login = self.identity.login();
-        let since = || self.security.database.node.reader().access_since();
+        let since = || self.security.database.accounts_version();
         let version = login.as_ref().map(|login| (login.id, since()));
         let mut cached = self.identity.user_roles.lock();
         if let Some(cached) = cached.as_ref().filter(|it| it.version == version) {

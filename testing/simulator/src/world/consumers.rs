@@ -142,7 +142,7 @@ impl World {
         let events_max = 1 << self.consuming.below(8);
         let response = self.spawn(at, |database| async move {
             let batch = next_batch(&database, stream, options, events_max).await;
-            batch.map_err(|error| (error, database.node.change_history().since))
+            batch.map_err(|error| (error, database.change_history().since))
         });
         let (process, deadline) = (self.process(at), self.now + PATIENCE);
         self.consumers[number].pending = response.map(|response| (process, deadline, response));
@@ -156,7 +156,7 @@ async fn next_batch(
     options: StreamOptions,
     events_max: usize,
 ) -> Result<Batch, Error> {
-    let runtime = &database.runtime;
+    let runtime = database.runtime();
     let mut stream = match stream {
         Some(stream) => stream,
         None => {
@@ -166,10 +166,7 @@ async fn next_batch(
             ChangeStream::open(&context, options, &[], &evaluation).await?
         }
     };
-    let (history, control) = (
-        database.node.change_history(),
-        Control::new(runtime.clone()),
-    );
+    let (history, control) = (database.change_history(), Control::new(runtime.clone()));
     let (mut events, mut patience) = (Vec::new(), AWAIT_TIME);
     while events.len() < events_max {
         await_rows(database, &mut stream, &control, patience).await?;

@@ -398,7 +398,7 @@ impl World {
         let (database, _) = self.hosts[at].database.as_ref()?;
         let (task, (sender, result)) = (task(database.clone()), oneshot::channel());
         let task = async { drop(sender.send(task.await)) };
-        database.runtime.spawn(Box::pin(task));
+        database.runtime().spawn(Box::pin(task));
         self.plan_workers(at);
         Some(result)
     }

@@ -214,7 +214,7 @@ impl World {
         });
         let disk = machine.disk.clone();
         let database = Database::on_disk(disk, node, settings, tasks.runtime(), notices);
-        database.transactions.set_lifetime(TRANSACTION_LIFETIME);
+        database.transactions().set_lifetime(TRANSACTION_LIFETIME);
         database.start_background_tasks();
         self.hosts[at].database = Some((database, tasks));
     }

@@ -39,7 +39,7 @@ pub(super) async fn serve(
         true => READ_TIME_LIMIT,
         false => WRITE_TIME_LIMIT,
     };
-    context.deadline = Some(database.runtime.now() + limit);
+    context.deadline = Some(database.runtime().now() + limit);
     let result = match &call {
         Call::Single(request, session) => {
             if let Some(SessionStamp { lsid, txn_number }) = session {
@@ -144,9 +144,7 @@ async fn run(
         Request::Write {
             change: Change::FindAndModify(claim),
             ..
-        } if claim.sort.is_some()
-            && context.database.node.status().feature_level < CLAIMS_FEATURE_LEVEL =>
-        {
+        } if claim.sort.is_some() && context.database.feature_level() < CLAIMS_FEATURE_LEVEL => {
             Ok(Answer::Unsupported)
         }
         Request::Write { namespace, change } => {
@@ -176,7 +174,7 @@ async fn run_generated(
     committed: u64,
 ) -> Result<Reply, Error> {
     // A member that is joining, or has just founded the cluster, does not know the level yet.
-    if context.database.node.status().feature_level < CLAIMS_FEATURE_LEVEL {
+    if context.database.feature_level() < CLAIMS_FEATURE_LEVEL {
         return Err(ErrorKind::NotLeader.into());
     }
     let namespace = generated_namespace(&statement.collection);
@@ -260,7 +258,7 @@ async fn commit(
         Err(error) if matches!(error.kind(), ErrorKind::NoSuchTransaction(_)) => Answer::Aborted,
         Err(error) => return Err(error),
     };
-    let applied = context.database.node.reader().applied_index();
+    let applied = context.database.applied_index();
     check_fresh("lookup of a commit", applied, committed)?;
     Ok(answer)
 }

@@ -183,8 +183,8 @@ pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport
     let open = open_transactions(diagnostics, id);
     MemberReport {
         connections: diagnostics.connections_open() as u64,
-        cursors: diagnostics.database.cursors.count() as u64,
-        change_streams: diagnostics.database.changes.streams() as u64,
+        cursors: diagnostics.database.cursors().count() as u64,
+        change_streams: diagnostics.database.changes().streams() as u64,
         transactions_open: open.len() as u64,
         transactions: open.into_iter().take(ROWS_MAX).collect(),
         running: running(diagnostics, id),
@@ -208,7 +208,7 @@ pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport
 
 fn open_transactions(diagnostics: &Diagnostics, member: u64) -> Vec<OpenTransaction> {
     let under_way = diagnostics.operations.transactions_under_way();
-    let open = diagnostics.database.transactions.open().into_iter();
+    let open = diagnostics.database.transactions().open().into_iter();
     let mut open: Vec<_> = open
         .map(|transaction| {
             let progress = &transaction.progress;

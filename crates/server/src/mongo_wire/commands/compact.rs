@@ -45,7 +45,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let force = request.boolean("force")?;
         let only_estimate = request.boolean("dryRun")?;
         let least_bytes = least_bytes(request)?;
-        if server.database.topology.view().is_primary() && !force {
+        if server.database.view().is_primary() && !force {
             return Err(Failure::new(
                 Code::IllegalOperation,
                 "compact slows down other operations and this member is the primary: run it on a \
@@ -72,11 +72,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             write_count(&mut fields, "estimatedBytesFreed", estimate);
             return Ok(fields.into());
         }
-        let before = server.node.metrics().engine.disk_bytes;
+        let before = server.database.node().metrics().engine.disk_bytes;
         if least_bytes.is_none_or(|least| estimate >= least) {
             compact(invocation).await?;
         }
-        let after = server.node.metrics().engine.disk_bytes;
+        let after = server.database.node().metrics().engine.disk_bytes;
         write_count(&mut fields, "bytesFreed", before.saturating_sub(after));
         Ok(fields.into())
     })
@@ -85,13 +85,13 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// Requests a full compaction and waits for it.
 async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let server = invocation.server;
-    let asked = Arc::downgrade(server.node.reader().engine());
-    let wanted = server.node.request_full_compaction();
+    let asked = Arc::downgrade(server.database.node().reader().engine());
+    let wanted = server.database.node().request_full_compaction();
     let mut has_said = false;
     loop {
-        let engine = server.node.metrics().engine;
+        let engine = server.database.node().metrics().engine;
         // The new engine has no such request, and counts its compactions from zero.
-        if !asked.ptr_eq(&Arc::downgrade(server.node.reader().engine())) {
+        if !asked.ptr_eq(&Arc::downgrade(server.database.node().reader().engine())) {
             return Err(Failure::new(
                 Code::Interrupted,
                 "compact was interrupted: a snapshot from the leader replaced this member's data",
@@ -105,7 +105,7 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
         }
         // The engine waits until no version older than its SSTables is readable. Under a low write
         // rate, old versions stay readable after their last reader is gone.
-        let reader = server.node.reader();
+        let reader = server.database.node().reader();
         let is_held_up = || Some(reader.readable_since().1) < engine.durable_version;
         if is_held_up() {
             reader.release_old_versions();
@@ -143,7 +143,7 @@ fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failur
 
 /// Estimated from the fraction of SSTable entries that are obsolete.
 fn estimated_bytes_freed(server: &Server) -> u64 {
-    let engine = server.node.metrics().engine;
+    let engine = server.database.node().metrics().engine;
     let garbage = engine.garbage_entries.min(engine.entries);
     let share = u128::from(engine.disk_bytes) * u128::from(garbage);
     let bytes = share.checked_div(engine.entries.into()).unwrap_or(0);

@@ -25,7 +25,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 /// Peer connections are persistent, so every open one counts as in use.
 pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
-    let peers = server.node.peer_health();
+    let peers = server.database.node().peer_health();
     let connected = peers.values().filter(|peer| peer.connected).count() as u64;
     write_count(fields, "numClientConnections", connected);
     write_count(fields, "numAScopedConnections", 0);
@@ -41,7 +41,7 @@ pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
         fields.close();
     }
     fields.close();
-    let status = server.node.status();
+    let status = server.database.status();
     fields.open_document("replicaSets");
     fields.open_document(&server.settings.replica_set);
     fields.open_array("hosts");

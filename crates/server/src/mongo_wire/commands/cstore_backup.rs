@@ -59,11 +59,11 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let (index, term) = (export.applied().index, export.applied().term);
         let id = server
             .database
-            .backups
+            .backups()
             .begin(export, &server.diagnostics.notices)?;
         let mut fields = DocumentWriter::new();
         fields.i64("backup", id);
-        fields.string("cluster_id", &hex(&server.node.status().cluster_id));
+        fields.string("cluster_id", &hex(&server.database.status().cluster_id));
         // A backup with the name has a format that earlier releases cannot restore, and a cluster
         // that is held at their level must be able to go back to them.
         if server.database.feature_level() >= node::FEATURE_LEVEL_BACKUP_SET_NAME {
@@ -96,7 +96,7 @@ fn next<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let id = values::integer(request.name, request.target)?;
         let server = invocation.server;
-        let chunks = server.database.backups.next(id).await?;
+        let chunks = server.database.backups().next(id).await?;
         let mut fields = DocumentWriter::new();
         fields.open_array("chunks");
         for chunk in &chunks {
@@ -112,7 +112,7 @@ fn end<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let request = &invocation.request;
         let id = values::integer(request.name, request.target)?;
         let mut fields = DocumentWriter::new();
-        fields.bool("ended", invocation.server.database.backups.end(id));
+        fields.bool("ended", invocation.server.database.backups().end(id));
         Ok(fields.into())
     })
 }

@@ -40,7 +40,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             None => server.database.local_snapshot(),
             Some(index) => {
                 read_point::wait_applied(&server.database, index).await?;
-                server.node.reader().snapshot_at(index)?.ok_or_else(|| {
+                server.database.snapshot_at(index)?.ok_or_else(|| {
                     Failure::new(
                         Code::SnapshotUnavailable,
                         format!("the snapshot at log index {index} is no longer retained; request a newer one"),

@@ -255,7 +255,7 @@ fn require_default_mode(
     status: &NodeStatus,
     remove: &BTreeSet<NodeId>,
 ) -> Result<(), Failure> {
-    let (defaults, _) = server.concern_defaults.current(&server.node)?;
+    let (defaults, _) = server.concern_defaults.current(&server.database)?;
     let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w) else {
         return Ok(());
     };
@@ -342,12 +342,12 @@ async fn give_up_lead(
 }
 
 async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
-    let mut views = server.database.topology.subscribe();
+    let mut views = server.database.topology().subscribe();
     views.borrow_and_update();
-    server.node.transfer_leadership_to(to);
+    server.database.node().transfer_leadership_to(to);
     let moved = async {
         loop {
-            let status = server.node.status();
+            let status = server.database.status();
             if status.role != RoleName::Leader && status.leader.is_some() {
                 return;
             }
@@ -357,7 +357,7 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
             }
             if views.borrow_and_update().is_primary() {
                 // The transfer timed out, and this member is still the leader.
-                server.node.transfer_leadership_to(to);
+                server.database.node().transfer_leadership_to(to);
             }
         }
     };

@@ -24,7 +24,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let members = cluster_status::collect(&server.diagnostics).await;
-        let status = server.node.status();
+        let status = server.database.status();
         let mut fields = DocumentWriter::new();
         fields.string("cluster_id", &hex(&status.cluster_id));
         fields.i64("term", status.term.0 as i64);
@@ -45,7 +45,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.close();
         let collections = {
-            let reader = server.node.reader();
+            let reader = server.database.node().reader();
             containment::blocking(
                 &server.database,
                 "the search for the largest collections",

@@ -70,7 +70,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         fields.close();
-        if invocation.server.database.fsync_lock.count() > 0 {
+        if invocation.server.database.fsync_lock().count() > 0 {
             fields.bool("fsyncLock", true);
             fields.string("info", "writes are blocked until db.fsyncUnlock()");
         }
@@ -152,7 +152,7 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
         return Err(unauthorized("currentOp", &invocation.request));
     }
     let mut reports = server.diagnostics.operations.reports();
-    let mut open = server.database.transactions.open();
+    let mut open = server.database.transactions().open();
     if !wanted.others {
         let own = invocation.session.login();
         reports.retain(|report| report.owner == own);
@@ -250,7 +250,7 @@ fn write_transaction(
 ) {
     let progress = &transaction.progress;
     let times = progress.times(transaction.began.elapsed(), running);
-    let lifetime = server.database.transactions.lifetime();
+    let lifetime = server.database.transactions().lifetime();
     let expiry_ms = transaction
         .began_ms
         .saturating_add(whole(lifetime.as_millis()));

@@ -55,7 +55,7 @@ fn get<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn answer(invocation: &Invocation<'_>, in_memory: bool) -> Result<DocumentWriter, Failure> {
     let server = invocation.server;
-    let (concerns, known_since_ms) = server.concern_defaults.current(&server.node)?;
+    let (concerns, known_since_ms) = server.concern_defaults.current(&server.database)?;
     let mut fields = DocumentWriter::new();
     // The implicit default guarantees at least `local`; reads on the primary are stronger.
     write_level(concerns.read.unwrap_or(ReadLevel::Local), &mut fields);
@@ -92,14 +92,14 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         // The concern that is not given is kept, so an earlier leader's change must be applied.
         read_point::leader_snapshot(&server.database).await?;
-        let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.node)?.0);
+        let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.database)?.0);
         if let Some(read) = read {
             concerns.read = read_concern(read)?;
         }
         if let Some(write) = write {
             concerns.write = changed_write_concern(invocation, write, concerns.write)?;
         }
-        let time = server.node.reader().clock().time;
+        let time = server.database.applied_time();
         concerns.updated = Some((time, bson::DateTime::from_millis(wall_ms())));
         let operation = write_path::replacement(ID, concerns.to_document()?);
         write_path::write_one(&invocation.context, Namespace::settings(), operation).await?;
@@ -158,7 +158,7 @@ fn changed_write_concern(
         ));
     }
     let meant = write_concern(RawBsonRef::Document(given))?;
-    let status = invocation.server.node.status();
+    let status = invocation.server.database.status();
     let members = status.membership.members.len();
     match &meant.w {
         Acknowledgement::Members(0) => Err(Failure::bad_value(

@@ -55,7 +55,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     };
     let command = values::document("explain", request.target)?;
     let mut inner = Request::parse(command, &[], Some(request.database), false)?;
-    inner.node = request.node;
+    inner.member = request.member;
     inner.user_roles = request.user_roles.clone();
     let (explained, need) = explained(invocation.server, inner)?;
     Ok(Prepared::new(need, async move {

@@ -61,7 +61,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let count = server
             .database
-            .fsync_lock
+            .fsync_lock()
             .lock(&server.database, patience)
             .await?;
         if count == 1 {
@@ -81,7 +81,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 fn unlock<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
-        let Some(left) = server.database.fsync_lock.unlock().await else {
+        let Some(left) = server.database.fsync_lock().unlock().await else {
             return Err(Failure::new(
                 Code::IllegalOperation,
                 "fsyncUnlock called when not locked",

@@ -158,15 +158,15 @@ fn write(
         log_verbosity::VERBOSITY => {
             log_verbosity::write(key, server.diagnostics.log.levels(), fields)
         }
-        set_parameter::CURSOR_TIMEOUT => fields.i64(key, server.database.cursors.timeout_ms()),
+        set_parameter::CURSOR_TIMEOUT => fields.i64(key, server.database.cursors().timeout_ms()),
         set_parameter::LOCK_TIMEOUT => {
-            fields.i32(key, server.database.transactions.lock_timeout_ms());
+            fields.i32(key, server.database.transactions().lock_timeout_ms());
         }
         "requireApiVersion" => fields.bool(key, false),
-        "ttlMonitorEnabled" => fields.bool(key, server.database.ttl.pace().enabled),
-        "ttlMonitorSleepSecs" => fields.i32(key, seconds(server.database.ttl.pace().period)),
+        "ttlMonitorEnabled" => fields.bool(key, server.database.ttl().pace().enabled),
+        "ttlMonitorSleepSecs" => fields.i32(key, seconds(server.database.ttl().pace().period)),
         "transactionLifetimeLimitSeconds" => {
-            fields.i32(key, seconds(server.database.transactions.lifetime()));
+            fields.i32(key, seconds(server.database.transactions().lifetime()));
         }
         _ => fields.i32(key, crate::limits::SESSION_TIMEOUT_MINUTES),
     }

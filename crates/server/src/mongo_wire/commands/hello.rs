@@ -79,7 +79,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         if let Some((process, counter)) = known
             && process == server.process_id
         {
-            if counter > server.database.topology.view().counter {
+            if counter > server.database.view().counter {
                 return Err(Failure::new(
                     Code::Location(31382),
                     "Received a topology version with a counter greater than the server's",
@@ -91,7 +91,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             if invocation.session.looks_once.load(Ordering::Relaxed) {
                 read_point::await_live_leader(&server.database).await;
             }
-            server.database.topology.await_leader().await;
+            server.database.topology().await_leader().await;
         }
         let has = |field| request.body.get(field).is_ok_and(|value| value.is_some());
         if has("speculativeAuthenticate") || has("saslSupportedMechs") {
@@ -132,7 +132,7 @@ pub(crate) async fn next(server: &Arc<Server>, session: &Session, watch: &mut Wa
 }
 
 fn view_for(server: &Server, session: &Session) -> Arc<View> {
-    let view = server.database.topology.view();
+    let view = server.database.view();
     crate::horizon::view_for(&server.settings.horizons, session.peer.ip(), view)
 }
 
@@ -194,7 +194,7 @@ fn parse_version(version: &RawDocument) -> Result<(ObjectId, i64), Failure> {
 }
 
 async fn wait_for_change(server: &Server, seen: i64, await_time: Duration) {
-    let mut views = server.database.topology.subscribe();
+    let mut views = server.database.topology().subscribe();
     let changed = views.wait_for(|view| view.counter > seen);
     // A timeout also produces a reply.
     let _ = tokio::time::timeout_at(Instant::now() + await_time, changed).await;
@@ -361,10 +361,10 @@ fn write_listing(view: &View, fields: &mut DocumentWriter) {
 }
 
 fn write_last_write(server: &Server, view: &View, fields: &mut DocumentWriter) {
-    let applied = server.node.reader().clock().time;
+    let applied = server.database.applied_time();
     // A primary is never stale. A secondary's staleness is unknown until it has applied a write.
     let unknown = if view.is_primary() { wall_ms() } else { 0 };
-    let date = server.node.written_ms().unwrap_or(unknown);
+    let date = server.database.last_write_ms().unwrap_or(unknown);
     fields.open_document("lastWrite");
     for (time, day) in [
         ("opTime", "lastWriteDate"),

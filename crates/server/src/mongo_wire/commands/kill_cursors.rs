@@ -40,7 +40,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         let (mut killed, mut not_found) = (Vec::new(), Vec::new());
         for id in ids {
-            if let Some(owner) = invocation.server.database.cursors.owner(id)
+            if let Some(owner) = invocation.server.database.cursors().owner(id)
                 && !invocation
                     .subject()
                     .is_owner(Ownership::user(owner.as_ref()))
@@ -50,7 +50,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             {
                 return Err(unauthorized("killCursors", request));
             }
-            if invocation.server.database.cursors.close(id) {
+            if invocation.server.database.cursors().close(id) {
                 killed.push(id);
             } else {
                 not_found.push(id);

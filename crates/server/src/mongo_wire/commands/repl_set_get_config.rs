@@ -23,7 +23,10 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         fields.document("config", &config::document(invocation.server));
         if invocation.request.boolean("commitmentStatus")? {
-            fields.bool("commitmentStatus", invocation.server.node.status().settled);
+            fields.bool(
+                "commitmentStatus",
+                invocation.server.database.status().settled,
+            );
         }
         Ok(fields.into())
     })

@@ -89,7 +89,7 @@ fn write_source(
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         require_config(invocation.server)?;
-        if invocation.server.database.topology.view().kind == Kind::Removed {
+        if invocation.server.database.view().kind == Kind::Removed {
             return Err(invalid("this member was removed from the replica set"));
         }
         let mut fields = DocumentWriter::new();
@@ -101,11 +101,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// Polls the other members and writes the status.
 pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     let reports = cluster_status::collect(&server.diagnostics).await;
-    let status = server.node.status();
+    let status = server.database.status();
     let term = i64::try_from(status.term.0).unwrap_or(i64::MAX);
     fields.string("set", &server.settings.replica_set);
     fields.date("date", wall_ms());
-    let peers = server.node.peer_health();
+    let peers = server.database.node().peer_health();
     let mine = reports.iter().find(|report| report.id == status.id.0);
     fields.i32("myState", mine.map_or(0, |report| state(report).0));
     fields.i64("term", term);
@@ -135,7 +135,7 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
         write_source(fields, mine, leader);
         write_optimes(fields, mine, term);
     }
-    let version = server.database.topology.view().set_version;
+    let version = server.database.view().set_version;
     fields.open_array("members");
     for (id, report) in &members {
         let (state, name) = state(report);

@@ -27,8 +27,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let server = invocation.server;
         require_config(server)?;
         let enters = values::boolean("replSetMaintenance", invocation.request.target)?;
-        let topology = &server.database.topology;
-        let (code, message) = match topology.request_maintenance(&server.node, enters) {
+        let topology = server.database.topology();
+        let (code, message) = match topology.request_maintenance(server.database.node(), enters) {
             Ok(()) => return Ok(DocumentWriter::new().into()),
             Err(MaintenanceRefusal::NotSecondary(Kind::Primary)) => (
                 Code::NotSecondary,

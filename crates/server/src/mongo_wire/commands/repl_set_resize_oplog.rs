@@ -44,7 +44,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             bytes: size_mib.map(|mib| (mib * MIB) as u64),
             age_min: hours.map(age),
         };
-        let node = server.node.clone();
+        let node = server.database.node().clone();
         let resize = move || node.resize_change_history(change);
         let resized = blocking(&server.database, "resizing the change history", resize).await?;
         resized.map_err(|error| Failure::new(Code::OperationFailed, error.to_string()))?;

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use document::raw::DocumentWriter;
-use tokio::time::timeout;
 
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::replica_set::require_config;
+use crate::mongo_wire::replica_set::{require_config, step_down};
 use crate::request::Fields;
 use crate::security::{Needs, actions};
 
@@ -34,18 +33,15 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         require_config(server)?;
-        let mut views = server.database.topology.subscribe();
-        if !views.borrow_and_update().is_primary() {
+        if !server.database.view().is_primary() {
             return Err(database::ErrorKind::NotLeader.into());
         }
-        server.node.transfer_leadership();
-        let stepped_down = views.wait_for(|view| !view.is_primary());
-        match timeout(TRANSFER_TIMEOUT, stepped_down).await {
-            Ok(_) => Ok(DocumentWriter::new().into()),
-            Err(_) => Err(Failure::new(
-                Code::ExceededTimeLimit,
-                "No electable secondaries caught up: this member is still the primary",
-            )),
+        if step_down(server, TRANSFER_TIMEOUT).await {
+            return Ok(DocumentWriter::new().into());
         }
+        Err(Failure::new(
+            Code::ExceededTimeLimit,
+            "No electable secondaries caught up: this member is still the primary",
+        ))
     })
 }

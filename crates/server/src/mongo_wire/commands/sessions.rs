@@ -108,7 +108,7 @@ fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 
 fn end(server: &Server, session: &[u8]) {
     transactions::end_session(&server.database, session);
-    server.database.cursors.close_session(session);
+    server.database.cursors().close_session(session);
 }
 
 fn close_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
@@ -154,14 +154,14 @@ fn end_matching(server: &Server, patterns: &[Pattern]) {
             }
         })
     };
-    for transaction in server.database.transactions.open() {
+    for transaction in server.database.transactions().open() {
         if matches(&transaction.session, Login::of(transaction.owner.as_ref())) {
             transactions::abort_quietly(&server.database, &transaction);
         }
     }
     server
         .database
-        .cursors
+        .cursors()
         .close_sessions(|session, owner| matches(session, Ownership::user(owner)));
 }
 

@@ -48,14 +48,14 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             ));
         }
         let (monitor, transactions) = (
-            &invocation.server.database.ttl,
-            &invocation.server.database.transactions,
+            invocation.server.database.ttl(),
+            invocation.server.database.transactions(),
         );
         let before = monitor.pace();
         // Validate all parameters before changing any.
         let period = period_of(request, TTL_PERIOD)?;
         let lifetime = period_of(request, TRANSACTION_LIFETIME)?;
-        let cursors = &invocation.server.database.cursors;
+        let cursors = invocation.server.database.cursors();
         let cursor_timeout = milliseconds(request, CURSOR_TIMEOUT)?;
         let lock_timeout = milliseconds(request, LOCK_TIMEOUT)?;
         let enabled = request.field(TTL_ENABLED)?;

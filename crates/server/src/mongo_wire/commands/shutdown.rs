@@ -7,11 +7,11 @@ use std::time::Duration;
 use database::values;
 use document::raw::DocumentWriter;
 use node::Part;
-use tokio::time::timeout;
 
 use super::{Command, CommandFuture};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::{Answer, Invocation};
+use crate::mongo_wire::replica_set;
 use crate::mongo_wire::server::Server;
 use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
@@ -70,14 +70,11 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 /// Makes at least one attempt, since MongoDB succeeds with a timeout of 0 if a secondary has
 /// caught up.
 async fn step_down(server: &Server, seconds: i64) -> Result<(), Failure> {
-    if server.node.status().membership.voters.len() == 1 {
+    if server.database.status().membership.voters.len() == 1 {
         return Ok(());
     }
-    let mut views = server.database.topology.subscribe();
     for _ in 0..seconds.max(1) {
-        server.node.transfer_leadership();
-        let stepped_down = views.wait_for(|view| !view.is_primary());
-        if timeout(TRANSFER_ATTEMPT, stepped_down).await.is_ok() {
+        if replica_set::step_down(server, TRANSFER_ATTEMPT).await {
             return Ok(());
         }
     }

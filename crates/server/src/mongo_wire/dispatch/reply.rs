@@ -49,7 +49,7 @@ pub(super) fn failed_with(
         _ => write_labels(&mut fields, &computed_labels(failure, context)),
     }
     if failure.code.is_state_change() && failure.injected.is_none() {
-        let view = server.database.topology.view();
+        let view = server.database.view();
         server.write_topology_version(&mut fields, &view);
     }
     let reply = finish(server, fields, context);

@@ -29,14 +29,14 @@ const OUTCOME_KEPT: Duration = Duration::from_secs(60);
 
 /// Starts the task of a job.
 pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result<(), String> {
-    if !server.database.topology.view().is_primary() {
+    if !server.database.view().is_primary() {
         return Err("not the primary".to_owned());
     }
     let secondary = Partner::new(server, from, job).ok_or("the sender is not a member")?;
     let writer = Arc::new(Writer::default());
     let outcomes = &server.forwarded_outputs.outcomes;
     outcomes.lock().insert(job, writer.clone());
-    let (runtime, server) = (&server.database.runtime, server.clone());
+    let (runtime, server) = (server.database.runtime(), server.clone());
     runtime.spawn(Box::pin(async move {
         if let Ok(outcome) = encode(&outcome(&server, secondary, &writer).await) {
             // After the timeout, the secondary has given up.

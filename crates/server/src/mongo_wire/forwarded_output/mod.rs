@@ -106,8 +106,8 @@ struct Partner {
 impl Partner {
     fn new(server: &Server, member: NodeId, job: ObjectId) -> Option<Partner> {
         Some(Partner {
-            address: server.node.status().member(member)?.addresses.peer,
-            node: server.node.clone(),
+            address: server.database.status().member(member)?.addresses.peer,
+            node: server.database.node().clone(),
             job,
         })
     }

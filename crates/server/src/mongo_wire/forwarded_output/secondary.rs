@@ -32,7 +32,7 @@ const KILL_POLL_TIME: Duration = Duration::from_millis(100);
 pub(crate) fn is_forwarded(invocation: &Invocation<'_>) -> bool {
     let preference = invocation.request.options.read_preference;
     preference.is_some_and(|mode| mode != "primary")
-        && !invocation.server.database.topology.view().is_primary()
+        && !invocation.server.database.view().is_primary()
 }
 
 /// Has the leader write `rows` as `stage` says. Returns the reply's `writeConcernError`, if any.
@@ -44,7 +44,7 @@ pub(crate) async fn forward(
     rows: Rows,
 ) -> Result<DocumentWriter, Failure> {
     let server = invocation.server;
-    let (status, id) = (server.node.status(), ObjectId::new());
+    let (status, id) = (server.database.status(), ObjectId::new());
     let leader = status.leader.and_then(|it| Partner::new(server, it, id));
     let leader = leader.ok_or(ErrorKind::NotLeader)?;
     let source = Arc::new(Source {
@@ -67,7 +67,7 @@ pub(crate) async fn forward(
         drop(registered);
         ending.await.and(Err(failure))
     };
-    let mut views = server.database.topology.subscribe();
+    let mut views = server.database.topology().subscribe();
     let outcome = tokio::select! {
         biased;
         outcome = finishing => outcome?,

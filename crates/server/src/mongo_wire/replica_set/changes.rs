@@ -22,7 +22,7 @@ const RETRY_PERIOD: Duration = Duration::from_millis(20);
 
 /// This member's status, if it is the leader and accepts writes.
 pub(crate) fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
-    let status = server.node.status();
+    let status = server.database.status();
     match status.writable {
         true => Ok(status),
         false => Err(database::ErrorKind::NotLeader.into()),
@@ -51,7 +51,7 @@ pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure>
 /// a command that finds nothing to change, and so commits no entry.
 pub(crate) async fn confirm(server: &Server, status: &NodeStatus) -> Result<(), Failure> {
     read_point::leader_snapshot(&server.database).await?;
-    if server.node.status().term == status.term {
+    if server.database.status().term == status.term {
         Ok(())
     } else {
         Err(database::ErrorKind::NotLeader.into())
@@ -88,7 +88,7 @@ pub(crate) async fn change_members(
         MembershipChange::Reconfigure { remove, .. } => remove.clone(),
         _ => BTreeSet::new(),
     };
-    if successors(server, &server.node.status(), &leaving).is_some()
+    if successors(server, &server.database.status(), &leaving).is_some()
         && let Some(members) = successors(server, &*settled(server).await?, &leaving)
     {
         let learners = BTreeMap::new();
@@ -137,8 +137,8 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
     let give_up = Instant::now() + ANSWER_TIMEOUT;
     loop {
         let (sender, receiver) = oneshot::channel();
-        let asked_in = server.database.topology.view();
-        server.node.change_membership(
+        let asked_in = server.database.view();
+        server.database.node().change_membership(
             change.clone(),
             Box::new(move |outcome| {
                 // The caller may have timed out.
@@ -160,11 +160,11 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
             ) => return Err(under_way(refusal.to_string())),
             MembershipOutcome::Refused(refusal) => return Err(explain(server, refusal)),
             MembershipOutcome::NotLeader { .. } => {
-                server.database.topology.settle(&asked_in).await;
+                server.database.topology().settle(&asked_in).await;
                 return Err(database::ErrorKind::NotLeader.into());
             }
             MembershipOutcome::Unknown => {
-                server.database.topology.settle(&asked_in).await;
+                server.database.topology().settle(&asked_in).await;
                 return Err(database::ErrorKind::OutcomeUnknown.into());
             }
             MembershipOutcome::TooOld {
@@ -187,7 +187,7 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
 /// that was prepared earlier fails. The caller holds [`Server::reconfiguring`].
 pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
     let is_configured = |status: &NodeStatus| status.members().any(|it| it.1.configured.is_some());
-    if !is_configured(&server.node.status()) {
+    if !is_configured(&server.database.status()) {
         return Ok(());
     }
     let status = settled(server).await?;
@@ -208,7 +208,7 @@ pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
 pub(crate) fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
     let text = match refusal {
         MembershipRefusal::UnknownMember(id) => {
-            return require_member(&server.node.status(), id)
+            return require_member(&server.database.status(), id)
                 .err()
                 .unwrap_or_else(|| refused(format!("there is no member {}", id.0)));
         }
@@ -224,11 +224,13 @@ pub(crate) fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
             "member {} is unreachable and cannot be promoted; start it first",
             id.0
         ),
-        MembershipRefusal::NotCaughtUp(id) if server.node.status().is_non_voting(id) => format!(
-            "member {} is too far behind to vote; retry when `cstore status` shows that it has \
+        MembershipRefusal::NotCaughtUp(id) if server.database.status().is_non_voting(id) => {
+            format!(
+                "member {} is too far behind to vote; retry when `cstore status` shows that it has \
              caught up",
-            id.0
-        ),
+                id.0
+            )
+        }
         MembershipRefusal::NotCaughtUp(id) => format!(
             "member {} is still catching up and cannot vote yet; it will be promoted \
              automatically, and `cstore status` shows its progress",

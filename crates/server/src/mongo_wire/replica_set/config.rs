@@ -118,7 +118,7 @@ pub(super) fn replica_set_id(status: &NodeStatus) -> ObjectId {
 
 /// The current configuration as `replSetGetConfig` and `local.system.replset` show it.
 pub(crate) fn document(server: &Server) -> RawDocumentBuf {
-    let status = server.node.status();
+    let status = server.database.status();
     let config = SetConfig::current(server, &status);
     let defaults = default_settings(server).map(|(name, value)| (name.to_owned(), value));
     let mut settings = BTreeMap::from(defaults);

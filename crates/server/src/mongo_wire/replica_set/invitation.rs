@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use database::containment::blocking;
-use node::{Invitation, MemberContext, NodeId, NodeStatus, StartMode, hex};
+use node::{Invitation, MemberContext, NodeId, NodeStatus, hex};
 use platform::{Entropy, OsDisk, OsEntropy};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::discovery::Discovered;
+use super::has_repl_set_option;
 use crate::mongo_wire::forwarded_output;
 use crate::mongo_wire::server::Server;
 use crate::security::{DATABASE, ROLES, USERS};
@@ -150,7 +151,7 @@ impl Candidate {
     pub(super) async fn invite(&self, server: &Server, member: NodeId) -> Result<(), String> {
         let request = encode(&Invite {
             process: self.process.clone(),
-            cluster: server.node.status().cluster_id,
+            cluster: server.database.status().cluster_id,
             member: member.0,
             directory: MemberContext::decode(self.record.as_bytes()).directory,
         })?;
@@ -162,21 +163,24 @@ impl Candidate {
 /// Installs the handler for peer requests, which runs on the thread of each peer connection.
 pub(crate) fn answer_members(server: &Arc<Server>) {
     let weak = Arc::downgrade(server);
-    server.node.set_request_handler(Box::new(move |kind, body| {
-        let server = weak.upgrade().ok_or("the node is stopping")?;
-        match kind {
-            DESCRIBE => encode(&describe(&server)),
-            REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
-            INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
-            forwarded_output::REQUEST => forwarded_output::answer(&server, body),
-            _ => server.diagnostics.answer_member(kind, body),
-        }
-    }));
+    server
+        .database
+        .node()
+        .set_request_handler(Box::new(move |kind, body| {
+            let server = weak.upgrade().ok_or("the node is stopping")?;
+            match kind {
+                DESCRIBE => encode(&describe(&server)),
+                REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
+                INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
+                forwarded_output::REQUEST => forwarded_output::answer(&server, body),
+                _ => server.diagnostics.answer_member(kind, body),
+            }
+        }));
 }
 
 fn describe(server: &Server) -> Candidate {
-    let status = server.node.status();
-    let mut record = server.node.announced_record().clone();
+    let status = server.database.status();
+    let mut record = server.database.node().announced_record().clone();
     OsEntropy.fill(&mut record.directory);
     let is_initiating = super::is_uninitiated(server) && server.reconfiguring.try_lock().is_err();
     Candidate {
@@ -195,7 +199,7 @@ fn describe(server: &Server) -> Candidate {
 }
 
 fn state(server: &Server) -> State {
-    if server.node.start_mode() != StartMode::ReplicaSet {
+    if !has_repl_set_option(server) {
         return State::Unavailable;
     }
     if *server.invited.borrow() {
@@ -205,7 +209,7 @@ fn state(server: &Server) -> State {
         return State::Initiated;
     }
     // The catalog is incomplete until the WAL is replayed.
-    if server.node.read_index_alone().is_none() {
+    if server.database.node().read_index_alone().is_none() {
         return State::Busy;
     }
     let snapshot = server.database.local_snapshot();
@@ -221,7 +225,7 @@ fn state(server: &Server) -> State {
 }
 
 fn reach(server: &Server, request: &Reach) -> Result<(), String> {
-    let node = &server.node;
+    let node = server.database.node();
     let answer = node.ask_peer(&request.peer, DESCRIBE, &[], DESCRIBE_TIMEOUT)?;
     if decode::<Candidate>(&answer)?.process != request.process {
         return Err(format!("another process answers at {}", request.peer));
@@ -231,7 +235,7 @@ fn reach(server: &Server, request: &Reach) -> Result<(), String> {
 
 fn accept(server: &Server, request: &Invite) -> Result<(), String> {
     let _turn = server.reconfiguring.blocking_lock();
-    let status = server.node.status();
+    let status = server.database.status();
     let is_readmitted = request.cluster == status.cluster_id && request.member > status.id.0;
     let may_join = match state(server) {
         State::Empty => true,
@@ -259,7 +263,7 @@ async fn ask(
     body: Vec<u8>,
     timeout: Duration,
 ) -> Result<Vec<u8>, String> {
-    let (node, peer) = (server.node.clone(), peer.to_owned());
+    let (node, peer) = (server.database.node().clone(), peer.to_owned());
     let asking = move || node.ask_peer(&peer, kind, &body, timeout);
     let answer = blocking(&server.database, "a replica set request", asking).await;
     answer.map_err(|error| error.to_string())?

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use database::topology::Kind;
-use node::{
-    Configured, MembershipChange, NodeId, Notice, Part, Severity, StartMode, configured_record,
-};
+use node::{Configured, MembershipChange, NodeId, Notice, Part, Severity, configured_record};
 
 use super::changes::{change_members, settled};
 use super::config::is_placeholder;
 use super::discovery::{discover, host_name};
+use super::has_repl_set_option;
 use super::invitation::{Candidate, Standing};
 use crate::mongo_wire::server::Server;
 
@@ -29,12 +28,15 @@ pub(crate) async fn find_members(server: Arc<Server>) {
     let mut reported = BTreeMap::new();
     loop {
         tokio::time::sleep(SEARCH_PERIOD).await;
-        let (status, health) = (server.node.status(), server.node.peer_health());
+        let (status, health) = (
+            server.database.status(),
+            server.database.node().peer_health(),
+        );
         let is_disconnected = |id: &NodeId| {
             is_placeholder(&status, *id) || health.get(id).is_some_and(|peer| !peer.connected)
         };
         reported.retain(|id, _| is_disconnected(id));
-        let is_mongod = server.node.start_mode() == StartMode::ReplicaSet;
+        let is_mongod = has_repl_set_option(&server);
         for (id, member) in status.members().filter(|(id, _)| is_disconnected(id)) {
             let has_host = member.configured.is_some_and(|it| it.host.is_some());
             if status.removed || !(is_mongod || has_host) {
@@ -60,13 +62,13 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
     let _turn = server.reconfiguring.lock().await;
     let candidate = Candidate::find(server, &found).await?;
     let status = settled(server).await;
-    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.node.status()));
+    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.database.status()));
     let status = match (standing, status) {
         (Standing::Member(member), Ok(status)) if is_placeholder(&status, id) => {
             return Err(format!("it is member {member} under another name"));
         }
         (Standing::Member(member), _) => {
-            server.node.introduce(member, candidate.peer);
+            server.database.node().introduce(member, candidate.peer);
             return Ok(());
         }
         (Standing::Refused(reason), Ok(_)) => return Err(reason),
@@ -74,7 +76,8 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
         _ => return Ok(()),
     };
     let is_connected = server
-        .node
+        .database
+        .node()
         .peer_health()
         .get(&id)
         .is_some_and(|it| it.connected);
@@ -108,12 +111,12 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
 
 /// Logs changes of the member state with mongod's ids and texts, until the task is dropped.
 pub(crate) async fn log_transitions(server: Arc<Server>) {
-    if server.node.start_mode() != StartMode::ReplicaSet {
+    if !has_repl_set_option(&server) {
         return;
     }
     let log = &server.diagnostics.log;
     let line = |text| Notice::new(Severity::Info, Part::Replication, text);
-    let mut views = server.database.topology.subscribe();
+    let mut views = server.database.topology().subscribe();
     let mut old = "STARTUP";
     loop {
         let kind = views.borrow_and_update().kind;

@@ -16,6 +16,8 @@ pub(crate) mod maintenance;
 pub(super) mod parse;
 pub(super) mod reconfigure;
 
+use std::time::Duration;
+
 use database::read_point;
 use database::topology::Kind;
 use node::StartMode;
@@ -27,7 +29,20 @@ use crate::request::Request;
 
 /// Whether drivers see this server as a standalone.
 pub(super) fn is_standalone(server: &Server) -> bool {
-    server.node.start_mode() == StartMode::Standalone
+    server.database.node().start_mode() == StartMode::Standalone
+}
+
+/// Whether the server was started as mongod with `--replSet`.
+fn has_repl_set_option(server: &Server) -> bool {
+    server.database.node().start_mode() == StartMode::ReplicaSet
+}
+
+/// Transfers leadership. Returns false if this member is still the primary after `limit`.
+pub(super) async fn step_down(server: &Server, limit: Duration) -> bool {
+    let mut views = server.database.topology().subscribe();
+    server.database.node().transfer_leadership();
+    let stepped_down = views.wait_for(|view| !view.is_primary());
+    tokio::time::timeout(limit, stepped_down).await.is_ok()
 }
 
 /// Fails on a server that has no replica set configuration.
@@ -38,7 +53,7 @@ pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
             "not running with --replSet",
         ));
     }
-    match server.database.topology.view().kind {
+    match server.database.view().kind {
         Kind::Uninitiated | Kind::Outside => Err(Failure::new(
             Code::NotYetInitialized,
             "no replset config has been received",
@@ -49,7 +64,7 @@ pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
 
 /// Whether this member waits for `replSetInitiate` or an invitation.
 pub(super) fn is_uninitiated(server: &Server) -> bool {
-    server.node.requires_initiation() && server.database.topology.view().kind == Kind::Uninitiated
+    server.database.node().requires_initiation() && server.database.view().kind == Kind::Uninitiated
 }
 
 /// Rejects reads and writes on an uninitiated member, whose own node would accept them. Scripts
@@ -67,7 +82,7 @@ pub(super) fn check_access(
         return Err(database::ErrorKind::NotLeader.into());
     }
     if command.access == Access::Read && request.database != "local" {
-        return Err(read_point::not_readable(&server.database.topology.view()).into());
+        return Err(read_point::not_readable(&server.database.view()).into());
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use database::Acknowledgement;
 use database::topology::{membership_version, set_version};
 use node::{
     Configured, FEATURE_LEVEL_CONFIGURATION, MemberContext, MembershipChange, MembershipRefusal,
-    NodeId, NodeStatus, Part, StartMode, configured_record,
+    NodeId, NodeStatus, Part, configured_record,
 };
 use platform::{Entropy, OsEntropy};
 use tokio::time::{Instant, sleep};
@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::changes::{change_members, explain, refused, settled};
 use super::config::{self, MemberConfig, SetConfig};
 use super::discovery::{self, DiscoveryError, discover, host_name};
+use super::has_repl_set_option;
 use super::invitation::{Candidate, Standing};
 use super::parse::{Proposal, invalid, validate};
 use crate::failure::{Code, Failure};
@@ -126,7 +127,7 @@ impl Action {
                 server.settings.replica_set
             )));
         }
-        let own = config::replica_set_id(&server.node.status());
+        let own = config::replica_set_id(&server.database.status());
         if proposal.replica_set_id.is_some_and(|id| id != own) {
             return Err(self.rejection("replicaSetId cannot be set or changed; remove the field"));
         }
@@ -160,11 +161,11 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
         Action::Reconfigure { force: false } => {}
         // mongodb-memory-server sends this to any member after a restart.
         Action::Reconfigure { .. }
-            if *config == SetConfig::current(server, &server.node.status()) =>
+            if *config == SetConfig::current(server, &server.database.status()) =>
         {
             return Ok(());
         }
-        Action::Reconfigure { .. } if !server.node.status().writable => {
+        Action::Reconfigure { .. } if !server.database.status().writable => {
             return Err(Failure::new(
                 Code::NotWritablePrimary,
                 "a forced reconfiguration needs the primary and a majority too; if the majority \
@@ -197,7 +198,7 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
 /// The leader's settled status. A member that has just started first has to elect itself and
 /// announce its feature level.
 async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failure> {
-    let status = server.node.status();
+    let status = server.database.status();
     let is_announced = status
         .member(status.id)
         .is_some_and(|it| !it.addresses.peer.is_empty());
@@ -217,7 +218,7 @@ async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failu
 
 /// Without the mode that the default write concern names, every write would report an error.
 fn require_default_mode(server: &Server, new: &SetConfig, old: &SetConfig) -> Result<(), Failure> {
-    let (defaults, _) = server.concern_defaults.current(&server.node)?;
+    let (defaults, _) = server.concern_defaults.current(&server.database)?;
     if let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w)
         && old.modes.get(name).is_some()
         && new.modes.get(name).is_none()
@@ -259,7 +260,7 @@ impl<'a> Seat<'a> {
         };
         // A mistyped new name of an existing member must not remove that member.
         let may_be_down = matches!(action, Action::Reconfigure { .. })
-            && server.node.start_mode() == StartMode::ReplicaSet
+            && has_repl_set_option(server)
             && members.iter().all(|(_, old)| old.id != config.id);
         let found = match discover(server, host).await {
             Ok(found) => found,
@@ -354,7 +355,7 @@ async fn own_peer_host(
     // Other members rely on the current address.
     let mut members = seats.iter().filter_map(Seat::member);
     let is_alone = members.all(|id| id == status.id || config::is_placeholder(status, id));
-    if is_alone && seats.len() > 1 && server.node.start_mode() == StartMode::ReplicaSet {
+    if is_alone && seats.len() > 1 && has_repl_set_option(server) {
         let hosts = [&own.config.host, advertised];
         choices = hosts.map(|it| Some(host_name(it).to_owned())).to_vec();
     }
@@ -387,7 +388,7 @@ async fn shrink(server: &Server, status: &NodeStatus, seats: &[Seat<'_>]) -> Res
     let mut demote: Vec<NodeId> = non_voters.filter_map(Seat::member).collect();
     demote.retain(|id| !status.is_non_voting(*id));
 
-    let health = server.node.peer_health();
+    let health = server.database.node().peer_health();
     let is_up = |id: &NodeId| *id == status.id || health.get(id).is_some_and(|it| it.connected);
     let mut voters = status.membership.voters.clone();
     voters.retain(|id| !remove.contains(id) && !demote.contains(id));
@@ -489,7 +490,10 @@ async fn await_members(server: &Server, joining: &[NodeId], seats: &[Seat<'_>]) 
     let ids: Vec<NodeId> = ids.collect();
     let give_up = Instant::now() + CATCH_UP_TIMEOUT;
     while Instant::now() < give_up {
-        let (status, health) = (server.node.status(), server.node.peer_health());
+        let (status, health) = (
+            server.database.status(),
+            server.database.node().peer_health(),
+        );
         let is_done = |id: &NodeId| {
             if health.get(id).is_some_and(|peer| peer.connected) {
                 status.membership.is_voter(*id) || status.is_non_voting(*id)

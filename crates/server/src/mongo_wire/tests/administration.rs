@@ -37,7 +37,7 @@ async fn a_lowered_cursor_timeout_closes_open_cursors_unless_they_are_exempt() {
         )
         .await;
     }
-    let cursors = &server.server.database.cursors;
+    let cursors = server.server.database.cursors();
     cursors.close_timed_out();
     assert_eq!(cursors.count(), 2);
     succeed(

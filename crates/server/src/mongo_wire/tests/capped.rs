@@ -70,7 +70,7 @@ async fn a_tailable_cursor_follows_inserts_until_it_is_overtaken() {
     assert_eq!(ids(&send(client, next).await), Err(43));
 
     // An idle cursor holds no snapshot, even in the middle of a scan.
-    let reader = server.server.node.reader();
+    let reader = server.server.database.node().reader();
     tail(client, doc! { "batchSize": 1, "showRecordId": true }, &[8]).await;
     let patience = std::time::Instant::now() + std::time::Duration::from_secs(60);
     while reader.readable_since().0 > 0 {

@@ -61,12 +61,12 @@ async fn ten_thousand_idle_cursors_and_streams_fit_the_default_budget() {
             cursor(&client.command(&command).await);
         }
     }
-    assert_eq!(server.server.database.cursors.count(), 10_000);
-    assert!(server.server.database.query_memory.held_bytes() < 4 << 20);
+    assert_eq!(server.server.database.cursors().count(), 10_000);
+    assert!(server.server.database.query_memory().held_bytes() < 4 << 20);
     let reply = client.command(&find).await;
     assert_eq!(drain(&mut client, reply).await, [0, 1, 2, 3]);
-    server.server.database.cursors.close_sessions(|_, _| true);
-    assert_eq!(server.server.database.cursors.small_bytes(), 0);
+    server.server.database.cursors().close_sessions(|_, _| true);
+    assert_eq!(server.server.database.cursors().small_bytes(), 0);
     server.stop().await;
 }
 
@@ -81,8 +81,8 @@ async fn a_client_at_its_cursor_limit_does_not_fail_another() {
         let memory = server.server.settings.memory;
         let rejection = loop {
             let reply = greedy.command(&find).await;
-            assert!(server.server.database.cursors.small_bytes() <= memory.cursor_bytes());
-            assert!(server.server.database.query_memory.held_bytes() <= memory.query_bytes());
+            assert!(server.server.database.cursors().small_bytes() <= memory.cursor_bytes());
+            assert!(server.server.database.query_memory().held_bytes() <= memory.query_bytes());
             if !reply.contains_key("cursor") {
                 break reply;
             }
@@ -106,7 +106,7 @@ async fn cursors_cannot_grow_past_the_limit_after_they_are_opened() {
         let opened = client.command(&find).await;
         let reply = client.command(&get_more(&opened)).await;
         assert!(
-            server.server.database.query_memory.held_bytes()
+            server.server.database.query_memory().held_bytes()
                 <= server.server.settings.memory.query_bytes()
         );
         if !reply.contains_key("cursor") {
@@ -121,20 +121,23 @@ async fn cursors_cannot_grow_past_the_limit_after_they_are_opened() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_that_did_not_fit_its_batch_is_charged_or_spooled() {
     let (server, mut client) = filled(1 << 20).await;
-    let pool = &server.server.database.query_memory;
+    let pool = server.server.database.query_memory();
     let find = doc! {"find": "c", "projection": {"text": vec!["$text"; 5]}, "$db": "test"};
     let in_memory = client.command(&find).await;
     assert!(pool.held_bytes() >= 5 << 20);
     let mut pressure = MemoryShare::new(Some(pool.clone()), usize::MAX);
     assert!(pressure.hold(server.server.settings.memory.query_bytes() / 2));
     let spooled = client.command(&find).await;
-    assert!(server.server.database.spool.used_bytes() >= 5 << 20);
+    assert!(server.server.database.spool().used_bytes() >= 5 << 20);
     drop(pressure);
     for reply in [in_memory, spooled] {
         assert_eq!(drain(&mut client, reply).await, [0, 1, 2, 3]);
     }
     assert_eq!(
-        (pool.held_bytes(), server.server.database.spool.used_bytes()),
+        (
+            pool.held_bytes(),
+            server.server.database.spool().used_bytes()
+        ),
         (0, 0)
     );
     server.stop().await;
@@ -145,7 +148,7 @@ async fn sorted_results_move_to_disk_instead_of_being_rejected() {
     // A sort that fits in memory, and one that has spilled runs.
     for bytes in [200_000, 600_000] {
         let (server, mut client) = filled(bytes).await;
-        let pool = &server.server.database.query_memory;
+        let pool = server.server.database.query_memory();
         let mut pressure = MemoryShare::new(Some(pool.clone()), usize::MAX);
         assert!(pressure.hold(server.server.settings.memory.query_bytes() / 4 * 3));
         let before = pool.held_bytes();
@@ -154,7 +157,10 @@ async fn sorted_results_move_to_disk_instead_of_being_rejected() {
         assert!(pool.held_bytes() - before <= 16 << 10);
         assert_eq!(drain(&mut client, reply).await, [3, 2, 1, 0]);
         assert_eq!(
-            (pool.held_bytes(), server.server.database.spill.used_bytes()),
+            (
+                pool.held_bytes(),
+                server.server.database.spill().used_bytes()
+            ),
             (before, 0)
         );
         server.stop().await;

@@ -40,7 +40,7 @@ impl TestServer {
     pub(super) async fn start_with(change: impl FnOnce(&mut Settings)) -> Self {
         let started = Self::found_with(change).await;
         // Once the member's addresses are recorded, the membership no longer changes by itself.
-        let node = started.server.node.clone();
+        let node = started.server.database.node().clone();
         let quiet = tokio::task::spawn_blocking(move || {
             node.wait_until(Duration::from_secs(60), |status| {
                 let own = status.member(status.id).unwrap_or_default();
@@ -117,7 +117,7 @@ impl TestServer {
             server.clone(),
             listener.into(),
         ));
-        let mut views = server.database.topology.subscribe();
+        let mut views = server.database.topology().subscribe();
         let ready = views.wait_for(|view| view.is_primary());
         ready.await.expect("the server lives");
         TestServer {
@@ -139,7 +139,7 @@ impl TestServer {
     }
 
     pub(super) async fn stop(self) {
-        let node = self.server.node.clone();
+        let node = self.server.database.node().clone();
         let stopped = tokio::task::spawn_blocking(move || node.stop());
         stopped.await.expect("no panic");
     }

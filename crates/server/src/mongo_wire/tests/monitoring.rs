@@ -66,7 +66,7 @@ async fn a_waiting_hello_is_told_of_a_change_and_then_goes_on_by_itself() {
         .await;
     let mut other = server.connect().await;
     assert!(other.is_served().await, "a waiting hello holds up nobody");
-    server.server.database.topology.announce_stop();
+    server.server.database.topology().announce_stop();
     let (flags, reply) = client.message().await.expect("a push");
     assert_eq!(flags, MORE_TO_COME);
     assert_eq!(
@@ -162,10 +162,10 @@ async fn a_member_that_does_not_lead_refuses_a_write_that_would_find_nothing() {
     let mut client = server.connect().await;
     let delete = doc! {"delete": "c", "deletes": [{"q": {"a": 1}, "limit": 1}], "$db": "test"};
     assert_eq!(client.command(&delete).await.get_i32("n").ok(), Some(0));
-    let mut status = (*server.server.node.status()).clone();
+    let mut status = (*server.server.database.status()).clone();
     status.role = node::RoleName::Follower;
     status.leader = None;
-    server.server.database.topology.update(&status);
+    server.server.database.topology().update(&status);
     let refused = client.command(&delete).await;
     assert_eq!(refused.get_i32("code").ok(), Some(10107), "{refused}");
     server.stop().await;

@@ -53,7 +53,7 @@ async fn parallel_large_groups_take_turns() {
     }
     let mut peak_bytes = 0;
     while !queries.iter().all(|query| query.is_finished()) {
-        peak_bytes = peak_bytes.max(server.server.database.query_memory.held_bytes());
+        peak_bytes = peak_bytes.max(server.server.database.query_memory().held_bytes());
         tokio::task::yield_now().await;
     }
     for query in queries {
@@ -75,7 +75,7 @@ async fn an_idle_cursor_with_a_large_group_blocks_no_other_query() {
     let stages = idle.get_array_mut("pipeline").expect("stages");
     stages.push(doc! { "$unwind": "$n" }.into());
     assert_eq!(first_batch(&client.command(&idle).await).len(), 1);
-    assert!(server.server.database.query_memory.is_overdrawn());
+    assert!(server.server.database.query_memory().is_overdrawn());
     assert_eq!(
         first_batch(&client.command(&sized_group()).await),
         [doc! { "n": 60 }]
@@ -101,6 +101,6 @@ async fn many_large_patterns_are_cheap_or_interrupted() {
     let mut slow = find(r"^\B\p{L}{1,100}", 5_000);
     slow.insert("maxTimeMS", 100);
     assert_eq!(client.command(&slow).await.get_i32("code").ok(), Some(50));
-    assert_eq!(server.server.database.query_memory.held_bytes(), 0);
+    assert_eq!(server.server.database.query_memory().held_bytes(), 0);
     server.stop().await;
 }

@@ -125,14 +125,14 @@ async fn slow_senders_are_spooled_and_can_finish() {
         client.send(&message).await;
         slow.push((client, rest, document));
     }
-    until(|| server.server.database.spool.used_bytes() > 2 * MIB as u64).await;
+    until(|| server.server.database.spool().used_bytes() > 2 * MIB as u64).await;
     assert!(server.server.budget.taken() <= limit);
     round_trip(&server, &document(0, 2 * MIB)).await;
     for (mut client, rest, document) in slow {
         finish_insert(&mut client, &rest, &document).await;
     }
     drop(taken);
-    until(|| server.server.budget.taken() == 0 && server.server.database.spool.used_bytes() == 0)
+    until(|| server.server.budget.taken() == 0 && server.server.database.spool().used_bytes() == 0)
         .await;
     server.stop().await;
 }
@@ -156,11 +156,11 @@ async fn unread_replies_are_spooled_and_can_be_read_later() {
         .collect();
     let mut slow = server.connect().await;
     slow.send_command(&find(1), 0).await;
-    until(|| server.server.database.spool.used_bytes() > 0).await;
+    until(|| server.server.database.spool().used_bytes() > 0).await;
     assert_eq!(server.server.budget.taken(), limit);
     round_trip(&server, &document(0, MIB)).await;
     assert!(batch(&slow.reply().await.expect("a reply")) == [&large]);
-    until(|| server.server.database.spool.used_bytes() == 0).await;
+    until(|| server.server.database.spool().used_bytes() == 0).await;
     server.stop().await;
 }
 

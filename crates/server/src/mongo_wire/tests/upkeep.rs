@@ -169,7 +169,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
     let server = TestServer::start().await;
     let (mut client, mut writer) = (server.connect().await, server.connect().await);
     run(&mut client, doc! {"fsync": 1, "lock": true, "$db": "admin"}).await;
-    let engine = || server.server.node.metrics().engine;
+    let engine = || server.server.database.node().metrics().engine;
     assert_eq!(engine().memtable_bytes + engine().sealed_bytes, 0);
     let insert = doc! {"insert": "c", "documents": [{"_id": 1}], "$db": "test"};
     writer.send_command(&insert, 0).await;
@@ -252,7 +252,7 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
     let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
     let reply = reply.expect("it ends").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(237), "{reply}");
-    assert_eq!(server.server.database.cursors.count(), 0);
+    assert_eq!(server.server.database.cursors().count(), 0);
     server.stop().await;
 }
 

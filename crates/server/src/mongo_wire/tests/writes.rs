@@ -155,9 +155,9 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
     };
     client.send_command(&update, MORE_TO_COME).await;
     assert!(client.is_served().await);
-    let term = server.server.database.topology.view().term;
+    let term = server.server.database.view().term;
     let deposed = status(RoleName::Follower, term + 1, false);
-    server.server.database.topology.update(&deposed);
+    server.server.database.topology().update(&deposed);
     client.send_command(&update, MORE_TO_COME).await;
     assert_eq!(client.reply().await, None);
     server.stop().await;
@@ -168,7 +168,7 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
 async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    let own = server.server.node.status().id.0 as i64;
+    let own = server.server.database.status().id.0 as i64;
     let entry = |op: &str| doc! {"op": op, "ns": "test.c", "o": {"_id": 1}};
     let commands = [
         (doc! {"applyOps": [entry("d")]}, 0),
@@ -185,7 +185,7 @@ async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
     for (command, as_leader) in &commands {
         assert_eq!(answer(command).await, *as_leader, "{command}");
     }
-    let topology = &server.server.database.topology;
+    let topology = server.server.database.topology();
     let mut deposed = status(RoleName::Follower, topology.view().term + 1, false);
     deposed.leader = Some(NodeId(2));
     topology.update(&deposed);
@@ -234,7 +234,7 @@ async fn a_write_concern_error_names_the_limit_that_expired() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let status = server.server.node.status();
+    let status = server.server.database.status();
     let mut member = status.member(status.id).expect("it is a member");
     member.addresses.peer = silent.local_addr().expect("bound").to_string();
     member.non_voting = true;

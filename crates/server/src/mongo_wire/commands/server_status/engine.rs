@@ -42,7 +42,7 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
     fields.close();
     // There are no tickets: every active client counts as holding one.
     let active = source.active;
-    let (_, queued) = source.server.database.queue.lengths();
+    let (_, queued) = source.server.database.queue_lengths();
     fields.open_document("concurrentTransactions");
     for (name, out) in [
         ("write", active.writers.saturating_sub(queued)),

@@ -13,9 +13,9 @@ pub(super) fn write(source: &Source<'_>, fields: &mut DocumentWriter) {
     write_commands(&totals, fields);
 
     fields.open_document("cursor");
-    fields.i64("timedOut", number(server.database.cursors.timed_out()));
+    fields.i64("timedOut", number(server.database.cursors().timed_out()));
     fields.open_document("open");
-    fields.i64("total", number(server.database.cursors.count()));
+    fields.i64("total", number(server.database.cursors().count()));
     fields.close();
     fields.close();
 
@@ -38,9 +38,9 @@ pub(super) fn write(source: &Source<'_>, fields: &mut DocumentWriter) {
     write_query_executor(&totals, fields);
 
     fields.open_document("ttl");
-    fields.i64("deletedDocuments", read(&server.database.ttl.deleted));
-    fields.i64("passes", read(&server.database.ttl.passes));
-    fields.i64("subPasses", read(&server.database.ttl.rounds));
+    fields.i64("deletedDocuments", read(&server.database.ttl().deleted));
+    fields.i64("passes", read(&server.database.ttl().passes));
+    fields.i64("subPasses", read(&server.database.ttl().rounds));
     fields.close();
 }
 

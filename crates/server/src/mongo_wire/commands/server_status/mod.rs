@@ -107,7 +107,7 @@ fn write(
     fields.date("localTime", wall_ms());
     let source = Source {
         server,
-        metrics: server.node.metrics(),
+        metrics: server.database.node().metrics(),
         active: server.diagnostics.operations.active(),
         histograms,
     };

@@ -34,10 +34,10 @@ pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter
 pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     fields.bool("enabled", true);
-    fields.bool("isLagged", server.node.is_throttled());
+    fields.bool("isLagged", server.database.node().is_throttled());
     fields.i64(
         "timeAcquiringMicros",
-        read(&server.database.throttled_micros),
+        number(server.database.throttled_micros()),
     );
 }
 
@@ -46,7 +46,7 @@ pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWrite
 pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let active = source.active;
-    let (readers, writers) = server.database.queue.lengths();
+    let (readers, writers) = server.database.queue_lengths();
     fields.i64(
         "totalTime",
         number(server.diagnostics.started.elapsed().as_micros()),

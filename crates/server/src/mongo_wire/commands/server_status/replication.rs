@@ -37,13 +37,13 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
 
 /// The oplog is the change history, which is truncated by deleting its oldest segment.
 pub(super) fn write_truncation(source: &Source<'_>, fields: &mut DocumentWriter) {
-    let history = source.server.node.change_history();
+    let history = source.server.database.change_history();
     fields.i64("truncateCount", number(history.truncations));
 }
 
 pub(super) fn write_members(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
-    let view = server.database.topology.view();
+    let view = server.database.view();
     if view.is_member() {
         hello::write_set(server, &view, fields);
     } else {

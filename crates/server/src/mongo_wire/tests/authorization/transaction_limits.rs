@@ -13,7 +13,7 @@ const OVERLOADED: i32 = 462;
 async fn start(roles: &str) -> Fixture {
     let memory = MemoryBudget::new(512 << 20);
     let mut fixture = Fixture::start_with(|settings| settings.memory = memory).await;
-    let transactions = &fixture.server.server.database.transactions;
+    let transactions = fixture.server.server.database.transactions();
     transactions.set_lifetime(Duration::from_secs(3_600));
     fixture.setup(r#"{"create": "c"}"#).await;
     fixture.set_roles(roles).await;

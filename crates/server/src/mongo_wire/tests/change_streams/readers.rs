@@ -137,7 +137,7 @@ async fn idle_streams_are_not_woken_and_skip_unrelated_writes() {
     let mut idle: Vec<_> = (0..10_000)
         .map(|number| subscribe(&format!("c{number}")))
         .collect();
-    let start = server.server.node.change_history().until;
+    let start = server.server.database.change_history().until;
     for id in 0..40 {
         insert(&mut client, "busy", id..id + 1, 0).await;
     }
@@ -149,7 +149,7 @@ async fn idle_streams_are_not_woken_and_skip_unrelated_writes() {
     let woken = tokio::time::timeout(PATIENCE, idle[0].touched.changed()).await;
     woken.expect("the rename wakes its target").expect("open");
     let renamed = *idle[0].touched.borrow();
-    let all = &server.server.database.changes.subscriptions;
+    let all = &server.server.database.changes().subscriptions;
     assert_eq!(idle[0].skippable(all, start), renamed - 1);
     // Subscribing waits for the scan in progress.
     drop(subscribe("other"));
@@ -158,7 +158,7 @@ async fn idle_streams_are_not_woken_and_skip_unrelated_writes() {
         assert!(stream.skippable(all, start) >= renamed);
     }
     drop(idle);
-    assert_eq!(server.server.database.changes.streams(), 0);
+    assert_eq!(server.server.database.changes().streams(), 0);
     server.stop().await;
 }
 
@@ -168,7 +168,7 @@ async fn a_client_at_its_quota_delays_only_its_own_lagging_reads() {
     let mut client = server.connect().await;
     insert(&mut client, "c", 0..1, 0).await;
     for (id, address, code) in [(1, [127, 0, 0, 2], None), (3, [127, 0, 0, 1], Some(50))] {
-        let quota = server.server.database.changes.quotas.of(ClientId {
+        let quota = server.server.database.changes().quotas.of(ClientId {
             address: address.into(),
             user: None,
         });
@@ -193,7 +193,7 @@ async fn a_client_at_its_quota_delays_only_its_own_lagging_reads() {
 async fn a_large_event_waits_for_a_permit_and_is_not_skipped() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    let permits = &server.server.database.changes.quotas.large_events;
+    let permits = &server.server.database.changes().quotas.large_events;
     let insert_large =
         doc! { "insert": "c", "documents": [{ "_id": 9, "x": "x".repeat(600_000) }] };
     let update_large =
@@ -235,7 +235,7 @@ async fn only_an_awaiting_oplog_cursor_defers_a_large_entry() {
     let mut client = server.connect().await;
     run(&mut client, doc! { "create": "c" }).await;
     insert(&mut client, "c", 0..1, 600_000).await;
-    let permits = &server.server.database.changes.quotas.large_events;
+    let permits = &server.server.database.changes().quotas.large_events;
     let held: Vec<_> = std::iter::from_fn(|| permits.try_acquire()).collect();
     let filter = doc! { "op": "i" };
     let entries = read_oplog(&mut client, doc! { "filter": &filter }).await;

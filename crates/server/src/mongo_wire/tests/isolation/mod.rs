@@ -219,7 +219,7 @@ async fn a_ttl_deletion_aborts_only_the_strict_transactions_that_read_the_docume
         open.push((id, strict, expected));
     }
     let monitor = tokio::spawn(ttl::run(server.server.database.clone()));
-    until(async || Counters::read(&server.server.database.ttl.deleted) == 1).await;
+    until(async || Counters::read(&server.server.database.ttl().deleted) == 1).await;
     monitor.abort();
     for (id, mut strict, expected) in open {
         assert_eq!(strict.run(commit()).await, expected, "transaction {id}");

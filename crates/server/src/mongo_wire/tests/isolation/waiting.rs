@@ -87,7 +87,7 @@ async fn a_result_inside_the_first_command_fixes_the_snapshot() {
     };
     for command in [update, bulk] {
         let mut holder = locking(&server, "test", 1).await;
-        let started = || Counters::read(&server.server.database.transactions.started);
+        let started = || Counters::read(&server.server.database.transactions().started);
         let before = started();
         let mut second = Actor::new(&server, "B", "test").await;
         second.send(command).await;

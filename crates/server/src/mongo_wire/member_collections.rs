@@ -1,6 +1,5 @@
-//! Virtual collections that each member generates on read: every database's `system.profile`,
-//! `local.system.replset` and `admin.system.version`. They support every query and pipeline.
-//! [`super::oplog`] implements `local.oplog.rs`.
+//! Read-only virtual collections that each member generates on read. The small ones extend a
+//! snapshot; the oplog is too large for that, so [`super::reads`] streams it from [`super::oplog`].
 
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
@@ -14,8 +13,28 @@ use crate::failure::{Code, Failure};
 use crate::request::Request;
 use crate::security::{CONFIGURATION, PROFILE};
 
-const LOCAL: &str = "local";
-pub(crate) const OPLOG: &str = "oplog.rs";
+const OPLOG: &str = "oplog.rs";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Every database's `system.profile`.
+    Profile,
+    /// `local.system.replset`.
+    Configuration,
+    /// `admin.system.version`.
+    Version,
+    /// `local.oplog.rs`.
+    Oplog,
+}
+
+fn kind(database: &str, collection: &str) -> Option<Kind> {
+    match (database, collection) {
+        (_, PROFILE) => Some(Kind::Profile),
+        ("local", CONFIGURATION) => Some(Kind::Configuration),
+        ("local", OPLOG) => Some(Kind::Oplog),
+        _ => system_version::is_meant(database, collection).then_some(Kind::Version),
+    }
+}
 
 /// The size of a virtual collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,11 +52,7 @@ pub(crate) fn is_profile(collection: &str) -> bool {
 }
 
 pub(crate) fn is_oplog(database: &str, collection: &str) -> bool {
-    database == LOCAL && collection == OPLOG
-}
-
-fn is_configuration(database: &str, collection: &str) -> bool {
-    database == LOCAL && collection == CONFIGURATION
+    kind(database, collection) == Some(Kind::Oplog)
 }
 
 fn configuration(server: &Server) -> Option<RawDocumentBuf> {
@@ -51,39 +66,31 @@ pub(crate) fn size(
     database: &str,
     collection: &str,
 ) -> Option<MemberCollectionSize> {
-    if is_profile(collection) {
-        let profile = server.diagnostics.profiler.size(database)?;
-        return Some(MemberCollectionSize {
-            documents: Some(profile.operations),
-            bytes: profile.bytes,
-            bytes_max: Some(profile.bytes_max),
-        });
-    }
-    if is_configuration(database, collection) {
-        let config = configuration(server);
-        return Some(MemberCollectionSize {
-            documents: Some(config.is_some().into()),
-            bytes: config.map_or(0, |it| it.as_bytes().len() as u64),
-            bytes_max: None,
-        });
-    }
-    if system_version::is_meant(database, collection) {
-        let documents = system_version::documents(&server.database.local_snapshot()).ok()?;
-        return Some(MemberCollectionSize {
-            documents: Some(documents.len() as u64),
-            bytes: documents.iter().map(|it| it.as_bytes().len() as u64).sum(),
-            bytes_max: None,
-        });
-    }
-    if is_oplog(database, collection) {
-        let history = server.database.change_history();
-        return Some(MemberCollectionSize {
-            documents: None,
-            bytes: history.bytes,
-            bytes_max: Some(history.bytes_max),
-        });
-    }
-    None
+    let documents = match kind(database, collection)? {
+        Kind::Profile => {
+            let profile = server.diagnostics.profiler.size(database)?;
+            return Some(MemberCollectionSize {
+                documents: Some(profile.operations),
+                bytes: profile.bytes,
+                bytes_max: Some(profile.bytes_max),
+            });
+        }
+        Kind::Oplog => {
+            let history = server.database.change_history();
+            return Some(MemberCollectionSize {
+                documents: None,
+                bytes: history.bytes,
+                bytes_max: Some(history.bytes_max),
+            });
+        }
+        Kind::Configuration => Vec::from_iter(configuration(server)),
+        Kind::Version => system_version::documents(&server.database.local_snapshot()).ok()?,
+    };
+    Some(MemberCollectionSize {
+        documents: Some(documents.len() as u64),
+        bytes: documents.iter().map(|it| it.as_bytes().len() as u64).sum(),
+        bytes_max: None,
+    })
 }
 
 /// `below` extended with the named virtual collection; `None` for other collections.
@@ -93,11 +100,11 @@ pub(crate) fn extend(
     collection: &str,
     below: &Snapshot,
 ) -> Result<Option<ExtendedSnapshot>, Failure> {
-    let documents = match collection {
-        PROFILE => server.diagnostics.profiler.operations(database),
-        _ if is_configuration(database, collection) => Vec::from_iter(configuration(server)),
-        _ if system_version::is_meant(database, collection) => system_version::documents(below)?,
-        _ => return Ok(None),
+    let documents = match kind(database, collection) {
+        Some(Kind::Profile) => server.diagnostics.profiler.operations(database),
+        Some(Kind::Configuration) => Vec::from_iter(configuration(server)),
+        Some(Kind::Version) => system_version::documents(below)?,
+        Some(Kind::Oplog) | None => return Ok(None),
     };
     let namespace = Namespace::new(database, collection);
     Ok(Some(below.clone().with_collection(namespace, documents)))
@@ -149,12 +156,8 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
     let Some(collection) = request.target.as_str() else {
         return Ok(());
     };
-    let shows = match collection {
-        PROFILE => "the profiler's records",
-        _ if is_configuration(request.database, collection) => "the members",
-        _ if is_oplog(request.database, collection) => "the replicated log",
-        _ if system_version::is_meant(request.database, collection) => "the cluster's versions",
-        _ => return Ok(()),
+    let Some(kind) = kind(request.database, collection) else {
+        return Ok(());
     };
     let name = format!("{}.{collection}", request.database);
     if request.options.is_in_transaction() {
@@ -169,10 +172,26 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
             Code::IllegalOperation,
             format!("cannot drop system collection {name}"),
         )),
-        _ if command.access == Access::Write => Err(Failure::new(
-            Code::InvalidNamespace,
-            format!("cannot write to {name}: it is a read-only view of {shows}"),
-        )),
+        _ if command.access == Access::Write => Err(read_only(kind, &name)),
         _ => Ok(()),
     }
+}
+
+/// The write commands that `applyOps` runs do not pass [`check`].
+pub(crate) fn refuse_oplog_write(namespace: &Namespace) -> Result<(), Failure> {
+    if is_oplog(&namespace.database, &namespace.collection) {
+        return Err(read_only(Kind::Oplog, "local.oplog.rs"));
+    }
+    Ok(())
+}
+
+fn read_only(kind: Kind, name: &str) -> Failure {
+    let shows = match kind {
+        Kind::Profile => "the profiler's records",
+        Kind::Configuration => "the members",
+        Kind::Oplog => "the replicated log",
+        Kind::Version => "the cluster's versions",
+    };
+    let message = format!("cannot write to {name}: it is a read-only view of {shows}");
+    Failure::new(Code::InvalidNamespace, message)
 }

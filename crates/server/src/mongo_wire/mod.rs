@@ -24,6 +24,7 @@ mod message_io;
 mod oplog;
 mod query_options;
 mod read_point;
+mod reads;
 mod rejection;
 pub(crate) mod replica_set;
 mod server;

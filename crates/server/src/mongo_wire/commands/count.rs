@@ -9,10 +9,9 @@ use state_machine::Namespace;
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, Threads};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
-use crate::mongo_wire::{oplog, read_point};
+use crate::mongo_wire::reads;
 use crate::request::{Fields, Request};
 use crate::security::{Needs, actions};
 
@@ -39,12 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
-        let count = if oplog::is_meant(&invocation.request) {
-            oplog::count(invocation, request).await?
-        } else {
-            let view = read_point::early_view(invocation).await?;
-            batches::query(invocation, || query::count(&*view, request))?
-        };
+        let count = reads::count(invocation, request).await?;
         let mut fields = DocumentWriter::new();
         write_count(&mut fields, "n", count);
         Ok(fields.into())

@@ -8,10 +8,9 @@ use state_machine::Namespace;
 use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
-use crate::mongo_wire::batches;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::query_options::{context, hint};
-use crate::mongo_wire::{oplog, read_point};
+use crate::mongo_wire::reads;
 use crate::request::{Fields, Request};
 use crate::security::{Needs, actions};
 
@@ -39,13 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             interrupt: invocation.context.interrupt(),
             ..parse(&invocation.request)?
         };
-        let view = read_point::early_view(invocation).await?;
-        let time = read_point::at_cluster_time(invocation, &view);
-        let values = if oplog::is_meant(&invocation.request) {
-            oplog::distinct(invocation, request).await?
-        } else {
-            batches::query(invocation, || query::distinct(&*view, request))?
-        };
+        let (values, time) = reads::distinct(invocation, request).await?;
         let mut fields = DocumentWriter::new();
         fields.value("values", RawBsonRef::Array(&values));
         if let Some(time) = time {

@@ -7,8 +7,8 @@ use super::{Command, CommandFuture};
 use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::query_options::{context, hint, spilling};
-use crate::mongo_wire::{batches, oplog, read_point, tailable};
+use crate::mongo_wire::query_options::{context, hint};
+use crate::mongo_wire::{batches, reads};
 use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
@@ -66,28 +66,8 @@ pub(super) static COMMAND: Command = Command {
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
-        let (mut request, mut shape) = parse(&invocation.request)?;
-        if oplog::is_meant(&invocation.request) {
-            return oplog::find(invocation, request, shape).await;
-        }
-        let is_tailable = tailable::is_requested(&invocation.request)?;
-        request.context = spilling(invocation.server, &invocation.request, request.context)?;
-        let view = read_point::early_view(invocation).await?;
-        shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
-        if is_tailable {
-            return tailable::find(invocation, &*view, request, shape);
-        }
-        // A point read is quick; any other query may scan or sort.
-        shape.may_be_long = !request.is_point_read(&*view);
-        batches::first(invocation, shape, request.namespace.clone(), |interrupt| {
-            Ok(Box::new(query::find(
-                &*view,
-                FindRequest {
-                    interrupt,
-                    ..request
-                },
-            )?))
-        })
+        let (request, shape) = parse(&invocation.request)?;
+        reads::find(invocation, request, shape).await
     })
 }
 

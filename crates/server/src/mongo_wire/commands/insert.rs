@@ -12,7 +12,7 @@ use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::limits::WRITE_BATCH_MAX;
 use crate::mongo_wire::invocation::Invocation;
-use crate::mongo_wire::oplog;
+use crate::mongo_wire::member_collections;
 use crate::mongo_wire::query_options::write_context;
 use crate::request::{Fields, Type};
 use crate::security::Need;
@@ -98,7 +98,7 @@ pub(super) fn options(
 ) -> Result<WriteOptions, Failure> {
     let request = &invocation.request;
     let namespace = Namespace::new(request.database, request.collection()?);
-    oplog::refuse_writing(&namespace)?;
+    member_collections::refuse_oplog_write(&namespace)?;
     options_on(invocation, namespace, statements)
 }
 

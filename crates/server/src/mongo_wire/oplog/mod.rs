@@ -20,23 +20,14 @@ use query::{
 };
 use query_language::Context;
 use query_language::aggregation::Pipeline;
-use state_machine::Namespace;
 
 use self::cursor::{OplogCursor, OplogRows, Order};
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
-use super::member_collections::is_oplog;
 use super::query_options::spilling;
-use crate::failure::{Code, Failure};
-use crate::request::Request;
+use crate::failure::Failure;
 
 pub(crate) use replay::update_of;
-
-/// Whether a request targets the oplog.
-pub(crate) fn is_meant(request: &Request<'_>) -> bool {
-    let collection = request.target.as_str();
-    collection.is_some_and(|collection| is_oplog(request.database, collection))
-}
 
 /// Runs `find`.
 pub(crate) async fn find(
@@ -172,15 +163,4 @@ fn natural_order(sort: &RawDocument) -> Result<Option<Order>, Failure> {
         }));
     }
     Ok(None)
-}
-
-/// Rejects a write to the oplog.
-pub(crate) fn refuse_writing(namespace: &Namespace) -> Result<(), Failure> {
-    match is_oplog(&namespace.database, &namespace.collection) {
-        true => Err(Failure::new(
-            Code::InvalidNamespace,
-            "cannot write to local.oplog.rs: it is a read-only view of the replicated log",
-        )),
-        false => Ok(()),
-    }
 }

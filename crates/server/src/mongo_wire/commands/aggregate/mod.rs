@@ -24,10 +24,10 @@ use crate::command_entry::{Access, Class, InTransaction, Threads};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::{self, Shape};
 use crate::mongo_wire::invocation::{Answer, Invocation};
-use crate::mongo_wire::member_collections::{self, is_oplog};
+use crate::mongo_wire::member_collections::is_oplog;
 use crate::mongo_wire::query_options::{context, hint, spilling, write_context};
 use crate::mongo_wire::server::Server;
-use crate::mongo_wire::{forwarded_output, oplog, read_point};
+use crate::mongo_wire::{forwarded_output, read_point, reads};
 use crate::request::{Fields, Request, Type};
 use crate::security::Need;
 use crate::security::actions;
@@ -247,48 +247,16 @@ async fn run_source(
 
 async fn run(
     invocation: &Invocation<'_>,
-    mut aggregate: AggregateRequest,
+    aggregate: AggregateRequest,
     output: Option<Output>,
 ) -> Result<Answer, Failure> {
-    let request = &invocation.request;
-    let mut shape = shape(request)?;
-    if oplog::is_meant(request) {
-        let namespace = aggregate.namespace.clone();
-        let open = oplog::aggregate(invocation, aggregate).await?;
-        let Some(output) = output else {
-            return batches::first(invocation, shape, namespace, open);
-        };
-        let interrupt = invocation.context.interrupt();
-        return write_output(invocation, output, namespace, |_| open(interrupt)).await;
-    }
-    if let Some(output) = output {
-        aggregate.interrupt = invocation.context.interrupt();
-        let namespace = aggregate.namespace.clone();
-        let rows = |snapshot: &Snapshot| {
-            let extended = member_collections::extend_for(invocation.server, request, snapshot)?;
-            Ok(match extended {
-                Some(extended) => Box::new(query::aggregate(&extended, aggregate)?) as Rows,
-                None => Box::new(query::aggregate(snapshot, aggregate)?) as Rows,
-            })
-        };
-        return write_output(invocation, output, namespace, rows).await;
-    }
-    let view = read_point::early_view(invocation).await?;
-    shape.at_cluster_time = read_point::at_cluster_time(invocation, &view);
-    batches::first(
-        invocation,
-        shape,
-        aggregate.namespace.clone(),
-        |interrupt| {
-            Ok(Box::new(query::aggregate(
-                &*view,
-                AggregateRequest {
-                    interrupt,
-                    ..aggregate
-                },
-            )?))
-        },
-    )
+    let shape = shape(&invocation.request)?;
+    let Some(output) = output else {
+        return reads::aggregate(invocation, aggregate, shape).await;
+    };
+    let namespace = aggregate.namespace.clone();
+    let rows = reads::output_rows(invocation, aggregate).await?;
+    write_output(invocation, output, namespace, rows).await
 }
 
 /// Whether the last stage is one that writes.

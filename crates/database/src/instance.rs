@@ -98,8 +98,11 @@ impl Database {
         let query_memory = MemoryPool::new(config.memory.query_bytes());
         let spill = Spill::new(config.spill_dir.clone());
         let database = Arc::new(Database {
-            topology: Topology::new(config.advertise.clone(), runtime.clone())
-                .requiring_initiation(node.requires_initiation()),
+            topology: Topology::new(
+                config.advertise.clone(),
+                node.requires_initiation(),
+                runtime.clone(),
+            ),
             transactions: Transactions::new(runtime.clone()),
             changes: ChangeFeed::new(&runtime),
             cursors: Cursors::new(config.memory, query_memory.clone(), runtime.clone()),

@@ -109,7 +109,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Topology {
     /// Creates a topology in which this node is not a member until its status is known.
-    pub fn new(advertise: String, runtime: Runtime) -> Self {
+    pub fn new(advertise: String, requires_initiation: bool, runtime: Runtime) -> Self {
         let outside = View {
             counter: 0,
             kind: Kind::Outside,
@@ -126,7 +126,7 @@ impl Topology {
         };
         Topology {
             advertise,
-            requires_initiation: false,
+            requires_initiation,
             view: watch::Sender::new(Arc::new(outside)),
             changes: AtomicU64::new(0),
             leaderless_since: Mutex::new(runtime.now()),
@@ -135,12 +135,9 @@ impl Topology {
         }
     }
 
-    /// If `required`, the member is [`Kind::Uninitiated`] until it has a replica set configuration.
-    pub fn requiring_initiation(self, required: bool) -> Self {
-        Topology {
-            requires_initiation: required,
-            ..self
-        }
+    /// Whether the member serves no data because it has no replica set configuration yet.
+    pub fn is_uninitiated(&self) -> bool {
+        self.requires_initiation && self.view().kind == Kind::Uninitiated
     }
 
     /// The latest view.
@@ -395,7 +392,7 @@ mod tests {
             status.membership.members.insert(NodeId(id), member);
         }
         let view = |id: u64, status: &NodeStatus| {
-            let topology = Topology::new(format!("127.0.0.1:{id}"), runtime());
+            let topology = Topology::new(format!("127.0.0.1:{id}"), false, runtime());
             let id = NodeId(id);
             topology.update(&NodeStatus {
                 id,
@@ -424,7 +421,7 @@ mod tests {
     /// A single-threaded driver asks only once, so a reply during an election would make it fail.
     #[tokio::test]
     async fn an_answer_waits_for_the_end_of_an_election() {
-        let topology = Topology::new("127.0.0.1:1".to_owned(), runtime());
+        let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
         let mut context = Context::from_waker(Waker::noop());
         topology.update(&follower(1, Some(2)));
         assert_eq!(
@@ -447,7 +444,7 @@ mod tests {
     /// with a smaller one.
     #[tokio::test]
     async fn a_restored_cluster_is_newer_to_drivers_whatever_they_compare_first() {
-        let topology = Topology::new("h:1".to_owned(), runtime());
+        let topology = Topology::new("h:1".to_owned(), false, runtime());
         let mut old = status(RoleName::Leader, 90, true);
         old.membership.next_node_id = 40;
         topology.update(&old);
@@ -460,7 +457,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_member_that_has_just_started_is_neither_primary_nor_secondary() {
-        let topology = Topology::new("h:1".to_owned(), runtime());
+        let topology = Topology::new("h:1".to_owned(), false, runtime());
         let mut starting = follower(3, None);
         starting.caught_up = false;
         topology.update(&starting);

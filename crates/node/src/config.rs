@@ -92,9 +92,9 @@ pub enum StartMode {
     /// An empty directory initializes a cluster, or joins the one that `--join` names.
     #[default]
     Automatic,
-    /// mongod without `--replSet`: one member, which drivers see as a standalone server.
+    /// The only member; a directory that has others is rejected.
     Standalone,
-    /// mongod with `--replSet`: a new member waits for `replSetInitiate` or `replSetReconfig`.
+    /// A new member is a cluster of one until it is configured or invited to another cluster.
     ReplicaSet,
 }
 

@@ -59,13 +59,13 @@ pub use config::{
     NodeConfig, POSITION_MAX, StartMode,
 };
 pub use consensus::{
-    MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId, RoleName, Term,
-    VOTERS_MAX,
+    DEFAULT_PRIORITY, MEMBERS_MAX, Member, Membership, MembershipChange, MembershipRefusal, NodeId,
+    RoleName, Term, VOTERS_MAX,
 };
 pub use core::removed_text;
 pub use directory::identity::Identity;
 pub use directory::layout::{
-    INITIALIZING as INITIALIZING_FILE, MONGOD_MARKER, SEARCH as SEARCH_DIRECTORY,
+    INITIALIZING as INITIALIZING_FILE, SEARCH as SEARCH_DIRECTORY, SHARED_MARKER,
     SPILL as SPILL_DIRECTORY, is_foreign, is_mongodb, is_ours, tells_of_member,
 };
 pub use directory::space::Space;

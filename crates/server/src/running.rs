@@ -52,6 +52,7 @@ impl RunningServer {
         let server = Server::new(node, settings, log);
         let diagnostics = &server.diagnostics;
         invitation::answer_members(&server);
+        maintenance::warn_of_overridden_flags(&server);
         let mut background = JoinSet::new();
         if let Some(mongod) = &server.settings.mongod {
             let database = &server.database;

@@ -1,7 +1,7 @@
 //! `--dbpath`: checked, locked and claimed before anything is written, the log file included.
 //!
 //! Adds two files to a data directory. `mongod.lock` is locked while the server runs and holds its
-//! process ID, as scripts expect. [`node::MONGOD_MARKER`] allows other files in the directory, and
+//! process ID, as scripts expect. [`node::SHARED_MARKER`] allows other files in the directory, and
 //! records the peer port so that it survives restarts.
 
 use std::fs::{File, OpenOptions, TryLockError};
@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use node::{MONGOD_MARKER, StartError};
+use node::{SHARED_MARKER, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::error::Error;
@@ -47,7 +47,7 @@ impl DataDirectory {
         // Only `--shutdown` needs this, and a full disk must not prevent a restart.
         let _ = lock.write_all(format!("{}\n", std::process::id()).as_bytes());
         if !is_marked {
-            File::create(path.join(MONGOD_MARKER)).map_err(failed)?;
+            File::create(path.join(SHARED_MARKER)).map_err(failed)?;
         }
         Ok(DataDirectory {
             path: path.to_owned(),
@@ -57,7 +57,7 @@ impl DataDirectory {
 
     /// The peer port of the last run with this client port.
     pub fn peer_port(&self, port: u16) -> Option<u16> {
-        let text = std::fs::read_to_string(self.path.join(MONGOD_MARKER)).ok()?;
+        let text = std::fs::read_to_string(self.path.join(SHARED_MARKER)).ok()?;
         let value = text.strip_prefix(&format!("port={port}\npeer_port="))?;
         value.strip_suffix('\n')?.parse().ok().filter(|it| *it != 0)
     }
@@ -67,7 +67,7 @@ impl DataDirectory {
         if self.peer_port(port) == Some(peer_port) {
             return Ok(());
         }
-        let path = self.path.join(MONGOD_MARKER);
+        let path = self.path.join(SHARED_MARKER);
         std::fs::write(&path, format!("port={port}\npeer_port={peer_port}\n"))
             .map_err(|error| Error::Data(format!("cannot write {}: {error}", path.display())))
     }
@@ -167,5 +167,5 @@ fn check(path: &Path) -> Result<bool, Error> {
              overwrite; choose another --dbpath"
         )));
     }
-    Ok(names.into_iter().any(|name| name == MONGOD_MARKER))
+    Ok(names.into_iter().any(|name| name == SHARED_MARKER))
 }

@@ -19,7 +19,7 @@ async fn is_settled(topology: &Topology, asked_in: &View) -> bool {
 /// to be deposed.
 #[tokio::test]
 async fn a_refusal_from_before_an_election_is_not_waited_on() {
-    let topology = Topology::new("127.0.0.1:1".to_owned(), runtime());
+    let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
     topology.update(&status(RoleName::Candidate, 6, false));
     let asked_in = topology.view();
     topology.update(&status(RoleName::Leader, 6, true));

@@ -31,8 +31,8 @@ pub(crate) const FORMER_PREFIX: &str = "former-";
 pub const SPILL: &str = "spill";
 /// This member's search indexes, which it can rebuild from its state.
 pub const SEARCH: &str = "search";
-/// Marks a directory that was claimed in mongod mode. As with mongod, it may hold other files.
-pub const MONGOD_MARKER: &str = "cstore.mongod";
+/// Marks a directory that may also hold files of other programs.
+pub const SHARED_MARKER: &str = "cstore.mongod";
 
 /// The entries that hold a member's identity and state.
 pub(crate) const MEMBER: [&str; 6] = [
@@ -74,7 +74,7 @@ pub fn tells_of_member(name: &str) -> bool {
 
 /// Whether a directory with these entries belongs to another program.
 pub fn is_foreign<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
-    let is_claimed = |name| tells_of_member(name) || name == MONGOD_MARKER;
+    let is_claimed = |name| tells_of_member(name) || name == SHARED_MARKER;
     // The name `search` alone does not show that a member created it.
     let was_used = names.clone().any(|name| [LOCK, CHANGES].contains(&name));
     let is_expected =
@@ -101,7 +101,7 @@ pub fn discard_search_indexes<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), 
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
         entries => entries.map_err(fail)?,
     };
-    // In mongod mode the name may be the user's, and so may other files in it.
+    // In a shared directory the name may be the user's, and so may other files in it.
     for entry in entries.iter().filter(|it| it.name.contains(".csindex")) {
         disk.remove_file(&path.join(&entry.name)).map_err(fail)?;
     }
@@ -160,9 +160,9 @@ mod tests {
         assert!(foreign(&["mongod.log"]));
         assert!(foreign(&[SEARCH]) && !foreign(&[SEARCH, LOCK]));
         assert!(!foreign(&["lost+found", ".DS_Store", ".nfs0001", LOCK]));
-        assert!(!foreign(&["mongod.log", MONGOD_MARKER]));
+        assert!(!foreign(&["mongod.log", SHARED_MARKER]));
         for name in ["WiredTiger.turtle", "collection-0-1.wt", "local.ns"] {
-            assert!(foreign(&[name, MONGOD_MARKER]), "{name}");
+            assert!(foreign(&[name, SHARED_MARKER]), "{name}");
             assert!(!foreign(&[name, identity::FILE]), "{name}");
         }
     }

@@ -1,4 +1,4 @@
-//! One member's part of a replica set configuration (`replSetInitiate`, `replSetReconfig`).
+//! One member's part of a replica set configuration.
 //!
 //! It is stored as `set.*` lines in the member's record, so it is replicated with the membership and
 //! changes atomically with it. Only the leader writes these lines: they outlast the member's

@@ -1,4 +1,4 @@
-//! A directory that waits for `replSetInitiate`, and how it becomes a member of another cluster.
+//! A directory that waits for a configuration, and how it becomes a member of another cluster.
 //!
 //! Such a directory is a cluster of one with the marker file `uninitiated`. The leader of another
 //! cluster first adds a learner for it, and then sends an [`Invitation`]. Once that is stored in the

@@ -92,7 +92,7 @@ impl Node {
             connected = Arc::downgrade(&transport);
             Ok(transport)
         })?;
-        follow_configuration(&node, connected.clone(), config);
+        follow_configuration(&node, connected.clone());
         demand_proof_once_all_can(&node, connected, config);
         let threads = threads::spawn(workers, prefetch::HELPERS)
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
@@ -104,25 +104,15 @@ impl Node {
     }
 }
 
-/// Has the transport advertise the configured peer host, and warns of flags that a replica set
-/// configuration overrides.
-fn follow_configuration(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
-    let flags = node.parts().context.clone();
-    let (notices, warned) = (config.notices.clone(), Once::new());
+/// Has the transport advertise the peer host that the cluster has assigned to this member.
+fn follow_configuration(node: &Node, transport: Weak<Transport>) {
+    let own_address = node.parts().context.addresses.peer.clone();
     node.on_change(Box::new(move |status| {
         let Some(configured) = status.member(status.id).and_then(|own| own.configured) else {
             return;
         };
         if let Some(transport) = transport.upgrade() {
-            transport.advertise(PeerAddress(configured.peer_address(&flags.addresses.peer)));
-        }
-        let has_flags = flags.priority != consensus::DEFAULT_PRIORITY
-            || !flags.tags.is_empty()
-            || flags.write_concern_modes.iter().next().is_some();
-        if has_flags {
-            let sentence = "the replica set configuration overrides --priority, --hidden, --tag and \
-                            --write-concern-mode; change them with rs.reconfig()";
-            warned.call_once(|| notices.warn(Part::Replication, sentence));
+            transport.advertise(PeerAddress(configured.peer_address(&own_address)));
         }
     }));
 }

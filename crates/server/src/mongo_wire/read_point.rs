@@ -7,7 +7,7 @@ use database::topology::Kind;
 use state_machine::Snapshot;
 
 use super::invocation::Invocation;
-use super::{member_collections, replica_set};
+use super::member_collections;
 use crate::failure::{Code, Failure};
 
 pub(crate) use read_point::{await_live_leader, confirm, leader_snapshot, wait_applied};
@@ -39,7 +39,7 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     let concern = invocation.context.read_concern;
     // These members serve no replicated data, but scripts and tools still read their own state.
     let serves_only_local = || {
-        replica_set::is_uninitiated(invocation.server)
+        invocation.server.database.topology().is_uninitiated()
             || invocation.server.database.view().kind == Kind::Maintenance
     };
     if invocation.request.database == "local" && serves_only_local() {

@@ -182,7 +182,8 @@ fn describe(server: &Server) -> Candidate {
     let status = server.database.status();
     let mut record = server.database.node().announced_record().clone();
     OsEntropy.fill(&mut record.directory);
-    let is_initiating = super::is_uninitiated(server) && server.reconfiguring.try_lock().is_err();
+    let is_initiating =
+        server.database.topology().is_uninitiated() && server.reconfiguring.try_lock().is_err();
     Candidate {
         process: server.process_id.to_hex(),
         replica_set: server.settings.replica_set.clone(),
@@ -205,7 +206,7 @@ fn state(server: &Server) -> State {
     if *server.invited.borrow() {
         return State::Busy;
     }
-    if !super::is_uninitiated(server) {
+    if !server.database.topology().is_uninitiated() {
         return State::Initiated;
     }
     // The catalog is incomplete until the WAL is replayed.

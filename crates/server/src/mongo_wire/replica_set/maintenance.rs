@@ -5,11 +5,14 @@
 //! have started with an empty directory. In the last two cases the leader invites it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use database::topology::Kind;
-use node::{Configured, MembershipChange, NodeId, Notice, Part, Severity, configured_record};
+use node::{
+    Configured, DEFAULT_PRIORITY, MembershipChange, NodeId, Notice, Part, Severity,
+    configured_record,
+};
 
 use super::changes::{change_members, settled};
 use super::config::is_placeholder;
@@ -22,6 +25,23 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 /// mongod's log ids.
 const STATE_TRANSITION: i32 = 21358;
 const PRIMARY_COMPLETE: i32 = 21331;
+
+/// Warns once if a replica set configuration overrides flags that this member was started with.
+pub(crate) fn warn_of_overridden_flags(server: &Server) {
+    let node = server.database.node();
+    let flags = node.announced_record();
+    let has_flags = flags.priority != DEFAULT_PRIORITY
+        || !flags.tags.is_empty()
+        || flags.write_concern_modes.iter().next().is_some();
+    let (notices, warned) = (server.diagnostics.notices.clone(), Once::new());
+    node.on_change(Box::new(move |status| {
+        if has_flags && status.member(status.id).is_some_and(|own| own.configured.is_some()) {
+            let sentence = "the replica set configuration overrides --priority, --hidden, --tag and \
+                            --write-concern-mode; change them with rs.reconfig()";
+            warned.call_once(|| notices.warn(Part::Replication, sentence));
+        }
+    }));
+}
 
 /// Looks for disconnected members until the task is dropped.
 pub(crate) async fn find_members(server: Arc<Server>) {

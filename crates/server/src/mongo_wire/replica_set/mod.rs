@@ -62,11 +62,6 @@ pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
     }
 }
 
-/// Whether this member waits for `replSetInitiate` or an invitation.
-pub(super) fn is_uninitiated(server: &Server) -> bool {
-    server.database.node().requires_initiation() && server.database.view().kind == Kind::Uninitiated
-}
-
 /// Rejects reads and writes on an uninitiated member, whose own node would accept them. Scripts
 /// read `local.system.replset` to learn whether they must initiate.
 pub(super) fn check_access(
@@ -74,7 +69,7 @@ pub(super) fn check_access(
     command: &Entry,
     request: &Request<'_>,
 ) -> Result<(), Failure> {
-    if !is_uninitiated(server) {
+    if !server.database.topology().is_uninitiated() {
         return Ok(());
     }
     let writes = command.writes_if.is_some_and(|writes| writes(request));

@@ -90,7 +90,7 @@ pub(crate) fn require_uninitiated(server: &Server) -> Result<(), Failure> {
     if super::is_standalone(server) {
         return super::require_config(server);
     }
-    if !super::is_uninitiated(server) || *server.invited.borrow() {
+    if !server.database.topology().is_uninitiated() || *server.invited.borrow() {
         // Tools compare this text.
         return Err(Failure::new(
             Code::AlreadyInitialized,

@@ -10,11 +10,16 @@ use state_machine::CommandError;
 
 pub use wire_protocol::Code;
 
+/// Label: the driver may retry the write.
 pub const RETRYABLE_WRITE: &str = "RetryableWriteError";
+/// Label: this attempt wrote nothing.
 pub const NO_WRITES_PERFORMED: &str = "NoWritesPerformed";
 pub(crate) const SYSTEM_OVERLOADED: &str = "SystemOverloadedError";
+/// Label: the driver may resume the change stream.
 pub const RESUMABLE_CHANGE_STREAM: &str = "ResumableChangeStreamError";
+/// Label: the change stream cannot be resumed.
 pub const NON_RESUMABLE_CHANGE_STREAM: &str = "NonResumableChangeStreamError";
+/// Label: the client may retry the whole transaction.
 pub const TRANSIENT_TRANSACTION: &str = "TransientTransactionError";
 pub(crate) const RETRYABLE: &str = "RetryableError";
 
@@ -25,7 +30,9 @@ const WRITE_CONFLICT: &str = "Caused by :: Write conflict during plan execution 
 /// The error of a failed command.
 #[derive(Debug, Clone)]
 pub struct Failure {
+    /// `code` and `codeName`.
     pub code: Code,
+    /// `errmsg`.
     pub message: String,
     /// Nothing of the command took effect, as far as this member knows.
     pub nothing_written: bool,
@@ -45,11 +52,13 @@ pub struct Failure {
 /// The details of a duplicate key error.
 #[derive(Debug, Clone)]
 pub struct Duplicate {
+    /// The key pattern of the unique index.
     pub key_pattern: RawDocumentBuf,
-    pub key_value: RawDocumentBuf,
+    pub(crate) key_value: RawDocumentBuf,
 }
 
 impl Failure {
+    /// A failure without labels or details.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Failure {
             code,
@@ -63,10 +72,12 @@ impl Failure {
         }
     }
 
+    /// A `BadValue` error.
     pub fn bad_value(message: impl Into<String>) -> Self {
         Self::new(Code::BadValue, message)
     }
 
+    /// A `TypeMismatch` error.
     pub fn type_mismatch(message: impl Into<String>) -> Self {
         Self::new(Code::TypeMismatch, message)
     }
@@ -76,6 +87,7 @@ impl Failure {
         database::values::not_supported(what).into()
     }
 
+    /// The command exceeded its `maxTimeMS`.
     pub fn max_time_expired() -> Self {
         Kind::TimeLimit.into()
     }
@@ -188,7 +200,9 @@ impl Failure {
 /// The `writeConcernError` of a reply.
 #[derive(Debug, Clone)]
 pub struct WriteConcernError {
+    /// `code` and `codeName`.
     pub code: Code,
+    /// `errmsg`.
     pub message: String,
     /// `errInfo`: the write concern that was not satisfied.
     pub info: Option<RawDocumentBuf>,
@@ -199,6 +213,7 @@ pub struct WriteConcernError {
 }
 
 impl WriteConcernError {
+    /// An error without details.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         WriteConcernError {
             code,

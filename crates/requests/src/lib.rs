@@ -4,7 +4,6 @@
 //! The server runs this code for its commands. Restore and migration run it too, to find out in
 //! advance what the server would reject. It knows nothing of connections, settings or logins.
 #![forbid(unsafe_code)]
-#![allow(missing_docs, reason = "most items are public only for `server`")]
 
 pub mod accounts;
 pub mod definitions;

@@ -27,14 +27,19 @@ pub const COMMAND_NESTING_MAX: usize = 180;
 
 /// A command as it was received.
 pub struct Request<'a> {
+    /// The name of the first field.
     pub name: &'a str,
     /// The command's own value: usually the collection's name.
     pub target: RawBsonRef<'a>,
+    /// The database that the command addresses.
     pub database: &'a str,
+    /// The command document.
     pub body: &'a RawDocument,
     /// The body's fields in order, parsed once because a command looks up many absent ones.
     fields: Vec<(&'a str, RawBsonRef<'a>)>,
+    /// OP_MSG's document sequences.
     pub sequences: &'a [Sequence<'a>],
+    /// Set by [`Request::check_fields`].
     pub options: Options<'a>,
     /// OP_MSG's exhaustAllowed.
     pub exhaust_allowed: bool,
@@ -88,18 +93,25 @@ const STATEMENT_FIELDS: &[&str] = &["documents", "updates", "deletes", "ops"];
 /// The generic arguments of a command.
 #[derive(Debug, Default)]
 pub struct Options<'a> {
+    /// The session id.
     pub lsid: Option<&'a [u8]>,
+    /// The number of a retryable write or a transaction.
     pub txn_number: Option<i64>,
     /// False in a transaction.
     pub autocommit: Option<bool>,
+    /// True in the first command of a transaction.
     pub start_transaction: Option<bool>,
+    /// The time limit of the command.
     pub max_time_ms: Option<u64>,
     /// How long a `getMore` on an `awaitData` cursor waits: its `maxTimeMS`.
     pub await_ms: Option<u64>,
+    /// `readConcern.level`.
     pub read_level: Option<ReadLevel>,
+    /// `readConcern.afterClusterTime`.
     pub after_cluster_time: Option<Timestamp>,
     /// The cluster time that a snapshot read requests.
     pub at_cluster_time: Option<Timestamp>,
+    /// The given or default write concern.
     pub write_concern: WriteConcern,
     /// The request has a `readConcern`, even an empty one.
     pub names_read_concern: bool,
@@ -109,6 +121,7 @@ pub struct Options<'a> {
     pub has_own_write_concern: bool,
     /// `$readPreference.mode`, if present.
     pub read_preference: Option<&'a str>,
+    /// Commands outside API version 1 are rejected.
     pub api_strict: bool,
     /// `apiVersion` was given, and is 1.
     api_version: bool,
@@ -379,6 +392,7 @@ impl<'a> Request<'a> {
         names.filter(|name| !ANY_COMMANDS.contains(name))
     }
 
+    /// A document field.
     pub fn document(&self, name: &str) -> Result<Option<&'a RawDocument>, Failure> {
         self.typed(name, values::document)
     }
@@ -390,10 +404,12 @@ impl<'a> Request<'a> {
             .map_or_else(RawDocumentBuf::new, ToOwned::to_owned))
     }
 
+    /// A string field.
     pub fn string(&self, name: &str) -> Result<Option<&'a str>, Failure> {
         self.typed(name, values::string)
     }
 
+    /// A non-negative integer field.
     pub fn count(&self, name: &str) -> Result<Option<u64>, Failure> {
         self.typed(name, values::count)
     }

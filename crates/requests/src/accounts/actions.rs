@@ -218,6 +218,7 @@ impl Actions {
         }
     }
 
+    /// The set union.
     pub const fn and(self, other: Actions) -> Actions {
         let mut words = self.0;
         let mut at = 0;
@@ -238,7 +239,7 @@ impl Actions {
         self.and_if(bypass_validation, action_set!("bypassDocumentValidation"))
     }
 
-    pub fn hold(&self, all: Actions) -> bool {
+    pub(crate) fn hold(&self, all: Actions) -> bool {
         self.0.iter().zip(all.0).all(|(own, all)| own & all == all)
     }
 
@@ -252,10 +253,12 @@ impl Actions {
         Actions(words)
     }
 
+    /// Whether the set has no action.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
 
+    /// The names of the actions in the set.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         let held = |place: usize| self.0[place / 64] >> (place % 64) & 1 == 1;
         (0..NAMES.len())

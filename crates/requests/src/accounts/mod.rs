@@ -12,9 +12,13 @@ pub use crate::action_set as actions;
 
 /// The location of users and roles.
 pub const DATABASE: &str = "admin";
+/// The collection of users.
 pub const USERS: &str = "system.users";
+/// The collection of user-defined roles.
 pub const ROLES: &str = "system.roles";
-/// Other system collections that built-in roles name.
+/// The profiler's records, in every database.
 pub const PROFILE: &str = "system.profile";
+/// The replica set configuration, in `local`.
 pub const CONFIGURATION: &str = "system.replset";
+/// The schema and compatibility versions, in `admin`.
 pub const VERSION: &str = "system.version";

@@ -15,11 +15,14 @@ use crate::request::unknown_field;
 pub enum Resource {
     /// `anyResource`.
     Any,
+    /// `{cluster: true}`.
     Cluster,
     /// Collections, by database and name. An empty string is a wildcard, but does not match
     /// `system.` collections, which must be named.
     Collections {
+        /// The database pattern.
         database: String,
+        /// The collection pattern.
         collection: String,
     },
 }
@@ -27,13 +30,17 @@ pub enum Resource {
 /// The resource that a command accesses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
+    /// The cluster as a whole.
     Cluster,
     /// Every database except `local` and `config`.
     AnyDatabase,
     /// The database as a whole.
     Database(String),
+    /// One collection.
     Collection {
+        /// Its database.
         database: String,
+        /// Its name.
         collection: String,
     },
 }
@@ -41,19 +48,24 @@ pub enum Target {
 /// Actions granted on a resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Privilege {
+    /// Where the actions are allowed.
     pub resource: Resource,
+    /// The allowed actions.
     pub actions: Actions,
 }
 
 /// The condition that a user's privileges must meet for a command to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Need {
+    /// The user has all these actions on the target.
     Holds(Target, Actions),
     /// The user cannot read this collection, so data placed there is not disclosed to the user.
     CannotRead(Target),
     /// The user cannot read any view that this database has or could have.
     CannotReadViews(String),
+    /// Every condition is met.
     All(Vec<Need>),
+    /// At least one condition is met.
     Any(Vec<Need>),
 }
 
@@ -61,18 +73,22 @@ impl Need {
     /// Met by every authenticated user.
     pub const LOGIN: Need = Need::All(Vec::new());
 
+    /// Requires `actions` on the cluster.
     pub fn cluster(actions: Actions) -> Need {
         Need::Holds(Target::Cluster, actions)
     }
 
+    /// Requires `actions` on [`Target::AnyDatabase`].
     pub fn any_database(actions: Actions) -> Need {
         Need::Holds(Target::AnyDatabase, actions)
     }
 
+    /// Requires `actions` on a whole database.
     pub fn database(database: &str, actions: Actions) -> Need {
         Need::Holds(Target::Database(database.to_owned()), actions)
     }
 
+    /// Requires `actions` on a collection.
     pub fn collection(namespace: &Namespace, actions: Actions) -> Need {
         Need::Holds(
             Target::collection(&namespace.database, &namespace.collection),
@@ -80,10 +96,12 @@ impl Need {
         )
     }
 
+    /// Requires `find` on a collection.
     pub fn read(namespace: &Namespace) -> Need {
         Need::collection(namespace, actions!("find"))
     }
 
+    /// See [`Need::CannotRead`].
     pub fn cannot_read(namespace: &Namespace) -> Need {
         Need::CannotRead(Target::collection(
             &namespace.database,
@@ -91,21 +109,24 @@ impl Need {
         ))
     }
 
+    /// Requires every one of `needs`.
     pub fn all(needs: impl IntoIterator<Item = Need>) -> Need {
         Need::All(needs.into_iter().collect())
     }
 
+    /// Requires both.
     pub fn and(self, other: Need) -> Need {
         Need::All(vec![self, other])
     }
 
+    /// Requires either.
     pub fn or(self, other: Need) -> Need {
         Need::Any(vec![self, other])
     }
 }
 
 impl Target {
-    pub fn collection(database: &str, collection: &str) -> Target {
+    pub(crate) fn collection(database: &str, collection: &str) -> Target {
         Target::Collection {
             database: database.to_owned(),
             collection: collection.to_owned(),
@@ -120,14 +141,14 @@ fn is_in(database: &str, asked: &str) -> bool {
 }
 
 impl Resource {
-    pub fn database(database: &str) -> Resource {
+    pub(crate) fn database(database: &str) -> Resource {
         Resource::Collections {
             database: database.to_owned(),
             collection: String::new(),
         }
     }
 
-    pub fn collection(database: &str, collection: &str) -> Resource {
+    pub(crate) fn collection(database: &str, collection: &str) -> Resource {
         Resource::Collections {
             database: database.to_owned(),
             collection: collection.to_owned(),
@@ -178,7 +199,7 @@ impl Resource {
         }
     }
 
-    pub fn parse(resource: &RawDocument) -> Result<Resource, Failure> {
+    pub(crate) fn parse(resource: &RawDocument) -> Result<Resource, Failure> {
         let (mut database, mut collection) = (None, None);
         for element in resource {
             let (name, value) = element?;
@@ -226,6 +247,7 @@ impl Resource {
 }
 
 impl Privilege {
+    /// Parses `{resource, actions}`.
     pub fn parse(privilege: &RawDocument) -> Result<Privilege, Failure> {
         let (mut resource, mut actions) = (None, Actions::default());
         for element in privilege {
@@ -274,6 +296,7 @@ impl Privilege {
 pub struct Grants(pub Vec<Privilege>);
 
 impl Grants {
+    /// Whether the privileges meet `need`.
     pub fn allow(&self, need: &Need) -> bool {
         match need {
             Need::Holds(target, actions) => self.hold(target, *actions),

@@ -20,7 +20,9 @@ const SERVER: &str = "serverAddress";
 /// The IP addresses of a connection.
 #[derive(Debug, Clone, Copy)]
 pub struct Endpoints {
+    /// Matched against `clientSource`.
     pub client: IpAddr,
+    /// Matched against `serverAddress`.
     pub server: IpAddr,
 }
 
@@ -63,6 +65,7 @@ impl Restrictions {
         }
     }
 
+    /// Whether every connection is allowed.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -80,6 +83,7 @@ impl Restrictions {
         }
     }
 
+    /// Writes `authenticationRestrictions`, even if it is empty.
     pub fn write(&self, fields: &mut DocumentWriter) {
         fields.value(FIELD, RawBsonRef::Array(&self.array()));
     }

@@ -17,15 +17,20 @@ use crate::failure::{Code, Failure};
 /// A role's name and database.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoleName {
+    /// The name within the database.
     pub role: String,
+    /// The database that defines the role.
     pub database: String,
 }
 
 /// A user-defined role.
 #[derive(Debug, Clone, Default)]
 pub struct RoleRecord {
+    /// Its own privileges, without inherited ones.
     pub privileges: Vec<Privilege>,
+    /// The roles that it inherits from directly.
     pub roles: Vec<RoleName>,
+    /// Its own `authenticationRestrictions`.
     pub restrictions: Restrictions,
 }
 
@@ -36,6 +41,7 @@ impl std::fmt::Display for RoleName {
 }
 
 impl RoleName {
+    /// Does not check that the role exists.
     pub fn new(role: &str, database: &str) -> RoleName {
         RoleName {
             role: role.to_owned(),
@@ -64,6 +70,7 @@ impl RoleName {
         }
     }
 
+    /// Parses a `roles` array, in which a plain name means a role of `database`.
     pub fn parse_all(value: RawBsonRef<'_>, database: &str) -> Result<Vec<RoleName>, Failure> {
         let listed = values::array("roles", value)?.into_iter();
         listed
@@ -71,6 +78,7 @@ impl RoleName {
             .collect()
     }
 
+    /// Appends `{role, db}` to the open array.
     pub fn push(&self, fields: &mut DocumentWriter) {
         fields.push_open_document();
         fields.string("role", &self.role);
@@ -78,6 +86,7 @@ impl RoleName {
         fields.close();
     }
 
+    /// Whether MongoDB predefines the role.
     pub fn is_built_in(&self) -> bool {
         builtin_roles::grants(&self.role, &self.database).is_some()
     }
@@ -94,6 +103,7 @@ impl RoleName {
         }
     }
 
+    /// The `RoleNotFound` error.
     pub fn not_found(&self) -> Failure {
         Failure::new(
             Code::RoleNotFound,
@@ -145,7 +155,7 @@ pub fn record(snapshot: &Snapshot, name: &RoleName) -> Result<Option<RoleRecord>
 }
 
 impl RoleRecord {
-    pub fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
+    pub(crate) fn parse(document: &RawDocument, database: &str) -> Result<RoleRecord, Failure> {
         let mut record = RoleRecord {
             restrictions: Restrictions::of_stored(document)?,
             ..RoleRecord::default()

@@ -25,11 +25,12 @@ pub enum ScramError {
 /// The stored SCRAM credentials for one mechanism.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
+    /// The mechanism that the keys were derived for.
     pub mechanism: Mechanism,
-    pub iterations: u32,
-    pub salt: Vec<u8>,
-    pub stored_key: Vec<u8>,
-    pub server_key: Vec<u8>,
+    pub(crate) iterations: u32,
+    pub(crate) salt: Vec<u8>,
+    pub(crate) stored_key: Vec<u8>,
+    pub(crate) server_key: Vec<u8>,
 }
 
 /// MongoDB's default salt length and iteration count.
@@ -80,6 +81,7 @@ impl Credentials {
 /// An exchange after its first message.
 #[derive(Debug)]
 pub struct Exchange {
+    /// The user name that the client sent.
     pub user: String,
     credentials: Credentials,
     nonce: String,

@@ -21,19 +21,26 @@ pub const EXTERNAL: &str = "$external";
 /// A user's name and database.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct UserName {
+    /// The name within the database.
     pub user: String,
+    /// The authentication database.
     pub database: String,
 }
 
 /// A stored user.
 #[derive(Debug, Clone)]
 pub struct User {
+    /// Unique among the current users.
     pub name: UserName,
     /// A random id that distinguishes this user from an earlier one of the same name.
     pub id: [u8; 16],
+    /// One for each SCRAM mechanism.
     pub credentials: Vec<Credentials>,
+    /// The roles granted directly.
     pub roles: Vec<RoleName>,
+    /// Its own `authenticationRestrictions`.
     pub restrictions: Restrictions,
+    /// `customData`, which the server does not interpret.
     pub custom_data: Option<RawDocumentBuf>,
 }
 
@@ -44,6 +51,7 @@ impl std::fmt::Display for UserName {
 }
 
 impl UserName {
+    /// Does not check that the user exists.
     pub fn new(user: &str, database: &str) -> UserName {
         UserName {
             user: user.to_owned(),
@@ -56,11 +64,13 @@ impl UserName {
         format!("{}.{}", self.database, self.user)
     }
 
+    /// The stored user of this name.
     pub fn find(&self, snapshot: &Snapshot) -> Result<Option<User>, Failure> {
         let found = stored(snapshot, USERS, &self.id())?;
         found.map(|document| User::parse(&document)).transpose()
     }
 
+    /// The `UserNotFound` error.
     pub fn not_found(&self) -> Failure {
         Failure::new(
             Code::UserNotFound,
@@ -100,7 +110,7 @@ pub fn new_id() -> [u8; 16] {
 }
 
 impl User {
-    pub fn parse(document: &RawDocument) -> Result<User, Failure> {
+    pub(crate) fn parse(document: &RawDocument) -> Result<User, Failure> {
         let database = document.get_str("db")?;
         let mut credentials = Vec::new();
         if let Ok(given) = document.get_document("credentials") {

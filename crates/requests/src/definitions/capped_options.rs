@@ -62,6 +62,7 @@ pub fn limits(
     Ok(options)
 }
 
+/// Appends the fields of `more` to `options`.
 pub fn append_all(options: &mut RawDocumentBuf, more: &RawDocumentBuf) -> Result<(), Failure> {
     for option in more {
         let (name, value) = option?;

@@ -16,8 +16,8 @@ use crate::request::Request;
 /// The parts of a view definition that a command gives; at least one is present.
 #[derive(Clone, Copy)]
 pub struct ViewDefinition<'a> {
-    pub on: Option<&'a str>,
-    pub pipeline: Option<&'a RawArray>,
+    pub(crate) on: Option<&'a str>,
+    pub(crate) pipeline: Option<&'a RawArray>,
 }
 
 impl<'a> ViewDefinition<'a> {
@@ -34,6 +34,7 @@ impl<'a> ViewDefinition<'a> {
         Ok((on.is_some() || pipeline.is_some()).then_some(ViewDefinition { on, pipeline }))
     }
 
+    /// Whether both `viewOn` and `pipeline` are given.
     pub fn is_complete(&self) -> bool {
         self.on.is_some() && self.pipeline.is_some()
     }

@@ -13,16 +13,23 @@ use crate::failure::Failure;
 /// The values that a field accepts.
 #[derive(Debug, Clone, Copy)]
 pub enum Type {
+    /// A boolean.
     Bool,
     /// A boolean or a number.
     Flag,
+    /// An int32.
     Int,
+    /// An int64.
     Long,
     /// Any of the four numeric types.
     Number,
+    /// A string.
     String,
+    /// A document.
     Object,
+    /// An array.
     Array,
+    /// Binary data that holds a UUID.
     Uuid,
 }
 

@@ -7,6 +7,7 @@ use super::Diagnostics;
 /// Bytes by component, named as in [`MemoryBudget::parts`]. Excludes data in flight to other
 /// members.
 pub(crate) fn by_part(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
+    let database = &diagnostics.database;
     let metrics = diagnostics.node.metrics();
     let (engine, queues) = (metrics.engine, metrics.queues);
     let memtables = engine.memtable_bytes + engine.sealed_bytes;
@@ -18,14 +19,8 @@ pub(crate) fn by_part(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
         ("unapplied", queues.unapplied_bytes),
         ("entry_cache", queues.entry_cache_bytes),
         ("messages", (diagnostics.message_bytes)() as u64),
-        (
-            "queries",
-            diagnostics.database.query_memory().held_bytes() as u64,
-        ),
-        (
-            "cursors",
-            diagnostics.database.cursors().small_bytes() as u64,
-        ),
+        ("queries", database.query_memory().held_bytes() as u64),
+        ("cursors", database.cursors().small_bytes() as u64),
     ]
 }
 

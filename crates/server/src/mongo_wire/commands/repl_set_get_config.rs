@@ -23,10 +23,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         fields.document("config", &config::document(invocation.server));
         if invocation.request.boolean("commitmentStatus")? {
-            fields.bool(
-                "commitmentStatus",
-                invocation.server.database.status().settled,
-            );
+            let status = invocation.server.database.status();
+            fields.bool("commitmentStatus", status.settled);
         }
         Ok(fields.into())
     })

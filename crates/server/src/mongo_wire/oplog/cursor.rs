@@ -328,13 +328,8 @@ impl OplogCursor {
                 return Ok(writer.finish(piece, false));
             }
             if writer.bytes() > DOCUMENT_BYTES_MAX && oversized.is_none() {
-                oversized = Some(
-                    database
-                        .changes()
-                        .quotas
-                        .oversized_entry
-                        .acquire_blocking()?,
-                );
+                let quotas = &database.changes().quotas;
+                oversized = Some(quotas.oversized_entry.acquire_blocking()?);
             }
             if writer.bytes() > ENTRY_BYTES_MAX {
                 let message = format!(

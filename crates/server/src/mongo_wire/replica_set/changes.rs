@@ -227,7 +227,7 @@ pub(crate) fn explain(server: &Server, refusal: MembershipRefusal) -> Failure {
         MembershipRefusal::NotCaughtUp(id) if server.database.status().is_non_voting(id) => {
             format!(
                 "member {} is too far behind to vote; retry when `cstore status` shows that it has \
-             caught up",
+                 caught up",
                 id.0
             )
         }

@@ -163,19 +163,17 @@ impl Candidate {
 /// Installs the handler for peer requests, which runs on the thread of each peer connection.
 pub(crate) fn answer_members(server: &Arc<Server>) {
     let weak = Arc::downgrade(server);
-    server
-        .database
-        .node()
-        .set_request_handler(Box::new(move |kind, body| {
-            let server = weak.upgrade().ok_or("the node is stopping")?;
-            match kind {
-                DESCRIBE => encode(&describe(&server)),
-                REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
-                INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
-                forwarded_output::REQUEST => forwarded_output::answer(&server, body),
-                _ => server.diagnostics.answer_member(kind, body),
-            }
-        }));
+    let node = server.database.node();
+    node.set_request_handler(Box::new(move |kind, body| {
+        let server = weak.upgrade().ok_or("the node is stopping")?;
+        match kind {
+            DESCRIBE => encode(&describe(&server)),
+            REACH => reach(&server, &decode(body)?).map(|()| Vec::new()),
+            INVITE => accept(&server, &decode(body)?).map(|()| Vec::new()),
+            forwarded_output::REQUEST => forwarded_output::answer(&server, body),
+            _ => server.diagnostics.answer_member(kind, body),
+        }
+    }));
 }
 
 fn describe(server: &Server) -> Candidate {

@@ -35,7 +35,8 @@ pub(crate) fn warn_of_overridden_flags(server: &Server) {
         || flags.write_concern_modes.iter().next().is_some();
     let (notices, warned) = (server.diagnostics.notices.clone(), Once::new());
     node.on_change(Box::new(move |status| {
-        if has_flags && status.member(status.id).is_some_and(|own| own.configured.is_some()) {
+        let own = || status.member(status.id);
+        if has_flags && own().is_some_and(|own| own.configured.is_some()) {
             let sentence = "the replica set configuration overrides --priority, --hidden, --tag and \
                             --write-concern-mode; change them with rs.reconfig()";
             warned.call_once(|| notices.warn(Part::Replication, sentence));
@@ -48,10 +49,8 @@ pub(crate) async fn find_members(server: Arc<Server>) {
     let mut reported = BTreeMap::new();
     loop {
         tokio::time::sleep(SEARCH_PERIOD).await;
-        let (status, health) = (
-            server.database.status(),
-            server.database.node().peer_health(),
-        );
+        let status = server.database.status();
+        let health = server.database.node().peer_health();
         let is_disconnected = |id: &NodeId| {
             is_placeholder(&status, *id) || health.get(id).is_some_and(|peer| !peer.connected)
         };
@@ -95,12 +94,8 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
         (Standing::Joinable, Ok(status)) => status,
         _ => return Ok(()),
     };
-    let is_connected = server
-        .database
-        .node()
-        .peer_health()
-        .get(&id)
-        .is_some_and(|it| it.connected);
+    let health = server.database.node().peer_health();
+    let is_connected = health.get(&id).is_some_and(|it| it.connected);
     let member = status.member(id).filter(|it| it.addresses.client == host);
     let Some(configured) = member
         .and_then(|it| it.configured)

@@ -490,10 +490,8 @@ async fn await_members(server: &Server, joining: &[NodeId], seats: &[Seat<'_>]) 
     let ids: Vec<NodeId> = ids.collect();
     let give_up = Instant::now() + CATCH_UP_TIMEOUT;
     while Instant::now() < give_up {
-        let (status, health) = (
-            server.database.status(),
-            server.database.node().peer_health(),
-        );
+        let status = server.database.status();
+        let health = server.database.node().peer_health();
         let is_done = |id: &NodeId| {
             if health.get(id).is_some_and(|peer| peer.connected) {
                 status.membership.is_voter(*id) || status.is_non_voting(*id)

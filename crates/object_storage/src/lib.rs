@@ -9,6 +9,8 @@ mod directory;
 mod error;
 mod key;
 mod location;
+mod s3;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -103,13 +105,12 @@ pub fn open_with_environment(
 ) -> Result<Arc<dyn Store>, Error> {
     match location {
         Location::Directory(root) => Ok(Arc::new(directory::DirectoryStore::new(root.clone()))),
-        Location::S3 { .. } => {
-            let _ = (options, environment);
-            Err(Error::failed(
-                "open",
-                location.to_string(),
-                "S3 is not supported yet",
-            ))
+        Location::S3 { bucket, prefix } => {
+            let file = options.credentials_file.as_deref();
+            let store = settings::resolve(environment, file, &settings::read_file)
+                .and_then(|settings| s3::S3Store::new(bucket, prefix, settings))
+                .map_err(|cause| Error::failed("open", location.to_string(), cause))?;
+            Ok(Arc::new(store))
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Walks the tree of a directory store. Symbolic links are followed. Files that vanish during the
-//! walk, and files whose names are not valid keys, are skipped.
+//! walk, system files such as `lost+found`, and names that are not valid keys are skipped.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -68,8 +68,7 @@ fn entries(path: &Path) -> io::Result<impl Iterator<Item = io::Result<(String, b
             kind = fs::metadata(entry.path())?.file_type();
         }
         let name = entry.file_name().into_string().ok();
-        // Only root may read `lost+found`, which a store at a mount point contains.
-        let name = name.filter(|name| key::check(name).is_ok() && name != "lost+found");
+        let name = name.filter(|name| key::check(name).is_ok() && !platform::is_system_file(name));
         let name = name.filter(|_| kind.is_dir() || kind.is_file());
         Ok(name.map(|name| (name, kind.is_dir())))
     };

@@ -58,7 +58,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
             "write_ahead_log",
         ],
     ),
-    ("object_storage", &[]),
+    ("object_storage", &["platform"]),
     ("parquet_files", &["document"]),
     (
         "continuous_backup",

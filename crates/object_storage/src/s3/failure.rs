@@ -1,0 +1,63 @@
+//! Reduces the S3 client's errors to one line.
+//!
+//! Of a response, only the status, the error code and the message are kept. The rest of the XML can
+//! repeat the signed request, including the session token.
+
+use object_store::RetryError;
+use reqwest::StatusCode;
+
+use super::transport::{TransportError, causes, root_cause};
+
+const MESSAGE_CHARS_MAX: usize = 200;
+
+/// The HTTP status, if the store answered.
+pub(super) fn status(error: &object_store::Error) -> Option<StatusCode> {
+    find::<RetryError>(error)?.status()
+}
+
+/// S3's error code, such as `NoSuchKey`. The response to HEAD has none.
+pub(super) fn code(error: &object_store::Error) -> Option<&str> {
+    element(error, "Code")
+}
+
+pub(super) fn describe(error: &object_store::Error) -> String {
+    if let Some(error) = find::<TransportError>(error) {
+        return error.to_string();
+    }
+    let Some(status) = status(error) else {
+        return shorten(&root_cause(error));
+    };
+    let Some(code) = code(error) else {
+        return format!("the endpoint answered HTTP {status} without an S3 error code");
+    };
+    let message = match code {
+        "NoSuchBucket" => "the bucket does not exist",
+        "InvalidAccessKeyId" => "the access key ID is unknown to this endpoint",
+        "SignatureDoesNotMatch" => "the secret access key is wrong",
+        "AccessDenied" => "access denied; check the permissions of the credentials",
+        "RequestTimeTooSkewed" => "the clock of this machine differs too much from the store's",
+        _ => element(error, "Message").unwrap_or("the request failed"),
+    };
+    format!(
+        "{} (HTTP {} {})",
+        shorten(message),
+        status.as_u16(),
+        shorten(code)
+    )
+}
+
+fn find<T: std::error::Error + 'static>(error: &object_store::Error) -> Option<&T> {
+    causes(error).find_map(|cause| cause.downcast_ref())
+}
+
+fn element<'a>(error: &'a object_store::Error, name: &str) -> Option<&'a str> {
+    let body = find::<RetryError>(error)?.body()?;
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once('<')?.0.trim())
+}
+
+fn shorten(text: &str) -> String {
+    let text: String = text.chars().take(MESSAGE_CHARS_MAX).collect();
+    let quotes = ["&#39;", "&apos;", "&#34;", "&quot;"];
+    quotes.iter().fold(text, |text, it| text.replace(it, "'"))
+}

@@ -13,6 +13,13 @@ require() {
     fi
 }
 
+# Provides the S3 server of the backup tests and tutorials, as $MINIO and on PATH.
+require_minio() {
+    export MINIO=$target/minio/bin/minio PATH=$PATH:$target/minio/bin
+    [ -x "$MINIO" ] ||
+        micromamba create --yes --quiet --prefix "$target/minio" --channel conda-forge minio-server=2025.01.20.14.49.07 >/dev/null
+}
+
 # Runs a range of seeds on each CPU, and prints the last line of each: the totals, or the finding.
 # Usage: simulate PROGRAM FIRST_SEED SEEDS
 simulate() {

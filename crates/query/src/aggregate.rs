@@ -17,18 +17,17 @@ use state_machine::{Namespace, ReadableState};
 
 use crate::count::count_matches;
 use crate::cursor::{FindCursor, SharedRows};
+use crate::error::QueryError;
 use crate::find::{ParsedFind, in_collation_of, in_text_of};
 use crate::interrupt::Interrupt;
-use crate::join;
 use crate::pipeline_input::{Demand, PipelineInput};
 use crate::pipeline_rows::{InputFailure, PipelineRows, stand_in};
 use crate::planner::near_search;
 use crate::read_source::ReadSource;
-use crate::request::{AggregateRequest, QueryError};
+use crate::request::AggregateRequest;
 use crate::row::Row;
-use crate::scan::parallel::pipeline as parallel;
 use crate::scan::row_transform::RowOptions;
-use crate::search;
+use crate::{join, parallel_pipeline, search};
 
 /// Starts an aggregation. A missing collection is an empty one.
 pub fn aggregate(
@@ -72,9 +71,10 @@ pub fn aggregate(
         Some(shortcut) => PipelineInput::of_shortcut(planned, shortcut, state),
         None => {
             let mut rows = planned.announced().rows(state);
-            if let Some(parts) = parallel::prepare(&mut rows, &rest, per_document, needed.as_ref())
+            if let Some(parts) =
+                parallel_pipeline::prepare(&mut rows, &rest, per_document, needed.as_ref())
             {
-                let rows = parallel::run(rows, parts, interrupt, input_failure);
+                let rows = parallel_pipeline::run(rows, parts, interrupt, input_failure);
                 return Ok(FindCursor::of_pipeline(rows));
             }
             PipelineInput::Find(SharedRows::new(rows))

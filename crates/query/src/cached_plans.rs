@@ -6,10 +6,11 @@ use document::order;
 use state_machine::catalog::CollectionEntry;
 use state_machine::{Namespace, ReadableState};
 
+use crate::error::QueryError;
 use crate::find::{ParsedFind, parse_find};
 use crate::planner::index_filters::{AllowedIndexes, IndexFilters};
 use crate::planner::plan_cache::{CachedPlan, PlanCache};
-use crate::request::{FindRequest, QueryError};
+use crate::request::FindRequest;
 
 /// This member's cached plans for a collection, in the format of MongoDB's `$planCacheStats`
 /// without the time and host fields. `None` if the collection does not exist.

@@ -14,11 +14,12 @@ use query_language::aggregation::{Column, ColumnDemand, Followers};
 use query_language::filter::Filter;
 use state_machine::{ColumnBlock, ReadableState};
 
+use crate::error::QueryError;
 use crate::find::PlannedFind;
-use crate::planner::conjunction::Conjunction;
-use crate::planner::plan::Access;
-use crate::planner::series_scan::{SeriesScan, constants_of};
-use crate::request::{QueryError, ScanDirection};
+use crate::plan::Access;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::series_scan::{SeriesScan, constants_of};
+use crate::request::ScanDirection;
 use crate::row::Row;
 use crate::scan::Scan;
 use crate::scan::step::{ScanCounts, ScanStep};

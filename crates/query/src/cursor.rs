@@ -8,15 +8,14 @@ use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use query_language::spill::SortedDocuments;
 
+use crate::error::QueryError;
 use crate::interrupt::Suspend;
 use crate::pipeline_rows::PipelineRows;
-use crate::request::QueryError;
 use crate::row::Row;
-use crate::scan::Scan;
 use crate::scan::parallel::Preparation;
 use crate::scan::row_transform::RowTransform;
-use crate::scan::sorting;
 use crate::scan::step::ScanCounts;
+use crate::scan::{Scan, sorting};
 
 /// Iterates over the rows of one read, and pins its state until it is dropped. An error ends the
 /// iteration.

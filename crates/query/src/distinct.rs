@@ -14,13 +14,14 @@ use state_machine::catalog::IndexEntry;
 use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
+use crate::error::QueryError;
 use crate::find::{PlannedFind, in_collation_of, parse_find};
 use crate::find_entry::find;
 use crate::interrupt::Interrupt;
-use crate::planner::bounds::{self, KeyRange};
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::{Access, IndexScan};
 use crate::planner::candidate;
-use crate::planner::plan::{Access, IndexScan};
-use crate::request::{DistinctRequest, FindRequest, QueryError};
+use crate::request::{DistinctRequest, FindRequest};
 use crate::row::Row;
 use crate::scan::parallel::Preparation;
 use crate::scan::step::ScanCounts;

@@ -1,5 +1,8 @@
 //! `find`: parse, choose a plan, and make the cursor that runs it.
 
+mod announcement;
+pub(crate) mod express;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -16,17 +19,18 @@ use state_machine::catalog::CollectionEntry;
 use state_machine::{Namespace, ReadableState};
 
 use crate::cursor::FindRows;
+use crate::error::QueryError;
 use crate::interrupt::Interrupt;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::covering::Covering;
+use crate::plan::series_scan::SeriesScan;
+use crate::plan::{Access, Plan};
 use crate::planner;
-use crate::planner::conjunction::Conjunction;
-use crate::planner::covering::Covering;
 use crate::planner::index_filters::IndexFilters;
 use crate::planner::key_limits::KeyLimits;
-use crate::planner::plan::{Access, Plan};
 use crate::planner::query_shape::QueryShape;
 use crate::planner::requirements::Requirements;
-use crate::planner::series_scan::SeriesScan;
-use crate::request::{FindRequest, Hint, QueryError, ScanDirection};
+use crate::request::{FindRequest, Hint, ScanDirection};
 use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};

@@ -1,11 +1,14 @@
-//! The entry point of `find`, which runs as a pipeline on a view.
+//! The entry points of `find` and `count`, which run as pipelines on a view.
 
 use state_machine::ReadableState;
 
 use crate::aggregate::aggregate;
+use crate::count::count_matches;
 use crate::cursor::FindCursor;
+use crate::error::QueryError;
 use crate::find::parse_find;
-use crate::request::{FindRequest, QueryError};
+use crate::plan_summary::PlanSummary;
+use crate::request::{CountRequest, FindRequest};
 
 /// Starts a find. A missing collection reads as empty. An invalid request fails immediately; errors
 /// that depend on the data are returned by the cursor.
@@ -16,4 +19,35 @@ pub fn find(state: &dyn ReadableState, request: FindRequest) -> Result<FindCurso
     }
     let planned = parse_find(state, request)?.plan(state)?.announced();
     Ok(FindCursor::of_find(planned.rows(state)))
+}
+
+/// How many documents match. Without a filter this is the collection's counter, which includes
+/// every write that this state shows and possibly later ones; with a filter, or in a transaction,
+/// it is exact.
+pub fn count(state: &dyn ReadableState, request: CountRequest) -> Result<u64, QueryError> {
+    if state.catalog().is_view(&request.namespace) {
+        return count_view(state, request);
+    }
+    let (skip, limit) = (request.skip, request.limit);
+    if request.filter.is_empty() && request.hint.is_none() && state.allows_estimated_counts() {
+        request.interrupt.planned(&|| PlanSummary::Counter);
+        let counts = state.counts(&request.namespace);
+        let documents = counts.map_or(0, |counts| counts.documents);
+        let left = documents.saturating_sub(skip);
+        return Ok(limit.map_or(left, |limit| left.min(limit)));
+    }
+    let planned = parse_find(state, request.into_find())?
+        .needing([])
+        .plan(state)?;
+    let planned = planned.announced_for_count();
+    Ok(count_matches(planned, state)?.0)
+}
+
+fn count_view(state: &dyn ReadableState, request: CountRequest) -> Result<u64, QueryError> {
+    let mut count = 0;
+    for row in find(state, request.into_find())? {
+        row?;
+        count += 1;
+    }
+    Ok(count)
 }

@@ -15,12 +15,13 @@ use state_machine::catalog::IndexEntry;
 use state_machine::{EntryTest, ReadableState, Slice, keyspace};
 
 use crate::cursor::FindRows;
+use crate::error::QueryError;
 use crate::find::PlannedFind;
-use crate::planner::bounds::{self, KeyRange};
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::{Access, IndexScan};
 use crate::planner::candidate;
 use crate::planner::index_filters::IndexFilters;
-use crate::planner::plan::{Access, IndexScan};
-use crate::request::{QueryError, ScanDirection};
+use crate::request::ScanDirection;
 use crate::row::Row;
 use crate::scan::fetch::Fetcher;
 use crate::scan::range::RangeScan;

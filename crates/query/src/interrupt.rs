@@ -1,22 +1,16 @@
 //! Delivers time limits and kills to a running operation and reports its progress, so that this
 //! crate depends on neither clocks nor clients.
 
+mod search_provider;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use crate::PlanSummary;
+use crate::error::InterruptReason;
+use crate::plan_summary::PlanSummary;
 use crate::read_source::ReadSource;
-use crate::search_provider::SearchProvider;
 use crate::workers::Workers;
-
-/// Why a read must stop.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InterruptReason {
-    /// The operation's `maxTimeMS` has passed.
-    TimeLimit,
-    /// The operation or its cursor was killed, or its client disconnected.
-    Killed,
-}
+pub use search_provider::{SearchOutput, SearchProvider};
 
 /// A step of a plan that monitoring counts, because an index could avoid it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

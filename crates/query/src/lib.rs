@@ -10,9 +10,12 @@
 //! - `scan` executes the plan, one key or document at a time.
 //! - [`explain()`] reports both in MongoDB's format.
 //!
+//! Layers, lowest first: `error`, `interrupt`, `request`, `plan`, `scan`, `planner` and `cursor`,
+//! `find`, the inputs of pipelines, `aggregate`, `find_entry`, then `explain` and `write`.
+//!
 //! Bounds must never exclude a match. Where they are inexact, the filter is tested on each fetched
 //! document. Where they are exact, the index keys alone decide what matches, and are also used to
-//! count, to skip and to make rows (`planner::covering`). An entry of a text index also proves that
+//! count, to skip and to make rows (`plan::covering`). An entry of a text index also proves that
 //! its document has the term.
 //!
 //! The plan cache and index usage statistics are attached to catalog entries
@@ -28,6 +31,7 @@ mod column_rows;
 mod count;
 mod cursor;
 mod distinct;
+mod error;
 mod explain;
 mod find;
 mod find_entry;
@@ -35,8 +39,11 @@ mod group_scan;
 mod interrupt;
 mod join;
 pub mod large_rows;
+mod parallel_pipeline;
 mod pipeline_input;
 mod pipeline_rows;
+mod plan;
+mod plan_summary;
 mod planner;
 mod read_source;
 mod request;
@@ -44,7 +51,6 @@ mod row;
 mod sample_scan;
 mod scan;
 mod search;
-mod search_provider;
 mod search_status;
 mod tailable;
 #[cfg(test)]
@@ -57,21 +63,21 @@ pub use aggregate::{aggregate, aggregate_of, check_pipeline};
 pub use cached_plans::{
     cached_plans, clear_index_filters, forget_plans, index_filters, set_index_filter,
 };
-pub use count::count;
 pub use cursor::FindCursor;
 pub use distinct::{distinct, distinct_of};
-pub use explain::{ExplainedWrite, ReturnedDocument, WriteEffect, explain};
-pub use find_entry::find;
-pub use interrupt::{CostlyStep, Interrupt, InterruptReason, Owner, Suspend};
-pub use planner::{AllowedIndexes, PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX, PlanSummary};
+pub use error::{InterruptReason, QueryError};
+pub use explain::explain;
+pub use find_entry::{count, find};
+pub use interrupt::{CostlyStep, Interrupt, Owner, SearchOutput, SearchProvider, Suspend};
+pub use plan_summary::PlanSummary;
+pub use planner::{AllowedIndexes, PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
 pub use query_language::search::{SearchKind, SearchRequest, SearchRow};
 pub use read_source::ReadSource;
 pub use request::{
-    AggregateRequest, CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand, FindRequest,
-    Hint, QueryError, ScanDirection, Verbosity,
+    AggregateRequest, CountRequest, DistinctRequest, ExplainRequest, ExplainedCommand,
+    ExplainedWrite, FindRequest, Hint, ReturnedDocument, ScanDirection, Verbosity, WriteEffect,
 };
 pub use row::Row;
-pub use search_provider::{SearchOutput, SearchProvider};
 pub use search_status::{SearchIndexState, SearchIndexStatus};
 pub use state_machine::ReadableState;
 pub use tailable::{TailStep, TailableFind};

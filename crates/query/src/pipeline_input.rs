@@ -8,10 +8,10 @@ use state_machine::ReadableState;
 
 use crate::column_rows::{ColumnPlan, ColumnRows};
 use crate::cursor::SharedRows;
+use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::group_scan::{GroupRows, GroupScan};
-use crate::planner::PlanSummary;
-use crate::request::QueryError;
+use crate::plan_summary::PlanSummary;
 use crate::row::Row;
 use crate::sample_scan::SampleRows;
 

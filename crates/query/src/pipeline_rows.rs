@@ -6,8 +6,8 @@ use document::DocumentError;
 use parking_lot::Mutex;
 use query_language::aggregation::DocumentStream;
 
+use crate::error::QueryError;
 use crate::interrupt::Interrupt;
-use crate::request::QueryError;
 use crate::row::Row;
 
 /// Holds the error that ended a pipeline's input, which stages cannot propagate themselves.

@@ -1,4 +1,4 @@
-//! Read requests and their errors. Requests hold the client's raw documents; the read parses them,
+//! Read requests. They hold the client's raw documents; the read parses them,
 //! so parse errors are returned like its other errors.
 
 use bson::raw::{CStr, cstr};
@@ -6,31 +6,10 @@ use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
 use document::number::Numeric;
 use document::{DocumentError, ErrorKind};
 use query_language::Context;
-use state_machine::StorageFault;
 use state_machine::{CommandError, Namespace};
 
-use crate::ExplainedWrite;
-use crate::{Interrupt, InterruptReason};
-
-/// A read failed.
-#[derive(Debug, thiserror::Error)]
-pub enum QueryError {
-    /// The request, or a document that it read, is invalid. Every member returns the same error.
-    #[error(transparent)]
-    Command(#[from] CommandError),
-    /// `maxTimeMS` passed, or the operation was killed.
-    #[error("operation was interrupted: {0:?}")]
-    Interrupted(InterruptReason),
-    /// This member's storage failed; it must stop serving and exit.
-    #[error(transparent)]
-    Storage(#[from] StorageFault),
-}
-
-impl From<DocumentError> for QueryError {
-    fn from(error: DocumentError) -> Self {
-        QueryError::Command(CommandError::from(error))
-    }
-}
+use crate::error::QueryError;
+use crate::interrupt::Interrupt;
 
 /// Which way a scan runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,6 +207,20 @@ pub struct CountRequest {
     pub interrupt: Interrupt,
 }
 
+impl CountRequest {
+    /// The find whose rows are counted.
+    pub(crate) fn into_find(self) -> FindRequest {
+        FindRequest {
+            skip: self.skip,
+            limit: self.limit,
+            hint: self.hint,
+            context: self.context,
+            interrupt: self.interrupt,
+            ..FindRequest::new(self.namespace, self.filter)
+        }
+    }
+}
+
 /// `distinct`.
 #[derive(Debug, Clone)]
 pub struct DistinctRequest {
@@ -278,4 +271,36 @@ pub struct ExplainRequest {
     pub explained: ExplainedCommand,
     /// The level of detail.
     pub verbosity: Verbosity,
+}
+
+/// An update or a delete of one statement.
+#[derive(Debug, Clone)]
+pub struct ExplainedWrite {
+    /// Selects the documents; limited to one for a single-document write.
+    pub find: FindRequest,
+    /// The operation on the matches.
+    pub effect: WriteEffect,
+    /// Set for `findAndModify`, which returns its document.
+    pub returned_document: Option<ReturnedDocument>,
+}
+
+/// The operation that a write applies to its matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteEffect {
+    /// Updates them.
+    Update {
+        /// Whether a document is inserted if none matches.
+        upsert: bool,
+    },
+    /// Removes them.
+    Delete,
+}
+
+/// How `findAndModify` returns its document.
+#[derive(Debug, Clone, Default)]
+pub struct ReturnedDocument {
+    /// Whether the post-image is returned.
+    pub is_new: bool,
+    /// The fields to return; empty for all.
+    pub projection: RawDocumentBuf,
 }

@@ -16,11 +16,11 @@ use query_language::resources::MemoryShare;
 use state_machine::catalog::Layout;
 use state_machine::{EntryScan, ReadableState, Slice, keyspace};
 
+use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::interrupt::Interrupt;
-use crate::planner::bounds::end_of;
-use crate::planner::plan::Access;
-use crate::request::QueryError;
+use crate::plan::Access;
+use crate::plan::bounds::end_of;
 use crate::row::Row;
 use crate::scan::step::ScanCounts;
 

@@ -9,10 +9,9 @@ use query_language::aggregation::ranked_source;
 use query_language::search::{SearchKind, SearchRequest, SearchResults};
 use state_machine::{Namespace, ReadableState};
 
-use crate::interrupt::Interrupt;
+use crate::interrupt::{Interrupt, SearchOutput, SearchProvider};
 use crate::pipeline_rows::{InputFailure, stand_in};
-use crate::planner::PlanSummary;
-use crate::search_provider::{SearchOutput, SearchProvider};
+use crate::plan_summary::PlanSummary;
 
 /// Runs `request` for a stage.
 pub(crate) fn run(

@@ -11,9 +11,10 @@ use document::{DocumentError, ErrorKind};
 use query_language::filter::Filter;
 use state_machine::{CollectionEntry, EntryScan, ReadableState, Slice, keyspace};
 
+use crate::error::QueryError;
 use crate::find::parse_find;
-use crate::planner::plan::Access;
-use crate::request::{FindRequest, Hint, QueryError, ScanDirection};
+use crate::plan::Access;
+use crate::request::{FindRequest, Hint, ScanDirection};
 use crate::row::Row;
 use crate::scan::row_transform::{ReturnedKey, RowTransform};
 use crate::{Interrupt, PlanSummary, ReadSource, usage};

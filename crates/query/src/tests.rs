@@ -7,7 +7,7 @@ use bson::{RawBson, RawBsonRef, rawdoc};
 use document::key_encoding::{Direction, encode_compound};
 use query_language::filter::Interval;
 
-use crate::planner::bounds::{self, KeyRange};
+use crate::plan::bounds::{self, KeyRange};
 use crate::{Hint, Interrupt, InterruptReason, ScanDirection};
 
 fn interval(lower: std::ops::Bound<i32>, upper: std::ops::Bound<i32>) -> Interval {

@@ -21,7 +21,8 @@ use query_language::update::Diff;
 
 use crate::catalog::{CollectionEntry, Namespace};
 use crate::cluster_time::ChangeTimes;
-use crate::command::{DecodeError, Input, Output, SessionStamp};
+use crate::command::SessionStamp;
+use crate::fields::{DecodeError, Input, Output};
 
 pub use decoder::ChangeDecoder;
 pub use description::UpdateDescription;

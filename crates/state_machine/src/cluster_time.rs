@@ -13,7 +13,7 @@ use bson::Timestamp;
 use storage_engine::{Engine, StorageFault};
 
 use crate::catalog::damaged;
-use crate::command::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace::MetaKey;
 
 /// How far the planning time of an ordinary command may be ahead of the cluster time to count.

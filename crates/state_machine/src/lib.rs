@@ -14,9 +14,13 @@
 //! There are two separate kinds of failure: a [`CommandError`] is deterministic and part of the
 //! reply; a [`StorageFault`] is local to this member, which must stop.
 //!
+//! Layers, lowest first: `namespace`, `fields`, `error`, `catalog`, `command`, `reader`, `apply`,
+//! `evaluation`, `transaction`, `machine`.
+//!
 //! This crate knows nothing of clocks, randomness, the network, leadership or wire error codes.
 #![forbid(unsafe_code)]
 
+mod applied_position;
 mod apply;
 pub mod catalog;
 mod changes;
@@ -27,9 +31,11 @@ mod document_rules;
 mod error;
 mod evaluation;
 mod expiry;
+mod fields;
 pub mod keyspace;
 pub mod limits;
 mod machine;
+mod namespace;
 mod reader;
 mod reply;
 mod series_expiry;
@@ -39,13 +45,13 @@ mod tests;
 mod transaction;
 mod write_journal;
 
+pub use applied_position::AppliedPosition;
 pub use apply::{ValidationWarning, is_statement_recorded};
-pub use catalog::describe as describe_document;
-pub use catalog::{Cap, CappedWindow};
 pub use catalog::{
-    Catalog, CollectionEntry, DefaultLayout, IdKey, IndexEntry, IndexKind, IndexState, Layout,
-    Namespace, OWN_OPTIONS, Rules, SearchIndexEntry, SearchIndexKind, Sequence, StoredDocument,
-    Timestamps, ValidationLevel, Validator, View, check_index_specs, parse_expire_after_seconds,
+    Cap, CappedWindow, Catalog, CollectionCounts, CollectionEntry, DefaultLayout, IdKey,
+    IndexEntry, IndexKind, IndexState, Layout, Namespace, OWN_OPTIONS, Rules, SearchIndexEntry,
+    SearchIndexKind, Sequence, StoredDocument, Timestamps, ValidationLevel, Validator, View,
+    check_index_specs, describe as describe_document, parse_expire_after_seconds,
 };
 pub use changes::{
     Change, ChangeCounts, ChangeDecoder, ChangeKind, ChangedEntry, IndexModification,
@@ -57,8 +63,8 @@ pub use cluster_time::{
 };
 pub use command::{
     COMMAND_FEATURE_LEVEL, ClaimOrder, Claims, CollectionChanges, CollectionDefinition, Command,
-    DecodeError, DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES,
-    FEATURE_LEVEL_RESULTS, FormatTooNew, Image, IndexChange, IndexSelection, KnownCollection,
+    DocumentChange, DocumentVersion, EventOrder, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS,
+    FormatTooNew, Image, IndexChange, IndexSelection, JournalPosition, KnownCollection,
     NewSearchIndex, Operation, SearchIndexChange, SessionStamp, Statement, StatementEvent,
     TransactionCommit, UpdateEvent, Upsert, WriteCommand, WriteTerms, claim_sort_key,
 };
@@ -68,10 +74,11 @@ pub use evaluation::{
     CommitWrites, Evaluated, Evaluation, InFlight, LatchKey, Outcomes, PendingWrites, Watch, Writer,
 };
 pub use expiry::ExpiredBatch;
-pub use machine::{AppliedPosition, StateMachine};
+pub use fields::DecodeError;
+pub use machine::StateMachine;
 pub use reader::{
-    CollectionCounts, EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection,
-    PrefetchKey, ReadableState, Reader, RetainedVersion, Snapshot,
+    EntryScan, ExtendedSnapshot, FullScan, IndexVerification, Inspection, PrefetchKey,
+    ReadableState, Reader, RetainedVersion, Snapshot,
 };
 pub use reply::{
     CatalogReply, IndexBefore, IndexBuildProgress, Reply, ResultsReply, StatementProgress,
@@ -88,4 +95,3 @@ pub use storage_engine::{
 pub use transaction::{
     Executed, NoOp, Savepoint, Split, Transaction, TransactionReads, TransactionView, WriteSet,
 };
-pub use write_journal::JournalPosition;

@@ -17,7 +17,8 @@ use std::ops::Bound;
 use storage_engine::{Slice, StorageFault};
 
 use crate::catalog::{CollectionEntry, damaged};
-use crate::command::{DecodeError, Input, Output};
+use crate::command::JournalPosition;
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace::{self, DroppedSpace, KeySpace};
 use crate::reader::{ReadableState, Snapshot};
 
@@ -30,15 +31,6 @@ const READING: &str = "reading a write journal";
 
 /// Reads one key of the state that holds the journal.
 pub(crate) type ReadKey<'a> = &'a dyn Fn(&[u8]) -> Result<Option<Slice>, StorageFault>;
-
-/// The end of one collection's journal at some log index.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct JournalPosition {
-    /// The collection.
-    pub collection_id: u32,
-    /// The sequence number of the next write.
-    pub sequence: u64,
-}
 
 impl JournalPosition {
     /// The end of the collection's journal in `state`; `None` if it is not recording.

@@ -369,8 +369,10 @@ fn modules_form_no_cycle() {
         ("database", "write_path", "proposals"),
         ("node", "startup", "workers"),
         ("offline_tools", "backup", "disaster_recovery"),
+        ("query", "planner", "scan"),
         ("requests", "definitions", "request"),
         ("server", "mongo_wire", "security"),
+        ("state_machine", "apply", "catalog"),
     ] {
         let siblings = sibling_imports(name);
         let is_seen = siblings[&vec![from.to_owned()]].contains(&vec![to.to_owned()]);

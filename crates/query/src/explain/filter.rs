@@ -2,10 +2,10 @@
 //! MongoDB also reorders clauses and rewrites negations; this module does not.
 
 use bson::{Bson, Document, doc};
+use document::DocumentError;
 
-use super::stages::to_document;
+use crate::error::QueryError;
 use crate::find::ParsedFind;
-use crate::request::QueryError;
 
 /// Operators that need no other operator beside them, unlike `$regex` with `$options`.
 const INDEPENDENT: &[&str] = &[
@@ -18,7 +18,7 @@ const EXPLICIT_BYTES_MAX: usize = 16 << 10;
 
 /// The filter of `find`.
 pub(super) fn shown_filter(find: &ParsedFind) -> Result<Document, QueryError> {
-    let filter = to_document(&find.filter_document)?;
+    let filter = Document::try_from(&*find.filter_document).map_err(DocumentError::from)?;
     if find.filter_document.as_bytes().len() > EXPLICIT_BYTES_MAX {
         return Ok(filter);
     }

@@ -1,15 +1,12 @@
 //! `explain`, in the format of MongoDB's `queryPlanner`, `executionStats` and `allPlansExecution`.
 //! The caller adds the command, the server information and the execution time.
 
-pub(crate) mod express;
 mod filter;
 mod projection;
 mod shortcut;
 mod stages;
 mod trial;
 mod write;
-
-pub use write::{ExplainedWrite, ReturnedDocument, WriteEffect};
 
 use bson::{Bson, Document, RawDocumentBuf, doc};
 use document::path::Path;
@@ -19,14 +16,13 @@ use state_machine::ReadableState;
 use crate::aggregate::{ParsedPipeline, behind_view, with_collections};
 use crate::count::count_matches;
 use crate::distinct::{DistinctScan, distinct_values};
+use crate::error::QueryError;
 use crate::find::{ParsedFind, PlannedFind, parse_find};
 use crate::pipeline_rows::InputFailure;
+use crate::plan::Access;
 use crate::planner::index_filters::IndexFilters;
-use crate::planner::plan::Access;
 use crate::planner::query_shape;
-use crate::request::{
-    AggregateRequest, CountRequest, ExplainRequest, ExplainedCommand, QueryError, Verbosity,
-};
+use crate::request::{AggregateRequest, CountRequest, ExplainRequest, ExplainedCommand, Verbosity};
 use crate::scan::step::ScanCounts;
 use filter::shown_filter;
 use stages::{ParentStage, count, index_stage, rejected_plans, root, to_document, winning_plan};
@@ -166,7 +162,7 @@ fn explain_planned(
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
     let counts_entries = above == ParentStage::Count && planned.plan.covers_filter;
-    let express = express::stage(&planned).filter(|_| above == ParentStage::Nothing);
+    let express = stages::express_stage(&planned).filter(|_| above == ParentStage::Nothing);
     if express.is_some() {
         // The express path considers no other plans.
         planned.plan.rejected.clear();

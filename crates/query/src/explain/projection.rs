@@ -4,7 +4,7 @@
 use bson::{Bson, Document, RawDocument, doc};
 
 use super::stages::to_document;
-use crate::request::QueryError;
+use crate::error::QueryError;
 
 /// The projection that a pipeline stage applies; `None` for other stages.
 pub(super) fn of_stage(stage: &RawDocument) -> Result<Option<Document>, QueryError> {

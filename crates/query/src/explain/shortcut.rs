@@ -6,9 +6,10 @@ use state_machine::ReadableState;
 use super::filter::shown_filter;
 use super::stages::{ParentStage, index_stage};
 use super::{ExecutionStats, explain_planned, query_planner};
+use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::pipeline_input::Shortcut;
-use crate::request::{QueryError, Verbosity};
+use crate::request::Verbosity;
 use crate::scan::step::ScanCounts;
 
 /// The `$cursor` stage of a pipeline that takes `shortcut` instead of `planned`.

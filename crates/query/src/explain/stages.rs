@@ -9,13 +9,15 @@ use document::text::TextSearch;
 use query_language::filter::{Interval, TextCondition};
 use query_language::projection::Projection;
 use query_language::sort::SortSpec;
+use state_machine::catalog::{describe, path_prefixes};
 
 use super::filter::shown_filter;
+use crate::error::QueryError;
+use crate::find::express::{self, ExpressIndex};
 use crate::find::{ParsedFind, PlannedFind};
-use crate::planner::near_search;
-use crate::planner::plan::{Access, IndexScan, UnionScan};
-use crate::request::{QueryError, ScanDirection};
-use state_machine::catalog::path_prefixes;
+use crate::plan::{Access, IndexScan, UnionScan};
+use crate::plan_summary::near_stage;
+use crate::request::ScanDirection;
 
 /// The parent of the find in the stage tree.
 #[derive(Clone, Copy, PartialEq)]
@@ -196,7 +198,7 @@ fn access_stage(
         }
         Access::Index(scan) if scan.near.is_some() => {
             let mut stage = doc! {
-                "stage": near_search::stage(&scan.index),
+                "stage": near_stage(&scan.index),
                 "keyPattern": to_document(&scan.index.key)?,
                 "indexName": scan.index.name.as_str(),
                 "indexVersion": 2,
@@ -404,6 +406,15 @@ fn sign(direction: Direction) -> i32 {
         Direction::Ascending => 1,
         Direction::Descending => -1,
     }
+}
+
+/// The single stage of an express find; `None` for other finds.
+pub(super) fn express_stage(planned: &PlannedFind) -> Option<Document> {
+    let (key, name) = match express::index(planned)? {
+        ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
+        ExpressIndex::Other(index) => (describe(&index.key), &*index.name),
+    };
+    Some(doc! { "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name })
 }
 
 pub(super) fn to_document(raw: &RawDocument) -> Result<Document, QueryError> {

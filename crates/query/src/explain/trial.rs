@@ -6,10 +6,10 @@ use state_machine::ReadableState;
 
 use super::ExecutionStats;
 use super::stages::{ParentStage, count, rejected_plans, root};
+use crate::error::QueryError;
 use crate::find::PlannedFind;
-use crate::planner::covering::Covering;
-use crate::planner::plan::Access;
-use crate::request::QueryError;
+use crate::plan::Access;
+use crate::plan::covering::Covering;
 use crate::scan::Scan;
 use crate::scan::step::{ScanCounts, ScanStep};
 

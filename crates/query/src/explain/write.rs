@@ -1,45 +1,14 @@
 //! `explain` of updates and deletes: the find that selects the documents, and the effect that the
 //! write would have. Nothing is written. As in MongoDB, every match counts as modified.
 
-use bson::{Document, RawDocumentBuf, doc};
+use bson::{Document, doc};
 use state_machine::ReadableState;
 
 use super::stages::{ParentStage, count, root, to_document, winning_plan};
 use super::{ExecutionStats, execute_find, query_planner};
+use crate::error::QueryError;
 use crate::find::parse_find;
-use crate::request::{FindRequest, QueryError, Verbosity};
-
-/// An update or a delete of one statement.
-#[derive(Debug, Clone)]
-pub struct ExplainedWrite {
-    /// Selects the documents; limited to one for a single-document write.
-    pub find: FindRequest,
-    /// The operation on the matches.
-    pub effect: WriteEffect,
-    /// Set for `findAndModify`, which returns its document.
-    pub returned_document: Option<ReturnedDocument>,
-}
-
-/// The operation that a write applies to its matches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WriteEffect {
-    /// Updates them.
-    Update {
-        /// Whether a document is inserted if none matches.
-        upsert: bool,
-    },
-    /// Removes them.
-    Delete,
-}
-
-/// How `findAndModify` returns its document.
-#[derive(Debug, Clone, Default)]
-pub struct ReturnedDocument {
-    /// Whether the post-image is returned.
-    pub is_new: bool,
-    /// The fields to return; empty for all.
-    pub projection: RawDocumentBuf,
-}
+use crate::request::{ExplainedWrite, Verbosity, WriteEffect};
 
 impl ExplainedWrite {
     /// The write stage, with the find as its input.

@@ -17,8 +17,8 @@ use query_language::resources::{MEMORY_BYTES_MAX, MemoryShare};
 use state_machine::{CollectionEntry, keyspace};
 
 use super::{Foreign, or_null};
+use crate::error::QueryError;
 use crate::find::ParsedFind;
-use crate::request::QueryError;
 use crate::row::Row;
 use crate::sample_scan::all_documents;
 use crate::usage;

@@ -17,8 +17,8 @@ use state_machine::catalog::IndexEntry;
 use state_machine::keyspace;
 
 use super::Foreign;
-use crate::planner::bounds::end_of;
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::bounds::end_of;
 use crate::usage::IndexUsage;
 
 /// Maximum values, and maximum matches, per probe.

@@ -15,11 +15,12 @@ use document::DocumentError;
 use query_language::aggregation::{DocumentStream, EqualityIndex, JoinQuery};
 use state_machine::{ReadableState, keyspace};
 
+use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::{InputFailure, stand_in};
-use crate::planner::plan::Access;
-use crate::request::{QueryError, ScanDirection};
+use crate::plan::Access;
+use crate::request::ScanDirection;
 use crate::row::Row;
 use hash_table::HashTable;
 use index_probe::IndexProbe;

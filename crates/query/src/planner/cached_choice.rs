@@ -13,7 +13,7 @@ use super::plan_cache::{CachedPlan, PlanCache};
 use super::probe;
 use super::query_shape::{self, QueryShape};
 use super::requirements::Requirements;
-use crate::request::QueryError;
+use crate::error::QueryError;
 
 /// A cached plan is evicted when its key count grows by more than this factor.
 const GROWTH_MAX: u64 = 10;

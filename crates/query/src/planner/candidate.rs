@@ -10,17 +10,15 @@ use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry, Layout};
 use state_machine::keyspace;
 
-use super::bounds::{self, KeyRange};
-use super::conjunction::Conjunction;
-use super::covering::Covering;
 use super::field_bounds::FieldBounds;
-use super::geo_bounds;
-use super::index_kind;
-use super::index_order::{self, IndexOrder, index_order};
-use super::plan::{Access, IndexScan, Plan, UnionScan};
 use super::requirements::Requirements;
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::conjunction::Conjunction;
+use crate::plan::covering::Covering;
+use crate::plan::index_order::{self, IndexOrder, index_order};
+use crate::plan::key_check::KeyCheck;
+use crate::plan::{Access, IndexScan, Plan, UnionScan, geo_bounds, index_kind};
 use crate::request::ScanDirection;
-use crate::scan::key_check::KeyCheck;
 
 /// Maximum scans into which `$in` lists are exploded for a merge sort.
 const EXPLODED_SCANS_MAX: usize = 200;
@@ -373,4 +371,32 @@ fn explode(
         }
     });
     Some(scans.collect())
+}
+
+/// Marks each candidate that is dominated by a higher-ranked one.
+pub(super) fn mark_dominated(candidates: &mut [Candidate]) {
+    for position in 1..candidates.len() {
+        let (better, rest) = candidates.split_at_mut(position);
+        let this = &mut rest[0];
+        this.is_dominated = better.iter().any(|better| {
+            (better.gives_order || !this.gives_order) && dominates(&better.scan, &this.scan)
+        });
+    }
+}
+
+/// Whether `scan` bounds every field that `other` does, at least as narrowly and as directly.
+pub(super) fn dominates(scan: &IndexScan, other: &IndexScan) -> bool {
+    let index = &other.index;
+    let is_complete = index.kind.is_ordered() && !index.sparse && index.partial.is_none();
+    let mut fields = index.fields.iter().zip(&other.bounds).enumerate();
+    (is_complete || index.id == scan.index.id && index.key == scan.index.key)
+        && fields.all(|(other_position, ((path, _), wider))| {
+            let position = scan.index.fields.iter().position(|(own, _)| own == path);
+            bounds::is_everything(wider)
+                || position.is_some_and(|position| {
+                    let own = &scan.bounds[position];
+                    (position < scan.seeking_fields || other_position >= other.seeking_fields)
+                        && (own == wider || bounds::intersect(own, wider) == *own)
+                })
+        })
 }

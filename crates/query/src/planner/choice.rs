@@ -11,15 +11,15 @@
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
-use super::candidate::Candidate;
-use super::conjunction::Conjunction;
-use super::plan::{Access, IndexScan, Plan};
+use super::candidate::{Candidate, dominates, mark_dominated};
 use super::requirements::Requirements;
-use super::{bounds, cached_choice, collection_scan, intersection, probe, trial_runs, union};
-use crate::request::{QueryError, ScanDirection};
+use super::trial_runs::CONTENDERS_MAX;
+use super::{cached_choice, collection_scan, intersection, probe, trial_runs, union};
+use crate::error::QueryError;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{Access, Plan};
+use crate::request::ScanDirection;
 
-/// Maximum indexes in a trial_runs, taken in rank order. The same limit applies to exclusions.
-pub(super) const CONTENDERS_MAX: usize = 8;
 /// A union with more branches may read the same keys so often that it loses to one wider scan.
 const DOMINATING_BRANCHES_MAX: usize = 8;
 
@@ -99,39 +99,11 @@ pub(super) fn best_plan(
     Ok(first_of(candidates, wanted))
 }
 
-/// Marks each candidate that is dominated by a higher-ranked one.
-pub(super) fn mark_dominated(candidates: &mut [Candidate]) {
-    for position in 1..candidates.len() {
-        let (better, rest) = candidates.split_at_mut(position);
-        let this = &mut rest[0];
-        this.is_dominated = better.iter().any(|better| {
-            (better.gives_order || !this.gives_order) && dominates(&better.scan, &this.scan)
-        });
-    }
-}
-
 fn is_unbeatable(candidate: &Candidate, wanted: &Requirements<'_>) -> bool {
     candidate.unique_key
         || candidate.covers_filter
             && candidate.scan.check.is_none()
             && (candidate.gives_order || !wanted.wants_order())
-}
-
-/// Whether `scan` bounds every field that `other` does, at least as narrowly and as directly.
-fn dominates(scan: &IndexScan, other: &IndexScan) -> bool {
-    let index = &other.index;
-    let is_complete = index.kind.is_ordered() && !index.sparse && index.partial.is_none();
-    let mut fields = index.fields.iter().zip(&other.bounds).enumerate();
-    (is_complete || index.id == scan.index.id && index.key == scan.index.key)
-        && fields.all(|(other_position, ((path, _), wider))| {
-            let position = scan.index.fields.iter().position(|(own, _)| own == path);
-            bounds::is_everything(wider)
-                || position.is_some_and(|position| {
-                    let own = &scan.bounds[position];
-                    (position < scan.seeking_fields || other_position >= other.seeking_fields)
-                        && (own == wider || bounds::intersect(own, wider) == *own)
-                })
-        })
 }
 
 fn union_dominates(plan: &Plan, other: &Candidate) -> bool {

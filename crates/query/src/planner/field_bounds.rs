@@ -12,8 +12,8 @@ use document::path::Path;
 use query_language::filter::{Interval, KeyPattern, OnArrays, PathBounds};
 use state_machine::catalog::{IndexEntry, path_prefixes};
 
-use super::conjunction::Conjunction;
-use super::{bounds, index_kind};
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{bounds, index_kind};
 
 /// Bounds that are searched for the narrowest of several `$elemMatch`.
 const SIBLINGS_MAX: usize = 32;

@@ -6,10 +6,10 @@
 
 use state_machine::ReadableState;
 
-use super::bounds::{self, KeyRange};
 use super::candidate::Candidate;
-use super::plan::{IndexScan, IntersectionScan};
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::{IndexScan, IntersectionScan};
 use crate::scan::intersection::Intersection;
 use crate::scan::step::ScanStep;
 

@@ -6,8 +6,8 @@ use document::{Collation, DocumentError, ErrorKind, key_encoding};
 use state_machine::catalog::{CollectionEntry, IndexEntry};
 use state_machine::{CommandError, keyspace};
 
-use super::bounds::{self, KeyRange};
-use super::plan::IndexScan;
+use crate::plan::IndexScan;
+use crate::plan::bounds::{self, KeyRange};
 use crate::request::ScanDirection;
 
 /// The key bounds of a find; at least one is set.

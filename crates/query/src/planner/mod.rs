@@ -4,30 +4,19 @@
 //! among the ready indexes (`candidate`), unions of index scans for the branches of a disjunction
 //! (`union`), and the scan of the collection.
 
-mod announcement;
-pub(crate) mod bounds;
 mod cached_choice;
 pub(crate) mod candidate;
 mod choice;
-pub(crate) mod conjunction;
-pub(crate) mod covering;
 mod field_bounds;
-pub(crate) mod geo_bounds;
 pub(crate) mod index_filters;
-pub(crate) mod index_kind;
-pub(crate) mod index_order;
 mod intersection;
 pub(crate) mod key_limits;
 pub(crate) mod near_search;
-pub(crate) mod plan;
 pub(crate) mod plan_cache;
-mod plan_summary;
 mod point_read;
 mod probe;
 pub(crate) mod query_shape;
 pub(crate) mod requirements;
-pub(crate) mod series_ends;
-pub(crate) mod series_scan;
 pub(crate) mod text_search;
 pub(crate) mod time_series;
 mod trial_runs;
@@ -35,7 +24,6 @@ mod union;
 
 pub use index_filters::AllowedIndexes;
 pub use plan_cache::{PLAN_CACHE_BYTES_MAX, PLAN_CACHE_ENTRIES_MAX};
-pub use plan_summary::PlanSummary;
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -46,12 +34,13 @@ use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
 use state_machine::{CommandError, ReadableState};
 
-use crate::request::{Hint, QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{Access, Plan, index_kind};
+use crate::request::{Hint, ScanDirection};
 use candidate::{self as one_index, Candidate};
-use conjunction::Conjunction;
 use field_bounds::FieldBounds;
 use key_limits::KeyLimits;
-use plan::{Access, Plan};
 use requirements::Requirements;
 
 /// The plan for `wanted`. Fails for a hint that names no usable index.

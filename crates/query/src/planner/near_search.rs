@@ -9,19 +9,20 @@ use document::{DocumentError, ErrorKind};
 use query_language::filter::{Interval, no_text_index};
 use query_language::near::Near;
 use query_language::sort::SortSpec;
-use state_machine::catalog::geo::{CELL_KEY_BYTES, GeoIndex};
+use state_machine::catalog::geo::CELL_KEY_BYTES;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
 use state_machine::limits::KEY_BYTES_MAX;
 use state_machine::{Namespace, ReadableState, keyspace};
 
-use super::bounds::{self, KeyRange};
 use super::candidate::{self, Candidate};
-use super::conjunction::Conjunction;
-use super::geo_bounds::{self, geo};
-use super::plan::{Access, IndexScan, NearScan, Plan};
 use super::requirements::Requirements;
-use crate::request::{Hint, QueryError};
-use crate::scan::key_check::KeyCheck;
+use crate::error::QueryError;
+use crate::plan::bounds::{self, KeyRange};
+use crate::plan::conjunction::Conjunction;
+use crate::plan::geo_bounds::{self, geo};
+use crate::plan::key_check::KeyCheck;
+use crate::plan::{Access, IndexScan, NearScan, Plan};
+use crate::request::Hint;
 
 /// The plan for a filter with `near` in it.
 pub(super) fn plan(
@@ -95,14 +96,6 @@ pub(crate) fn default_key(
     }
     let message = "$geoNear requires a 2d or 2dsphere index, but none were found";
     Err(not_found(message.to_owned()))
-}
-
-/// MongoDB's name for the search of `index`.
-pub(crate) fn stage(index: &IndexEntry) -> &'static str {
-    match geo(index).and_then(GeoIndex::plane) {
-        Some(_) => "GEO_NEAR_2D",
-        None => "GEO_NEAR_2DSPHERE",
-    }
 }
 
 /// Rejects options that require another order or another index.

@@ -4,7 +4,7 @@
 use state_machine::ReadableState;
 
 use super::candidate::Candidate;
-use crate::request::QueryError;
+use crate::error::QueryError;
 use crate::scan::entries::Entries;
 use crate::scan::step::ScanStep;
 

@@ -12,14 +12,12 @@ use query_language::filter::{Interval, PathBounds, TextCondition, no_text_index}
 use query_language::sort::SortSpec;
 use state_machine::catalog::{CollectionEntry, IndexEntry};
 
-use super::bounds::{self, KeyRange};
 use super::candidate::{self, Candidate};
-use super::conjunction::Conjunction;
-use super::index_kind;
 use super::key_limits;
-use super::plan::{Access, IndexScan, Plan, UnionScan};
 use super::requirements::Requirements;
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{Access, IndexScan, Plan, UnionScan, bounds, index_kind};
 
 /// The plan for a filter with a search in it.
 pub(crate) fn plan(
@@ -61,13 +59,6 @@ pub(crate) fn plan(
         covering: None,
         rejected: Vec::new(),
     })
-}
-
-/// Whether every document that `scan` finds has one of the terms of the search. Shortened keys
-/// and ranges that end before the terms also find other documents.
-pub(crate) fn proves_term(scan: &IndexScan) -> bool {
-    let is_sought = |position| index_kind::is_terms(&scan.index, position);
-    (0..scan.seeking_fields).any(is_sought) && !scan.ranges.iter().any(KeyRange::has_long_end)
 }
 
 /// The entries of the terms; `None` when the search has none, and so finds nothing.

@@ -6,13 +6,12 @@ use query_language::sort::SortSpec;
 use state_machine::catalog::time_series::{BUCKETS_PREFIX, TimeSeries};
 use state_machine::{CollectionEntry, CommandError, IndexEntry, Namespace, ReadableState};
 
-use super::bounds;
-use super::conjunction::Conjunction;
-use super::plan::{Access, IndexScan, Plan};
 use super::requirements::Requirements;
-use super::series_ends::SeriesEnds;
-use super::series_scan::{SeriesScan, span_of};
-use crate::request::{Hint, QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::series_scan::{SeriesEnds, SeriesScan, span_of};
+use crate::plan::{Access, IndexScan, Plan, bounds};
+use crate::request::{Hint, ScanDirection};
 use crate::scan::measurements::Measurements;
 use crate::scan::step::ScanStep;
 
@@ -169,4 +168,39 @@ fn only_series(
         }
     }
     Ok(None)
+}
+
+impl SeriesEnds {
+    /// For a limit, a `$group` by the meta value that takes first or last documents, and `distinct`,
+    /// if nothing but the time orders the measurements of one series.
+    fn of(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<SeriesEnds> {
+        let is_in_key = |path: &str| path == series.time_field || series.is_meta_path(path);
+        let sort = wanted.sort.map_or(&[][..], |sort| sort.fields());
+        if !sort.iter().all(|it| !it.by_score && is_in_key(&it.path)) {
+            return None;
+        }
+        if let Some(rows) = wanted.rows_max {
+            let by_time = sort.iter().find(|it| it.path == series.time_field);
+            let is_latest_first = by_time.is_some_and(|it| it.direction == Direction::Descending);
+            let (earliest, latest) = if is_latest_first {
+                (0, rows)
+            } else {
+                (rows, 0)
+            };
+            return wanted
+                .wants_order()
+                .then_some(SeriesEnds { earliest, latest });
+        }
+        let group = wanted.group_ends?;
+        let mut orders = group
+            .ends
+            .iter()
+            .flat_map(|end| end.sort_by.iter().flatten());
+        let is_possible = group.keys.iter().all(|key| series.is_meta_path(key))
+            && orders.all(|(path, _)| is_in_key(path));
+        is_possible.then_some(SeriesEnds {
+            earliest: 1,
+            latest: u64::from(!group.ends.is_empty() || wanted.wants_order()),
+        })
+    }
 }

@@ -11,12 +11,14 @@ use std::collections::BTreeSet;
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
-use super::plan::{Access, Plan};
 use super::requirements::Requirements;
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::{Access, Plan};
 use crate::scan::Scan;
 use crate::scan::step::ScanStep;
 
+/// Maximum indexes in a trial, taken in rank order. The same limit applies to exclusions.
+pub(super) const CONTENDERS_MAX: usize = 8;
 /// Costs, in steps from one index key to the next.
 const SEEK_COST: u64 = 10;
 const FETCH_COST: u64 = 10;

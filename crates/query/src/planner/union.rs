@@ -6,12 +6,12 @@ use query_language::interruption;
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
 
-use super::candidate::Candidate;
-use super::conjunction::Conjunction;
-use super::plan::{Access, Plan, UnionScan};
+use super::candidate::{Candidate, mark_dominated};
 use super::requirements::Requirements;
-use super::{bounds, choice, probe, trial_runs};
-use crate::request::QueryError;
+use super::{probe, trial_runs};
+use crate::error::QueryError;
+use crate::plan::conjunction::Conjunction;
+use crate::plan::{Access, Plan, UnionScan, bounds};
 
 /// The steps charged to [`interruption`] for planning one branch of a disjunction.
 const STEPS_PER_BRANCH: usize = 100;
@@ -71,7 +71,7 @@ fn plans_of<'a>(
         }
         candidates.retain(|candidate| !candidate.is_widened);
         if is_probed {
-            choice::mark_dominated(&mut candidates);
+            mark_dominated(&mut candidates);
             if probe::is_a_choice(&candidates) {
                 prefer_cheapest(state, collection, wanted, &mut candidates)?;
             }
@@ -103,7 +103,7 @@ fn prefer_cheapest(
         return Ok(());
     }
     let rivals = (0..candidates.len()).filter(|at| !candidates[*at].is_dominated);
-    let rivals: Vec<usize> = rivals.take(choice::CONTENDERS_MAX).collect();
+    let rivals: Vec<usize> = rivals.take(trial_runs::CONTENDERS_MAX).collect();
     let plans = rivals
         .iter()
         .map(|at| candidates[*at].clone().into_plan(wanted));

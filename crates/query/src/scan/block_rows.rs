@@ -5,8 +5,8 @@
 
 use state_machine::{ColumnBlock, Slice};
 
-use super::entries::Entry;
-use crate::planner::series_scan::SeriesScan;
+use super::range::Entry;
+use crate::plan::series_scan::SeriesScan;
 
 /// Limits the buffer that is reserved for rows as large as the first.
 const USUAL_ROW_BYTES_MAX: usize = 256;

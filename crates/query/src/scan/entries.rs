@@ -8,19 +8,17 @@ use state_machine::{ReadableState, Slice};
 
 use super::fetch::Fetcher;
 use super::gaps::Gap;
-use super::key_check::KeyCheck;
 use super::long_keys::{self, RunSorter, Span};
-use super::range::RangeScan;
+use super::range::{Entry, RangeScan};
 use super::step::ScanStep;
-use crate::planner::bounds::KeyRange;
-use crate::planner::plan::IndexScan;
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::IndexScan;
+use crate::plan::bounds::KeyRange;
+use crate::plan::key_check::KeyCheck;
+use crate::request::ScanDirection;
 
 /// An entry of [`Entries::awaited`] without its id: two vectors in a half-full node, and a digest.
 const AWAITED_ENTRY_BYTES: usize = 4 * size_of::<Vec<u8>>() + 32;
-
-/// A key and a value of the engine.
-pub(crate) type Entry = (Slice, Slice);
 
 /// A running scan of one index.
 pub(crate) struct Entries {

@@ -10,12 +10,11 @@ use state_machine::catalog::IndexEntry;
 use state_machine::keyspace::{self, IndexEntryParts};
 use state_machine::{ReadableState, Slice};
 
-use super::entries::Entry;
-use super::key_check::field_at;
+use super::range::Entry;
 use super::step::ScanCounts;
-use crate::planner::index_kind;
-use crate::planner::plan::IndexScan;
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::key_check::field_at;
+use crate::plan::{IndexScan, index_kind};
 
 /// Reads the entries of one index for one sort.
 pub(super) struct EntryOrder {

@@ -6,7 +6,7 @@
 
 use state_machine::{Lookup, ReadableState, Slice, keyspace};
 
-use crate::request::QueryError;
+use crate::error::QueryError;
 
 /// A scan that fetches no more documents than this does not pay for opening a lookup.
 const SINGLE_FETCHES: u32 = 2;

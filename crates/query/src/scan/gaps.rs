@@ -4,8 +4,8 @@
 //! each value of the earlier field. A seek costs as much as many steps, so the scan seeks only after
 //! several keys in a row have fallen into the same gap between two stretches.
 
-use super::key_check::KeyCheck;
 use super::long_keys::{self, RUN_PREFIX_BYTES, Span};
+use crate::plan::key_check::KeyCheck;
 use crate::request::ScanDirection;
 
 /// The end of a gap is computed after this many consecutive failed keys.

@@ -3,15 +3,15 @@
 
 use std::cmp::Ordering;
 
-use state_machine::Slice;
-use state_machine::{ReadableState, keyspace};
+use state_machine::{ReadableState, Slice, keyspace};
 
 use super::long_keys;
 use super::range::RangeScan;
 use super::step::ScanStep;
-use crate::planner::bounds::KeyRange;
-use crate::planner::plan::{IndexScan, IntersectionScan};
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::bounds::KeyRange;
+use crate::plan::{IndexScan, IntersectionScan};
+use crate::request::ScanDirection;
 
 /// Entries that one side steps over before it seeks.
 const PASSED_OVER_MAX: u32 = 16;

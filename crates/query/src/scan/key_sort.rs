@@ -11,13 +11,14 @@ use query_language::sort::SortSpec;
 use query_language::spill::{DocumentSorter, SortedDocuments};
 use state_machine::{ReadableState, Slice};
 
-use super::entries::{Entries, Entry};
+use super::entries::Entries;
 use super::entry_order::{self, EntryOrder};
+use super::range::Entry;
 use super::step::{ScanCounts, ScanStep};
 use super::union::Union;
-use crate::planner::index_order::sorts_by_arrays;
-use crate::planner::plan::{Access, IndexScan};
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::index_order::sorts_by_arrays;
+use crate::plan::{Access, IndexScan};
 
 /// A running sort.
 pub(crate) struct KeySort {

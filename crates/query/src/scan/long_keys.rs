@@ -14,8 +14,9 @@ use state_machine::keyspace::{self, PREFIX_BYTES};
 use state_machine::limits::KEY_BYTES_MAX;
 use state_machine::{ReadableState, Slice};
 
-use crate::planner::bounds::end_of;
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::bounds::end_of;
+use crate::request::ScanDirection;
 
 /// Bytes that the keys of a run have in common.
 pub(super) const RUN_PREFIX_BYTES: usize = PREFIX_BYTES + KEY_BYTES_MAX;

@@ -11,11 +11,11 @@ use state_machine::catalog::time_series::{Candidate, MeasurementKey};
 use state_machine::{ColumnBlock, ColumnScan, Piece, ReadableState, Slice, keyspace};
 
 use super::block_rows::BlockRows;
-use super::entries::Entry;
-use super::range::RangeScan;
+use super::range::{Entry, RangeScan};
 use super::step::ScanStep;
-use crate::planner::series_scan::{SeriesScan, span_of};
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::plan::series_scan::{SeriesScan, span_of};
+use crate::request::ScanDirection;
 
 /// Keys that are stepped over before seeking, which costs more than leaving a short series.
 const STEPS_BEFORE_SEEK: u32 = 4;

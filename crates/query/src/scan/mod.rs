@@ -7,7 +7,6 @@ mod entry_order;
 pub(crate) mod fetch;
 mod gaps;
 pub(crate) mod intersection;
-pub(crate) mod key_check;
 pub(crate) mod key_sort;
 mod long_keys;
 pub(crate) mod measurements;
@@ -26,14 +25,13 @@ use document::DocumentError;
 use query_language::filter::Filter;
 use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
-use state_machine::Slice;
-use state_machine::{CollectionEntry, ColumnBlock, IdKey, ReadableState, keyspace};
+use state_machine::{CollectionEntry, ColumnBlock, IdKey, ReadableState, Slice, keyspace};
 
+use crate::error::QueryError;
 use crate::interrupt::Interrupt;
-use crate::planner::covering::Covering;
-use crate::planner::plan::Access;
-use crate::planner::text_search;
-use crate::request::{QueryError, ScanDirection};
+use crate::plan::Access;
+use crate::plan::covering::Covering;
+use crate::request::ScanDirection;
 use crate::row::Row;
 use entries::Entries;
 use intersection::Intersection;
@@ -105,7 +103,7 @@ impl Scan {
         let sort_resources = sort.filter(|sort| !sort.is_empty()).map(|_| resources);
         let collection = state.catalog().collection_by_id(collection_id);
         let filter = match &access {
-            Access::Index(scan) if text_search::proves_term(scan) => filter.behind_text_index(),
+            Access::Index(scan) if scan.proves_term() => filter.behind_text_index(),
             _ => filter,
         };
         let source = match access {
@@ -517,7 +515,7 @@ fn documents_of(
 /// The first key that a collection scan may read, and the key at which it ends.
 fn document_bounds(state: &dyn ReadableState, collection_id: u32) -> (Vec<u8>, Option<Vec<u8>>) {
     let prefix = keyspace::documents_prefix(collection_id);
-    let end = crate::planner::bounds::end_of(&prefix);
+    let end = crate::plan::bounds::end_of(&prefix);
     // The engine reports a fault to its host, and the prefix is a correct start in any case.
     let collection = state.catalog().collection_by_id(collection_id);
     let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());

@@ -21,9 +21,8 @@ use state_machine::{ReadableState, Slice, keyspace};
 
 use super::entries::{FetchedDocument, id_set_bytes};
 use super::step::{ScanCounts, ScanStep};
-use crate::planner::geo_bounds;
-use crate::planner::plan::{IndexScan, NearScan};
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::{IndexScan, NearScan, geo_bounds};
 
 /// Keys read from a cell before the rest of it is left to its children.
 const BATCH_KEYS: usize = 24;

@@ -7,8 +7,11 @@ use std::ops::Bound;
 
 use state_machine::{EntryScan, EntryTest, ForwardScan, ReadableState, Slice};
 
-use super::entries::Entry;
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::request::ScanDirection;
+
+/// A key and a value of the engine.
+pub(crate) type Entry = (Slice, Slice);
 
 /// A running scan in one direction.
 pub(crate) struct RangeScan {

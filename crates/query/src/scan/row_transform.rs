@@ -10,9 +10,8 @@ use query_language::filter::Filter;
 use query_language::projection::Projection;
 use state_machine::{CollectionEntry, IdKey, IndexEntry, Layout, ReadableState, keyspace};
 
-use crate::planner::index_kind;
-use crate::planner::plan::Access;
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::{Access, index_kind};
 use crate::row::Row;
 
 /// The request's output options other than the projection.

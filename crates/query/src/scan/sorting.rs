@@ -6,7 +6,7 @@ use query_language::sort::SortSpec;
 use query_language::spill::{DocumentSorter, SortedDocuments};
 
 use super::Scan;
-use crate::request::QueryError;
+use crate::error::QueryError;
 
 /// Returns the sorted rows of `scan`, only the first `keep` if that is set, and whether the sort
 /// spilled. With `needed`, the rows may lack all other fields.

@@ -7,11 +7,12 @@ use query_language::resources::QueryResources;
 use query_language::sort::SortSpec;
 use state_machine::{ReadableState, Slice};
 
-use super::entries::{Entries, Entry, id_set_bytes};
+use super::entries::{Entries, id_set_bytes};
 use super::entry_order::EntryOrder;
+use super::range::Entry;
 use super::step::{ScanCounts, ScanStep};
-use crate::planner::plan::{IndexScan, UnionScan};
-use crate::request::QueryError;
+use crate::error::QueryError;
+use crate::plan::{IndexScan, UnionScan};
 
 /// A running union.
 pub(crate) struct Union {

@@ -58,12 +58,7 @@
 //!
 //! [`StatementResult::Stale`]: state_machine::StatementResult::Stale
 
-mod assembly;
-mod chunks;
-mod claims;
 mod field_changes;
-mod first_matches;
-mod identity;
 mod moved;
 mod outcome;
 mod pending;
@@ -72,8 +67,8 @@ mod request;
 mod statement;
 
 pub use outcome::{StatementOutcome, WriteOutcome};
-pub use planner::{Environment, Step, WritePlanner};
+pub use planner::{Step, WritePlanner};
 pub use request::{
-    BulkStatement, DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, InsertRequest,
-    UpdateStatement, WriteOptions,
+    BulkStatement, DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest,
+    InsertRequest, UpdateStatement, WriteOptions,
 };

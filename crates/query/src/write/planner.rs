@@ -1,42 +1,38 @@
 //! The planning state machine of one write command. The parent module shows how to drive it.
 
+mod assembly;
+mod chunks;
+mod claims;
+mod first_matches;
+mod identity;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
+use bson::{RawBson, RawDocumentBuf};
 use document::{DocumentError, Edition, ErrorKind};
 use query_language::{filter::Filter, projection::Projection, resources::outside_operation};
 use state_machine::{CommandError, Namespace, ReadableState, Reply, StatementResult, WriteCommand};
 
-use super::claims::PreviousSearch;
 use super::moved::MovedMeasurements;
 use super::outcome::{StatementOutcome, WriteOutcome};
 use super::pending::PATHS_MAX;
 use super::request::{
-    BulkStatement, DeleteStatement, FindAndModifyRequest, InsertRequest, UpdateStatement,
-    WriteOptions,
+    BulkStatement, DeleteStatement, Environment, FindAndModifyRequest, InsertRequest,
+    UpdateStatement, WriteOptions,
 };
 use super::statement::{Change, Work, checking};
 use crate::find::parse_find;
 use crate::{FindCursor, QueryError};
+use claims::PreviousSearch;
 
 /// Maximum statements per command.
-pub(super) const COMMAND_STATEMENTS_MAX: usize = 10_000;
+const COMMAND_STATEMENTS_MAX: usize = 10_000;
 /// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
 /// This many consecutive statements without a search are proposed without waiting for a snapshot.
 const DIRECT_STATEMENTS_MIN: usize = 100;
-
-/// The nondeterministic inputs of planning. All of them are recorded in the replicated command.
-pub struct Environment<'a> {
-    /// The leader's wall clock, milliseconds since the epoch.
-    pub now_ms: i64,
-    /// Generates an ObjectId.
-    pub generate_id: &'a mut dyn FnMut() -> ObjectId,
-    /// Returns the current time as a unique timestamp.
-    pub next_timestamp: &'a mut dyn FnMut() -> Timestamp,
-}
 
 /// The next action for the caller of a planner.
 #[derive(Debug)]
@@ -56,43 +52,43 @@ pub enum Step {
 /// Plans one write command, statement by statement.
 #[derive(Debug)]
 pub struct WritePlanner {
-    pub(super) options: WriteOptions,
-    pub(super) work: Vec<Work>,
+    options: WriteOptions,
+    work: Vec<Work>,
     /// Whether any statement has values of its own for its pipeline.
-    pub(super) has_constants: bool,
+    has_constants: bool,
     /// Paths that filters fix to a value.
-    pub(super) fixed_paths: Vec<String>,
+    fixed_paths: Vec<String>,
     /// In statement order; `None` while a statement is open.
-    pub(super) outcomes: Vec<Option<StatementOutcome>>,
+    outcomes: Vec<Option<StatementOutcome>>,
     /// All statements before this one have an outcome.
-    pub(super) first_open: usize,
+    first_open: usize,
     /// Reflects every command so far; valid until the next one.
-    pub(super) snapshot: Option<Arc<dyn ReadableState>>,
-    pub(super) in_flight: InFlight,
-    pub(super) search: Option<Search>,
+    snapshot: Option<Arc<dyn ReadableState>>,
+    in_flight: InFlight,
+    search: Option<Search>,
     /// Statements that apply suspended, by position. Each continues as `search` once it is the first
     /// open one.
-    pub(super) suspended: BTreeMap<usize, Search>,
+    suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have examined.
-    pub(super) examined: Arc<AtomicU64>,
+    examined: Arc<AtomicU64>,
     /// Drops below [`COMMAND_STATEMENTS_MAX`] after a command that left statements unfinished, as
     /// conflicting writes cause.
-    pub(super) statements_max: usize,
-    pub(super) stopped: bool,
+    statements_max: usize,
+    stopped: bool,
     /// Inserted documents get neither an `_id` nor timestamps.
-    pub(super) inserts_measurements: bool,
+    inserts_measurements: bool,
     /// Commands in a row that left the first open statement open.
-    pub(super) stale_attempts: u32,
+    stale_attempts: u32,
     /// Including this one; 0 if unknown.
-    pub(super) competing_claims: usize,
+    competing_claims: usize,
     /// Kept while the first open statement is a claim whose search was expensive.
-    pub(super) previous_search: Option<PreviousSearch>,
+    previous_search: Option<PreviousSearch>,
     /// Whether any statement changes all of its matches.
-    pub(super) has_multi: bool,
+    has_multi: bool,
     /// Whether any statement has a sort order.
     has_claims: bool,
     /// The collection on which the next command is planned, or the one in flight was.
-    pub(super) collection_id: Option<u32>,
+    collection_id: Option<u32>,
     projection: Option<Projection>,
     /// Its specification, if the projection depends on the time, the collation or the filter.
     unbound_projection: Option<RawDocumentBuf>,
@@ -103,7 +99,7 @@ pub struct WritePlanner {
 
 /// The contents of the command being replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum InFlight {
+enum InFlight {
     Nothing,
     /// The complete statements at these positions.
     Statements(Vec<usize>),
@@ -113,7 +109,7 @@ pub(super) enum InFlight {
 
 /// The progress of the first open statement, if it affects many documents.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+struct Search {
     pub rows: Option<FindCursor>,
     /// The collection on which the statement began.
     pub collection_id: Option<u32>,
@@ -137,7 +133,7 @@ impl Search {
     }
 
     /// Adds the counts of one command, and keeps the candidates that it did not reach.
-    pub(super) fn add(&mut self, result: StatementResult) {
+    fn add(&mut self, result: StatementResult) {
         match result {
             StatementResult::Updated {
                 matched, modified, ..
@@ -466,7 +462,7 @@ impl WritePlanner {
         false
     }
 
-    pub(super) fn finish(&mut self, index: usize, outcome: StatementOutcome) {
+    fn finish(&mut self, index: usize, outcome: StatementOutcome) {
         self.stopped = self.options.ordered && matches!(outcome, StatementOutcome::Failed(_));
         self.outcomes[index] = Some(outcome);
         while self
@@ -530,7 +526,7 @@ impl WritePlanner {
     /// A direct statement is stale only if the collection's collation equates one of its `_id`s
     /// with a stored one of another spelling. From then on statements are searched for, so that
     /// they do not each take a command to find that out.
-    pub(super) fn note_stale(&mut self, index: usize) {
+    fn note_stale(&mut self, index: usize) {
         let Work::Change(change) = &mut self.work[index] else {
             return;
         };
@@ -547,12 +543,12 @@ impl WritePlanner {
         }
     }
 
-    pub(super) fn is_upsert_of_many(&self, index: usize) -> bool {
+    fn is_upsert_of_many(&self, index: usize) -> bool {
         matches!(&self.work[index], Work::Change(change) if change.multi && change.upsert && !change.is_direct())
     }
 
     /// Whether an upsert failed only because a concurrent one inserted first. Counts the race.
-    pub(super) fn is_lost_race(&mut self, index: usize, error: &CommandError) -> bool {
+    fn is_lost_race(&mut self, index: usize, error: &CommandError) -> bool {
         let CommandError::DuplicateKey { key_value, .. } = error else {
             return false;
         };
@@ -566,7 +562,7 @@ impl WritePlanner {
     }
 
     /// Parses the projection again, now that the time and the collection's collation are known.
-    pub(super) fn bind_projection(&mut self, state: &dyn ReadableState, now_ms: i64) {
+    fn bind_projection(&mut self, state: &dyn ReadableState, now_ms: i64) {
         let (Some(fields), Work::Change(change)) =
             (&self.unbound_projection, &self.work[self.first_open])
         else {

@@ -1,9 +1,19 @@
-//! The write requests of clients.
+//! The inputs of write planning: the requests of clients, and the leader's environment.
 
-use bson::{RawBson, RawDocumentBuf};
+use bson::{RawBson, RawDocumentBuf, Timestamp, oid::ObjectId};
 use state_machine::{Edition, Namespace, SessionStamp, WriteTerms};
 
 use crate::{Hint, Interrupt};
+
+/// The nondeterministic inputs of planning. All of them are recorded in the replicated command.
+pub struct Environment<'a> {
+    /// The leader's wall clock, milliseconds since the epoch.
+    pub now_ms: i64,
+    /// Generates an ObjectId.
+    pub generate_id: &'a mut dyn FnMut() -> ObjectId,
+    /// Returns the current time as a unique timestamp.
+    pub next_timestamp: &'a mut dyn FnMut() -> Timestamp,
+}
 
 /// The options that apply to every statement of one write command.
 #[derive(Debug, Clone)]

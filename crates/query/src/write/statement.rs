@@ -12,9 +12,9 @@ use state_machine::catalog::time_series::TimeSeries;
 use state_machine::{CommandError, Image, Operation, Upsert, WriteTerms};
 
 use super::field_changes::FieldChanges;
-use super::planner::Environment;
 use super::request::{
-    DeleteStatement, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement, WriteOptions,
+    DeleteStatement, Environment, FindAndModifyOperation, FindAndModifyRequest, UpdateStatement,
+    WriteOptions,
 };
 use crate::{FindRequest, Hint};
 

@@ -3,7 +3,6 @@
 
 use bson::RawDocument;
 
-use super::index_build::documents_after;
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{IndexEntry, NewArrays};
@@ -49,7 +48,7 @@ pub(super) fn scan(overlay: &mut Overlay<'_>, collection_id: u32) -> Result<(), 
 
     let after = Some(position).filter(|key| !key.is_empty());
     let (mut last, mut documents, mut bytes) = (None, 0, 0);
-    for entry in documents_after(overlay, &collection, after) {
+    for entry in overlay.documents_after(&collection, after) {
         let (key, stored) = entry.or_fault()?;
         if let Ok(document) = RawDocument::from_bytes(&stored) {
             // Partial filters are not evaluated: an extra path only loosens index bounds.

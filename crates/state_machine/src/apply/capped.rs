@@ -1,23 +1,13 @@
-//! Eviction from capped collections, in the entry that inserts.
-//!
-//! An insert evicts as far as the entry's budget allows, and beyond that in proportion to its own
-//! size. That leaves an excess only after `collMod`, growing updates, or a large document that
-//! displaces very many small ones. The next inserts continue to evict it.
+//! The stored window of a capped collection: its size and its oldest document.
 
 use std::ops::Bound;
 
-use bson::RawDocument;
-use document::DocumentError;
 use storage_engine::Slice;
 
 use super::overlay::Overlay;
-use super::{OrFault, Stop, documents, record_ids};
+use super::{OrFault, Stop};
 use crate::catalog::{CappedWindow, CollectionEntry, damaged};
 use crate::keyspace;
-
-/// Charged for each eviction besides its bytes, so that an entry evicts an excess of at most about
-/// 100,000 small documents. Part of the rules of apply.
-const EVICTION_CHARGE_BYTES: usize = 256;
 
 /// Counts a document that was inserted or replaced.
 pub(super) fn count_write(
@@ -49,7 +39,7 @@ pub(super) fn count_removal(
     window.documents = window.documents.saturating_sub(1);
     window.bytes = window.bytes.saturating_sub(bytes as u64);
     if window.documents == 0 {
-        window.head = record_ids::next(overlay, collection.id).or_fault()?;
+        window.head = overlay.next_record_id(collection.id).or_fault()?;
     } else if keyspace::record_id(key) == Some(window.head) {
         window.head += 1;
     }
@@ -57,37 +47,9 @@ pub(super) fn count_removal(
     Ok(())
 }
 
-/// Evicts the oldest documents after an insert of `inserted_bytes`.
-pub(super) fn evict(
-    overlay: &mut Overlay<'_>,
-    collection: &CollectionEntry,
-    inserted_bytes: usize,
-) -> Result<(), Stop> {
-    let Some(cap) = collection.cap() else {
-        return Ok(());
-    };
-    let mut freed_bytes = 0;
-    loop {
-        let window = read(overlay, collection)?;
-        let may_stop = freed_bytes >= inserted_bytes && overlay.budget.stops_documents();
-        if may_stop || !cap.is_exceeded_by(window.documents, window.bytes) {
-            return Ok(());
-        }
-        let (key, stored) = oldest(overlay, collection, window)?;
-        let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
-        match documents::remove(overlay, collection, &key, document) {
-            // The entry's output is at its limit. The insert has happened, and must not fail.
-            Err(Stop::Refused(_)) => return Ok(()),
-            removed => removed?,
-        }
-        overlay.budget.charge_documents(EVICTION_CHARGE_BYTES);
-        freed_bytes += stored.len() + EVICTION_CHARGE_BYTES;
-    }
-}
-
 /// The oldest document, which is at the head unless a client has deleted that one. The head then
 /// moves over the gap, so its tombstones are passed only once.
-fn oldest(
+pub(super) fn oldest(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     mut window: CappedWindow,
@@ -108,7 +70,10 @@ fn oldest(
     Ok((key, stored))
 }
 
-fn read(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<CappedWindow, Stop> {
+pub(super) fn read(
+    overlay: &Overlay<'_>,
+    collection: &CollectionEntry,
+) -> Result<CappedWindow, Stop> {
     CappedWindow::read(collection.id, |key| overlay.get(key)).or_fault()
 }
 

@@ -8,10 +8,10 @@ use document::Edition;
 
 use super::overlay::Overlay;
 use super::{Stop, search_indexes, uniqueness};
-use crate::catalog::Cap;
 use crate::catalog::{
-    CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace, Rules,
-    Shadow, describe, new_collection, option_versions, parse_index_spec, validate_namespace_in,
+    Cap, CollectionEntry, DefaultLayout, IndexEntry, IndexRequest, IndexState, Layout, Namespace,
+    Rules, Shadow, describe, new_collection, option_versions, parse_index_spec,
+    validate_namespace_in,
 };
 use crate::command::{IndexChange, IndexSelection};
 use crate::error::CommandError;
@@ -122,12 +122,12 @@ fn check_options(overlay: &Overlay<'_>, options: &RawDocument) -> Result<(), Com
     option_versions(options).try_for_each(|known| known.map(drop))
 }
 
-/// Like [`existing`], but rejects views.
+/// Like [`Overlay::existing`], but rejects views.
 fn existing_collection(
     overlay: &Overlay<'_>,
     namespace: &Namespace,
 ) -> Result<Arc<CollectionEntry>, CommandError> {
-    let collection = existing(overlay, namespace)?;
+    let collection = overlay.existing(namespace)?;
     match collection.is_view() {
         true => Err(CommandError::NotOnView {
             namespace: namespace.clone(),
@@ -143,7 +143,7 @@ pub(super) fn modify_collection(
     index: Option<IndexChange>,
 ) -> Result<CatalogReply, Stop> {
     check_options(overlay, changes)?;
-    let mut collection = existing(overlay, namespace)?;
+    let mut collection = overlay.existing(namespace)?;
     let before = collection.options.clone();
     if !changes.is_empty() {
         let options = merged(&collection.options, changes)?;
@@ -273,22 +273,11 @@ fn change_index(
     })
 }
 
-pub(super) fn existing(
-    overlay: &Overlay<'_>,
-    namespace: &Namespace,
-) -> Result<Arc<CollectionEntry>, CommandError> {
-    overlay
-        .collection(namespace)
-        .ok_or_else(|| CommandError::NamespaceNotFound {
-            namespace: namespace.clone(),
-        })
-}
-
 pub(super) fn drop_collection(
     overlay: &mut Overlay<'_>,
     namespace: &Namespace,
 ) -> Result<CatalogReply, Stop> {
-    let collection = existing(overlay, namespace)?;
+    let collection = overlay.existing(namespace)?;
     overlay.drop_collection(&collection);
     overlay.changes.drop_collection(&collection);
     Ok(CatalogReply::Dropped {

@@ -8,11 +8,10 @@ use document::collation::collated;
 use document::path::{Path, each_index_tuple};
 use document::{DocumentError, Edition, key_encoding};
 
-use super::capped;
 use super::index_keys::{self, NewKeys};
 use super::overlay::Overlay;
 use super::write_buffer::Edit;
-use super::{OrFault, Stop, array_paths, record_ids, shadow_entries};
+use super::{OrFault, Stop, array_paths, capped, shadow_entries};
 use crate::catalog::{
     ChangedFields, CollectionEntry, IdKey, IndexEntry, IndexKind, Layout, NewArrays, duplicate_key,
 };
@@ -20,6 +19,10 @@ use crate::changes::{DocumentWrite, UpdateForm};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
+
+/// Charged for each eviction besides its bytes, so that an entry evicts an excess of at most about
+/// 100,000 small documents. Part of the rules of apply.
+const EVICTION_CHARGE_BYTES: usize = 256;
 
 /// The stored form of an `_id`.
 pub(super) fn id_key(
@@ -63,12 +66,12 @@ pub(super) fn insert(
     if collection.layout == Layout::Clustered {
         return insert_at(overlay, collection, None, document);
     }
-    let record_id = record_ids::next(overlay, collection.id).or_fault()?;
+    let record_id = overlay.next_record_id(collection.id).or_fault()?;
     let key = keyspace::record_key(collection.id, record_id);
     let bytes = document.len();
     insert_at(overlay, collection, Some(key), document)?;
-    record_ids::consume(overlay, collection.id, record_id);
-    capped::evict(overlay, collection, bytes)
+    overlay.consume_record_id(collection.id, record_id);
+    evict(overlay, collection, bytes)
 }
 
 /// Inserts a document at an unused `key`; with `None`, the key is derived from its `_id`.
@@ -150,6 +153,38 @@ pub(super) fn store(
     overlay.count(collection.id, i64::from(old.is_none()), grown);
     overlay.put(key.to_vec(), new);
     Ok(())
+}
+
+/// Evicts the oldest documents of a capped collection after an insert of `inserted_bytes`.
+///
+/// An insert evicts as far as the entry's budget allows, and beyond that in proportion to its own
+/// size. That leaves an excess only after `collMod`, growing updates, or a large document that
+/// displaces very many small ones. The next inserts continue to evict it.
+fn evict(
+    overlay: &mut Overlay<'_>,
+    collection: &CollectionEntry,
+    inserted_bytes: usize,
+) -> Result<(), Stop> {
+    let Some(cap) = collection.cap() else {
+        return Ok(());
+    };
+    let mut freed_bytes = 0;
+    loop {
+        let window = capped::read(overlay, collection)?;
+        let may_stop = freed_bytes >= inserted_bytes && overlay.budget.stops_documents();
+        if may_stop || !cap.is_exceeded_by(window.documents, window.bytes) {
+            return Ok(());
+        }
+        let (key, stored) = capped::oldest(overlay, collection, window)?;
+        let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
+        match remove(overlay, collection, &key, document) {
+            // The entry's output is at its limit. The insert has happened, and must not fail.
+            Err(Stop::Refused(_)) => return Ok(()),
+            removed => removed?,
+        }
+        overlay.budget.charge_documents(EVICTION_CHARGE_BYTES);
+        freed_bytes += stored.len() + EVICTION_CHARGE_BYTES;
+    }
 }
 
 /// Deletes a document.

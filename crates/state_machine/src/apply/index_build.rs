@@ -8,7 +8,6 @@
 //! index and one document at a time, applies entries of earlier editions and finds the reason for a
 //! failure.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::{RawDocument, RawDocumentBuf};
@@ -17,23 +16,13 @@ use document::{DocumentError, Edition};
 use super::budget::Budget;
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
+use super::sorted_build::{BuiltChunk, CHUNK_BYTES_MAX};
 use super::{OrFault, Stop, array_paths, ddl, documents, sorted_build, uniqueness};
 use crate::catalog::{CollectionEntry, IndexEntry, IndexState, Namespace, NewArrays};
 use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{INDEX_BUILD_CHUNK_MAX, SORTED_BUILD_CHUNK_MAX};
-use crate::reader::EntryScan;
 use crate::reply::{CatalogReply, IndexBuildProgress, Reply};
-
-/// A chunk ends early once it has read this much.
-pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// The progress made by one chunk.
-pub(super) struct BuiltChunk {
-    pub(super) last: Option<Vec<u8>>,
-    pub(super) complete: bool,
-    pub(super) documents: u32,
-}
 
 pub(super) fn start(
     overlay: &mut Overlay<'_>,
@@ -196,18 +185,6 @@ fn change_indexes(
     Ok(overlay.put_collection(changed))
 }
 
-/// The documents that a build has not reached yet.
-pub(super) fn documents_after(
-    overlay: &Overlay<'_>,
-    collection: &CollectionEntry,
-    scanned: Option<&[u8]>,
-) -> EntryScan {
-    let prefix = keyspace::documents_prefix(collection.id);
-    let from = scanned.map_or(Bound::Included(&prefix[..]), Bound::Excluded);
-    let end = keyspace::prefix_end(&prefix);
-    overlay.range_before(from, end.as_ref().map(Vec::as_slice))
-}
-
 fn scan(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -215,7 +192,7 @@ fn scan(
     scanned: Option<Vec<u8>>,
     limit: u32,
 ) -> Result<BuiltChunk, Stop> {
-    let entries = documents_after(overlay, collection, scanned.as_deref());
+    let entries = overlay.documents_after(collection, scanned.as_deref());
     let (mut last, mut count, mut bytes) = (scanned, 0, 0);
     for entry in entries {
         if count == limit || bytes > CHUNK_BYTES_MAX || overlay.budget.stops_documents() {

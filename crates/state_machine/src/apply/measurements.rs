@@ -4,7 +4,7 @@ use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 
 use super::overlay::Overlay;
-use super::{OrFault, Stop, documents, record_ids};
+use super::{OrFault, Stop, documents};
 use crate::catalog::CollectionEntry;
 use crate::catalog::time_series::{MeasurementKey, TimeSeries};
 use crate::keyspace;
@@ -15,12 +15,12 @@ pub(super) fn insert(
     series: &TimeSeries,
     document: &RawDocument,
 ) -> Result<(), Stop> {
-    let record_id = record_ids::next(overlay, collection.id).or_fault()?;
+    let record_id = overlay.next_record_id(collection.id).or_fault()?;
     let measurement = series.normalize(document);
     let id_part = series.id_part(&measurement, record_id)?;
     let key = keyspace::document_key_from_id_part(collection.id, &id_part);
     documents::store(overlay, collection, &key, None, measurement)?;
-    record_ids::consume(overlay, collection.id, record_id);
+    overlay.consume_record_id(collection.id, record_id);
     Ok(())
 }
 

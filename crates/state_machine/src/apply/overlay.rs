@@ -9,15 +9,14 @@ use document::Edition;
 use storage_engine::{Engine, Slice, StorageFault};
 
 use super::budget::Budget;
-use super::legacy::ParsedValidator;
-use super::shadow_entries::AddedEntry;
 use super::write_buffer::WriteBuffer;
-use super::{Effect, KeyCeilings, ValidationWarning, record_ids};
+use super::{Effect, KeyCeilings, ValidationWarning};
 use crate::catalog::{
-    Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, StoredDocument,
-    encode_collection, encode_next_ids,
+    Catalog, CollectionEntry, CountsChange, IdKey, Layout, Namespace, ParsedValidator,
+    StoredDocument, encode_collection, encode_next_ids, next_record_id,
 };
 use crate::changes::ChangeRecord;
+use crate::error::CommandError;
 use crate::keyspace::{self, DroppedSpace};
 use crate::reader::EntryScan;
 use crate::reply::Reply;
@@ -57,6 +56,13 @@ impl Base for AppliedEntries<'_> {
     }
 }
 
+/// An entry that a commit has added to an index with `prepareUnique`.
+pub(super) struct AddedEntry {
+    pub(super) collection_id: u32,
+    pub(super) key: Vec<u8>,
+    pub(super) shadow_key: Vec<u8>,
+}
+
 pub(super) struct Overlay<'a> {
     below: &'a dyn Base,
     /// Log index and term of the command.
@@ -66,8 +72,8 @@ pub(super) struct Overlay<'a> {
     base: Arc<Catalog>,
     changed: Option<Catalog>,
     writes: WriteBuffer,
-    /// The collection that was last inserted into, and its next record id (see `record_ids`).
-    pub(super) next_record_id: Option<(u32, u64)>,
+    /// The collection that was last inserted into, and its next record id.
+    next_record_id: Option<(u32, u64)>,
     counts: BTreeMap<u32, CountsChange>,
     reclaim_pending: Option<bool>,
     /// See [`Effect::reclaimed`].
@@ -136,6 +142,18 @@ impl<'a> Overlay<'a> {
         self.below.range(from, to)
     }
 
+    /// The documents that a scan has not reached yet, without this command's own writes.
+    pub(super) fn documents_after(
+        &self,
+        collection: &CollectionEntry,
+        scanned: Option<&[u8]>,
+    ) -> EntryScan {
+        let prefix = keyspace::documents_prefix(collection.id);
+        let from = scanned.map_or(Bound::Included(&prefix[..]), Bound::Excluded);
+        let end = keyspace::prefix_end(&prefix);
+        self.range_before(from, end.as_ref().map(Vec::as_slice))
+    }
+
     /// The first key and value between the bounds, with this command's own writes.
     pub(super) fn first_in(
         &self,
@@ -185,6 +203,32 @@ impl<'a> Overlay<'a> {
         change.bytes += bytes;
     }
 
+    /// The collection's next record id. The counter stays in memory until the command finishes.
+    pub(super) fn next_record_id(&self, collection_id: u32) -> Result<u64, StorageFault> {
+        match self.next_record_id {
+            Some((id, next)) if id == collection_id => Ok(next),
+            _ => next_record_id(collection_id, |key| self.get(key)),
+        }
+    }
+
+    /// Advances the counter past `record_id`.
+    pub(super) fn consume_record_id(&mut self, collection_id: u32, record_id: u64) {
+        if self
+            .next_record_id
+            .is_some_and(|(id, _)| id != collection_id)
+        {
+            self.store_next_record_id();
+        }
+        self.next_record_id = Some((collection_id, record_id + 1));
+    }
+
+    fn store_next_record_id(&mut self) {
+        if let Some((collection_id, next)) = self.next_record_id.take() {
+            let key = keyspace::next_record_id_key(collection_id);
+            self.put(key, next.to_be_bytes().to_vec());
+        }
+    }
+
     /// Whether the entry's budget is spent, so that its remaining statements need another entry.
     pub(super) fn has_done_enough(&self) -> bool {
         self.budget.stops_statements()
@@ -200,6 +244,16 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn collection(&self, namespace: &Namespace) -> Option<Arc<CollectionEntry>> {
         self.catalog().collection(namespace).cloned()
+    }
+
+    pub(super) fn existing(
+        &self,
+        namespace: &Namespace,
+    ) -> Result<Arc<CollectionEntry>, CommandError> {
+        self.collection(namespace)
+            .ok_or_else(|| CommandError::NamespaceNotFound {
+                namespace: namespace.clone(),
+            })
     }
 
     pub(super) fn put_collection(&mut self, collection: CollectionEntry) -> Arc<CollectionEntry> {
@@ -246,7 +300,7 @@ impl<'a> Overlay<'a> {
     }
 
     pub(super) fn finish(mut self, reply: Reply) -> Effect {
-        record_ids::store(&mut self);
+        self.store_next_record_id();
         if let Some(changed) = &self.changed {
             let ids = (changed.next_collection_id, changed.next_index_id);
             if ids != (self.base.next_collection_id, self.base.next_index_id) {

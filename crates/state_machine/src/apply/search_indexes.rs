@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bson::RawDocument;
 
+use super::Stop;
 use super::overlay::Overlay;
-use super::{Stop, ddl};
 use crate::catalog::{CollectionEntry, Namespace, SearchIndexEntry};
 use crate::command::{NewSearchIndex, SearchIndexChange};
 use crate::error::CommandError;
@@ -22,7 +22,7 @@ pub(super) fn change(
     change: SearchIndexChange,
 ) -> Result<CatalogReply, Stop> {
     change.check_limits()?;
-    let before = ddl::existing(overlay, namespace)?;
+    let before = overlay.existing(namespace)?;
     before.check_searchable()?;
     let mut collection = CollectionEntry::clone(&before);
     let ids = match change {
@@ -63,7 +63,7 @@ pub(super) fn inherit(
     if replaced.search_indexes.is_empty() {
         return Ok(());
     }
-    let mut collection = CollectionEntry::clone(&*ddl::existing(overlay, namespace)?);
+    let mut collection = CollectionEntry::clone(&*overlay.existing(namespace)?);
     collection.check_searchable()?;
     collection.search_indexes = replaced.search_indexes.clone();
     for index in &mut collection.search_indexes {

@@ -6,7 +6,7 @@ use storage_engine::StorageFault;
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{Namespace, Sequence};
-use crate::command::{Input, Output};
+use crate::fields::{Input, Output};
 use crate::keyspace;
 use crate::reply::Reply;
 
@@ -77,6 +77,6 @@ pub(crate) fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
     let mut input = Input::new(record);
     match input.u8("version").map_err(damaged)? {
         SEQUENCE_VERSION => input.i64("next number").map_err(damaged),
-        newer => Err(damaged(crate::command::DecodeError::Version(newer))),
+        newer => Err(damaged(crate::fields::DecodeError::Version(newer))),
     }
 }

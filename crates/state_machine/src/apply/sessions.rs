@@ -14,11 +14,12 @@ use storage_engine::StorageFault;
 use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::damaged;
-use crate::command::{DecodeError, Input, Output, SessionStamp};
+use crate::command::SessionStamp;
 use crate::error::CommandError;
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
 use crate::limits::{RECLAIM_KEYS_MAX, SESSION_CACHE_BYTES, SESSION_INLINE_BYTES_MAX};
-use crate::reader::ReadableState;
+use crate::reader::{ReadableState, Snapshot};
 use crate::reply::{Reply, StatementResult};
 
 const VERSION: u8 = 1;
@@ -199,17 +200,17 @@ impl Session {
     }
 }
 
-/// The newest transaction number of a session, and whether it is a committed transaction's.
-pub(crate) fn latest_transaction(
-    state: &dyn ReadableState,
-    lsid: &[u8],
-) -> Result<Option<(i64, bool)>, StorageFault> {
-    let Some(bytes) = state.get_key(&keyspace::session_key(lsid))? else {
-        return Ok(None);
-    };
-    let record = decode_record(&bytes).map_err(|error| damaged("reading a session", error))?;
-    let is_committed = find(&record.runs, COMMIT).is_some();
-    Ok(Some((record.txn_number, is_committed)))
+impl Snapshot {
+    /// The newest transaction number of a session (as clients give it: 16 bytes), and whether it is
+    /// that of a committed transaction.
+    pub fn latest_transaction(&self, lsid: &[u8]) -> Result<Option<(i64, bool)>, StorageFault> {
+        let Some(bytes) = self.get_key(&keyspace::session_key(lsid))? else {
+            return Ok(None);
+        };
+        let record = decode_record(&bytes).map_err(|error| damaged("reading a session", error))?;
+        let is_committed = find(&record.runs, COMMIT).is_some();
+        Ok(Some((record.txn_number, is_committed)))
+    }
 }
 
 /// Whether apply would answer this statement of a retryable write from the session's record.

@@ -3,17 +3,10 @@
 
 use std::ops::Bound;
 
-use super::overlay::Overlay;
+use super::overlay::{AddedEntry, Overlay};
 use super::{OrFault, Stop};
 use crate::catalog::{CollectionEntry, Holders, IndexEntry, Namespace, Shadow, damaged};
 use crate::keyspace::{self, IndexEntryParts};
-
-/// An entry that a commit has added to an index with `prepareUnique`.
-pub(super) struct AddedEntry {
-    collection_id: u32,
-    key: Vec<u8>,
-    shadow_key: Vec<u8>,
-}
 
 /// Whether `prepareUnique` forbids giving a document the new key `fields`. A commit is checked
 /// afterwards instead, by [`new_duplicate`].

@@ -10,7 +10,6 @@ use std::ops::Bound;
 
 use bson::RawDocument;
 
-use super::index_build::{BuiltChunk, CHUNK_BYTES_MAX, documents_after};
 use super::index_keys::NewKeys;
 use super::overlay::Overlay;
 use super::{OrFault, Stop, array_paths, documents};
@@ -21,6 +20,16 @@ use crate::limits::INDEX_BUILD_CHUNK_MAX;
 /// A step ends after this many entries for each document of its limit, so that its duration does
 /// not grow with the number of indexes or the length of arrays.
 const ENTRIES_PER_DOCUMENT: usize = 4;
+
+/// A chunk ends early once it has read this much.
+pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The progress made by one chunk.
+pub(super) struct BuiltChunk {
+    pub(super) last: Option<Vec<u8>>,
+    pub(super) complete: bool,
+    pub(super) documents: u32,
+}
 
 /// Indexes up to `limit` documents in `index` and its companions, and returns the ids of those that
 /// have advanced. `None`, with nothing written, if the build of `index` fails in this step.
@@ -67,7 +76,7 @@ fn collect(
     let entries_max = ENTRIES_PER_DOCUMENT * limit.max(INDEX_BUILD_CHUNK_MAX) as usize;
     let (mut last, mut complete) = (None, true);
     let (mut documents, mut entries, mut bytes) = (0, 0, 0);
-    for entry in documents_after(overlay, collection, scanned) {
+    for entry in overlay.documents_after(collection, scanned) {
         let is_full = documents == limit || entries >= entries_max || bytes > CHUNK_BYTES_MAX;
         if is_full || runs.is_empty() || overlay.budget.stops_documents() {
             complete = false;

@@ -13,8 +13,8 @@ use document::DocumentError;
 use storage_engine::{Slice, StorageFault};
 
 use super::{CollectionEntry, Layout, damaged};
-use crate::command::{DecodeError, Input, Output};
 use crate::error::CommandError;
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
 
 const VERSION: u8 = 1;

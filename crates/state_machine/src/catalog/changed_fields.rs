@@ -8,7 +8,7 @@ use bson::spec::ElementType;
 use bson::{RawBsonRef, RawDocument};
 use document::raw::{self, Element};
 
-use super::wildcard::lies_at;
+use super::wildcard::overlap;
 use super::{IndexEntry, IndexKind};
 
 /// With more changed fields than this, every index counts as affected.
@@ -64,11 +64,6 @@ impl ChangedField {
             IndexKind::WildcardPath { .. } | IndexKind::WildcardPrefix { .. } => true,
         }
     }
-}
-
-/// Whether two paths are equal, or one is below the other.
-pub(super) fn overlap(a: &str, b: &str) -> bool {
-    lies_at(a, b) || lies_at(b, a)
 }
 
 /// Whether a partial filter has a condition on a path that passes `test`.

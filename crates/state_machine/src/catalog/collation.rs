@@ -6,7 +6,7 @@ use document::{Collation, DocumentError};
 
 use super::{Catalog, CollectionEntry, Namespace};
 use crate::CommandError;
-use crate::command::DecodeError;
+use crate::fields::DecodeError;
 
 /// The option's name.
 pub(super) const OPTION: &str = "collation";

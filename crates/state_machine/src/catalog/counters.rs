@@ -3,7 +3,14 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::reader::CollectionCounts;
+/// The size of a collection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CollectionCounts {
+    /// Documents.
+    pub documents: u64,
+    /// Bytes of their BSON.
+    pub bytes: u64,
+}
 
 /// Shared by all versions of a collection's entry. Changed only while the applied index is being
 /// published.

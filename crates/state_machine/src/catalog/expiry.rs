@@ -5,9 +5,9 @@ use bson::raw::{CString, cstr};
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::DocumentError;
 
-use super::spec::{cannot_create, describe};
 use super::{CollectionEntry, IndexEntry};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 
 pub(crate) const OPTION: &str = "expireAfterSeconds";
 

@@ -8,12 +8,12 @@ use bson::spec::BinarySubtype;
 use bson::{Binary, RawBinaryRef, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::key_encoding::{self, Direction};
 use document::number::Numeric;
-use document::{DocumentError, Edition, raw};
+use document::{Collation, DocumentError, Edition, raw};
 use geometry::{CellId, Grid, Space};
 
-use super::spec::{IndexRequest, cannot_create, describe};
 use super::{IndexEntry, IndexKind, wildcard};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 
 /// The length of an encoded cell: a tag, a length, a subtype and the id.
 pub const CELL_KEY_BYTES: usize = 1 + 4 + 1 + 8;
@@ -225,8 +225,11 @@ pub(super) fn is_of_other_kind(name: &str, value: RawBsonRef<'_>, spec: &RawDocu
 }
 
 /// Rejects a collation on a `2d` index.
-pub(super) fn check_collation(request: &IndexRequest) -> Result<(), CommandError> {
-    match (&request.kind, &request.collation) {
+pub(super) fn check_collation(
+    kind: &IndexKind,
+    collation: Option<&Collation>,
+) -> Result<(), CommandError> {
+    match (kind, collation) {
         (IndexKind::Geo(geo), Some(_)) if geo.plane().is_some() => Err(cannot_create(
             "Index type '2d' does not support collation; specify {locale: \"simple\"} if the \
              collection has a default collation",
@@ -236,18 +239,15 @@ pub(super) fn check_collation(request: &IndexRequest) -> Result<(), CommandError
 }
 
 /// Whether both are geospatial indexes of one type with the same location fields.
-pub(super) fn have_same_fields(index: &IndexEntry, request: &IndexRequest) -> bool {
-    matches!((&index.kind, &request.kind), (IndexKind::Geo(one), IndexKind::Geo(other))
+pub(super) fn have_same_fields(index: &IndexEntry, kind: &IndexKind) -> bool {
+    matches!((&index.kind, kind), (IndexKind::Geo(one), IndexKind::Geo(other))
         if one.name() == other.name() && one.positions == other.positions)
 }
 
 /// Rejects a `2d` index that differs from `index` only in `bits`, `min` or `max`.
-pub(super) fn check_same_grid(
-    index: &IndexEntry,
-    request: &IndexRequest,
-) -> Result<(), CommandError> {
-    match &request.kind {
-        IndexKind::Geo(geo) if geo.plane().is_some() && index.kind != request.kind => {
+pub(super) fn check_same_grid(index: &IndexEntry, kind: &IndexKind) -> Result<(), CommandError> {
+    match kind {
+        IndexKind::Geo(geo) if geo.plane().is_some() && index.kind != *kind => {
             Err(CommandError::IndexOptionsConflict {
                 message: format!(
                     "An equivalent index already exists with different options: {}",

@@ -7,10 +7,10 @@ use document::text::StopWords;
 use document::{DocumentError, Edition};
 
 use super::geo::GeoIndex;
-use super::spec::{cannot_create, describe};
 use super::text::{self, TextIndex};
 use super::wildcard::{self, Wildcard};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 
 /// The type of an index, which determines how its keys are derived from its fields.
 #[derive(Debug, Clone, PartialEq, Default)]

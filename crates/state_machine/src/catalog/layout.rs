@@ -6,7 +6,7 @@
 use bson::{RawBsonRef, RawDocument};
 use storage_engine::{Slice, StorageFault};
 
-use super::CollectionEntry;
+use super::{CollectionEntry, damaged};
 use crate::keyspace;
 
 /// The format of a collection's document keys. Fixed when the collection is created.
@@ -141,4 +141,21 @@ impl CollectionEntry {
         let shadows = self.indexes.iter().filter_map(|index| index.shadow_id());
         indexes.map(|it| it.id).chain(shadows).chain(separate_map)
     }
+}
+
+/// The record id that the next document of the collection gets. Record ids begin at 1, follow
+/// insertion order and are never reused.
+///
+/// A transaction continues its snapshot's counter in its own view. Those ids are provisional: its
+/// commit inserts the documents again, in the same order.
+pub(crate) fn next_record_id(
+    collection_id: u32,
+    read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
+) -> Result<u64, StorageFault> {
+    let Some(stored) = read(&keyspace::next_record_id_key(collection_id))? else {
+        return Ok(1);
+    };
+    let bytes = stored[..].try_into();
+    let bytes = bytes.map_err(|error| damaged("reading the next record id", error))?;
+    Ok(u64::from_be_bytes(bytes))
 }

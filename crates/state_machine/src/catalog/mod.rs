@@ -39,7 +39,6 @@ mod views;
 mod wildcard;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use bson::RawDocumentBuf;
@@ -48,9 +47,12 @@ use document::path::Path;
 use document::{Collation, Edition};
 use parking_lot::Mutex;
 
+pub use crate::error::describe;
+pub use crate::namespace::Namespace;
 pub use array_paths::path_prefixes;
 pub use attachment::Attachment;
 pub use capped::{Cap, CappedWindow};
+pub use counters::CollectionCounts;
 pub use default_layout::DefaultLayout;
 pub use expiry::parse_seconds as parse_expire_after_seconds;
 pub use kind::IndexKind;
@@ -60,7 +62,6 @@ pub use names::{validate_database_name, validate_namespace};
 pub use options::{OWN_OPTIONS, Rules, Sequence, Timestamps, ValidationLevel, Validator, View};
 pub use partial::PartialFilter;
 pub use search_indexes::{SearchIndexEntry, SearchIndexKind};
-pub use spec::describe;
 pub use spec_check::check_index_specs;
 pub use text::TextIndex;
 pub use wildcard::Wildcard;
@@ -69,37 +70,14 @@ pub(crate) use array_paths::{ArrayPaths, NewArrays};
 pub(crate) use change::new_collection;
 pub(crate) use changed_fields::ChangedFields;
 pub(crate) use counters::{CountersCell, CountsChange};
+pub(crate) use layout::next_record_id;
 pub(crate) use option_versions::option_versions;
+pub(crate) use options::ParsedValidator;
 pub(crate) use record::{
     damaged, decode_collection, encode_collection, encode_counts, encode_next_ids, load,
 };
 pub(crate) use shadow::{Holders, Shadow, ShadowState};
 pub(crate) use spec::{IndexRequest, duplicate_key, format_of, parse_index_spec};
-
-/// A database and a collection in it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Namespace {
-    /// The database.
-    pub database: String,
-    /// The collection.
-    pub collection: String,
-}
-
-impl Namespace {
-    /// Both names; not validated, see [`validate_namespace`].
-    pub fn new(database: impl Into<String>, collection: impl Into<String>) -> Self {
-        Namespace {
-            database: database.into(),
-            collection: collection.into(),
-        }
-    }
-}
-
-impl fmt::Display for Namespace {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}.{}", self.database, self.collection)
-    }
-}
 
 /// Whether an index can answer queries.
 #[derive(Debug, Clone, PartialEq, Eq)]

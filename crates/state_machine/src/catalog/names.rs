@@ -1,35 +1,10 @@
-//! Validation of database and collection names, and the special namespaces.
+//! Validation of database and collection names.
 
 use document::Edition;
 
 use super::Namespace;
 use crate::CommandError;
 use crate::limits::{DATABASE_NAME_BYTES_MAX, NAMESPACE_BYTES_MAX};
-
-/// The collections of users and roles. Created implicitly by the first write, never by `create`.
-const ACCESS_COLLECTIONS: [(&str, &str); 2] =
-    [("admin", "system.users"), ("admin", "system.roles")];
-
-/// The collection of cluster-wide settings.
-const SETTINGS: (&str, &str) = ("config", "settings");
-
-impl Namespace {
-    /// The collection of cluster-wide settings.
-    pub fn settings() -> Namespace {
-        Namespace::new(SETTINGS.0, SETTINGS.1)
-    }
-
-    /// Whether this is the collection of cluster-wide settings.
-    pub fn is_about_settings(&self) -> bool {
-        self.collection == SETTINGS.1 && self.database == SETTINGS.0
-    }
-
-    /// Whether it holds users or roles.
-    pub fn is_about_access(&self) -> bool {
-        let (database, collection) = (self.database.as_str(), self.collection.as_str());
-        ACCESS_COLLECTIONS.contains(&(database, collection))
-    }
-}
 
 /// Whether a collection of this name may be created.
 pub fn validate_namespace(namespace: &Namespace) -> Result<(), CommandError> {

@@ -25,12 +25,12 @@ const ORIGINAL: OptionVersions = OptionVersions {
 
 const CAPPED: OptionVersions = OptionVersions {
     command: 6,
-    record: super::record::VERSION_OF_LAYOUTS,
+    record: 7,
 };
 
 const TIME_SERIES: OptionVersions = OptionVersions {
     command: 6,
-    record: super::record::VERSION_OF_LAYOUTS,
+    record: 7,
 };
 
 const OPTIONS: &[(&str, OptionVersions)] = &[

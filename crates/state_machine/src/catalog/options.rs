@@ -23,6 +23,9 @@ pub enum ValidationLevel {
     Strict,
 }
 
+/// A collection's id and its validator, kept for the statements of one entry.
+pub(crate) type ParsedValidator = (u32, Filter);
+
 /// A collection's document validator.
 #[derive(Debug, Clone)]
 pub struct Validator {

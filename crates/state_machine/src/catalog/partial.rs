@@ -14,8 +14,8 @@ use query_language::filter::{Disjunct, Filter};
 use query_language::interruption::uninterrupted;
 use query_language::resources::outside_operation;
 
-use super::spec::{cannot_create, describe};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 
 /// The option's name.
 pub(super) const OPTION: &str = "partialFilterExpression";

@@ -10,13 +10,12 @@ use storage_engine::{Engine, StorageFault};
 
 use super::spec::{parse_fields, reference_path};
 use super::{
-    ArrayPaths, Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind,
-    IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow, ShadowState,
-    collation, expiry, kind, option_versions, text,
+    ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
+    IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,
+    ShadowState, collation, expiry, kind, option_versions, text,
 };
-use crate::command::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
-use crate::reader::CollectionCounts;
 
 const VERSION: u8 = 1;
 /// A collection with a partial or collated index, which version 1 readers would maintain
@@ -33,7 +32,7 @@ const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
 /// for a time series.
-pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
+const VERSION_OF_LAYOUTS: u8 = 7;
 /// A collection with an index that has a build id, array paths, or MongoDB's stop words for all
 /// languages, with text options on an index of another type, with expiry by `_id`, or with search
 /// indexes.

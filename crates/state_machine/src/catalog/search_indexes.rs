@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bson::RawDocumentBuf;
 
 use super::CollectionEntry;
-use crate::command::{DecodeError, Input, Output};
 use crate::error::CommandError;
+use crate::fields::{DecodeError, Input, Output};
 
 /// Which stages a search index serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

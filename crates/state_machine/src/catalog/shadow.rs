@@ -20,8 +20,8 @@ use bson::RawDocumentBuf;
 use bson::raw::{CStr, cstr};
 use document::Edition;
 
-use super::spec::cannot_create;
 use super::{IndexEntry, IndexKind};
+use crate::error::cannot_create;
 use crate::{CommandError, keyspace};
 
 pub(super) const PREPARE: &str = "prepareUnique";

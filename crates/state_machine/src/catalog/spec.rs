@@ -14,6 +14,7 @@ use super::{
     collation, expiry, geo, kind, partial, shadow, text, wildcard,
 };
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 use crate::limits::INDEX_FIELDS_MAX;
 
 /// Unsupported MongoDB options, which are rejected with an explicit error, never ignored.
@@ -235,12 +236,6 @@ fn missing(field: &str, spec: &RawDocument) -> CommandError {
     .into()
 }
 
-pub(super) fn cannot_create(message: impl Into<String>) -> CommandError {
-    CommandError::CannotCreateIndex {
-        message: message.into(),
-    }
-}
-
 fn truth(value: RawBsonRef<'_>, option: &str) -> Result<bool, CommandError> {
     match value {
         RawBsonRef::Boolean(value) => Ok(value),
@@ -460,7 +455,7 @@ impl IndexRequest {
                 describe(collation.document())
             )));
         }
-        geo::check_collation(&self)?;
+        geo::check_collation(&self.kind, self.collation.as_ref())?;
         let collation = self.collation.as_ref();
         let partial = self.partial.take();
         self.partial = partial
@@ -491,7 +486,7 @@ impl IndexRequest {
                 (&index.kind, &self.kind),
                 (IndexKind::Text(_), IndexKind::Text(_))
             );
-            let same_kind = index.kind == self.kind || geo::have_same_fields(index, self);
+            let same_kind = index.kind == self.kind || geo::have_same_fields(index, &self.kind);
             let same_key = index.fields == self.fields && (same_kind || both_text);
             let same_options = same_kind
                 && index.unique == self.unique
@@ -499,7 +494,7 @@ impl IndexRequest {
                 && index.partial == self.partial
                 && index.collation == self.collation;
             if same_key && same_options {
-                geo::check_same_grid(index, self)?;
+                geo::check_same_grid(index, &self.kind)?;
             }
             match (index.name == self.name, same_key, same_options) {
                 (true, true, true)
@@ -576,39 +571,5 @@ pub(crate) fn duplicate_key(
         index: index.name.clone(),
         key_pattern: index.key.clone(),
         key_value,
-    }
-}
-
-/// A document in the shell's notation, for messages.
-pub fn describe(document: &RawDocument) -> String {
-    let mut text = String::from("{");
-    for (position, element) in document.iter().enumerate() {
-        let Ok((name, value)) = element else {
-            text.push_str(" ...");
-            break;
-        };
-        text.push_str(if position == 0 { " " } else { ", " });
-        text.push_str(name.as_str());
-        text.push_str(": ");
-        describe_value(value, &mut text);
-    }
-    text.push_str(" }");
-    text
-}
-
-fn describe_value(value: RawBsonRef<'_>, text: &mut String) {
-    match value {
-        RawBsonRef::Document(document) => text.push_str(&describe(document)),
-        RawBsonRef::String(string) => {
-            text.push_str(&format!("{string:?}"));
-        }
-        RawBsonRef::ObjectId(id) => text.push_str(&format!("ObjectId('{id}')")),
-        RawBsonRef::Double(number) if number.fract() == 0.0 && number.abs() < 1e15 => {
-            text.push_str(&format!("{number:.1}"));
-        }
-        other => match bson::Bson::try_from(other) {
-            Ok(value) => text.push_str(&value.to_string()),
-            Err(_) => text.push_str("..."),
-        },
     }
 }

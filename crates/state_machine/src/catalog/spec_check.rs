@@ -6,8 +6,9 @@ use document::number::Numeric;
 use document::{DocumentError, Edition};
 
 use super::geo;
-use super::spec::{IndexRequest, cannot_create, describe, is_known_option, parse_index_spec};
+use super::spec::{IndexRequest, is_known_option, parse_index_spec};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 
 /// The options that a specification of the `_id` index may have.
 const OF_ID: &[&str] = &["key", "name", "ns", "v", "collation"];

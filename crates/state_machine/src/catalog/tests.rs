@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use storage_engine::{Engine, MemoryEngine};
 
 use super::{
-    Attachment, Catalog, CountsChange, IndexEntry, IndexState, Namespace, describe,
-    encode_collection, encode_counts, encode_next_ids, load, new_collection, parse_index_spec,
+    Attachment, Catalog, CollectionCounts, CountsChange, IndexEntry, IndexState, Namespace,
+    describe, encode_collection, encode_counts, encode_next_ids, load, new_collection,
+    parse_index_spec,
 };
 use crate::keyspace;
-use crate::reader::CollectionCounts;
 
 fn raw(document: Document) -> RawDocumentBuf {
     RawDocumentBuf::try_from(&document).expect("it can be encoded")

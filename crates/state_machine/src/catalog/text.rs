@@ -11,14 +11,14 @@ use std::sync::Arc;
 use bson::raw::{CString, cstr};
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::collated;
-use document::key_encoding;
+use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path, each_index_tuple};
 use document::text::{Language, Stemming, StopWords, TextRules, TextVersion, key_of};
-use document::{DocumentError, Edition, key_encoding::Direction};
+use document::{DocumentError, Edition};
 
-use super::spec::{cannot_create, describe};
 use super::{CollectionEntry, IndexEntry, IndexKind, IndexRequest};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 use crate::limits::KEY_BYTES_MAX;
 
 /// The key pattern value of a text field.

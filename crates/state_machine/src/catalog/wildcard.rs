@@ -19,10 +19,9 @@ use document::key_encoding::{self, Direction};
 use document::path::{KeySet, LongKeyBudget, Path};
 use document::{Collation, DocumentError, raw};
 
-use super::changed_fields::overlap;
-use super::spec::{cannot_create, describe};
 use super::{IndexEntry, IndexKind, path_prefixes};
 use crate::CommandError;
+use crate::error::{cannot_create, describe};
 use crate::limits::KEY_BYTES_MAX;
 
 /// The set of paths that a wildcard index covers.
@@ -317,8 +316,13 @@ fn encode_regular(
     Ok(encoded)
 }
 
+/// Whether two paths are equal, or one is below the other.
+pub(super) fn overlap(a: &str, b: &str) -> bool {
+    lies_at(a, b) || lies_at(b, a)
+}
+
 /// Whether `path` is `above` or below it.
-pub(super) fn lies_at(path: &str, above: &str) -> bool {
+fn lies_at(path: &str, above: &str) -> bool {
     path.strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }

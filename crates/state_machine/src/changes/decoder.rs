@@ -3,7 +3,8 @@
 use super::{Change, ChangedEntry, VERSION, VERSION_WITH_TIMES, kind, read_kind, uuid};
 use crate::catalog::Namespace;
 use crate::cluster_time::ChangeTimes;
-use crate::command::{DecodeError, Input, SessionStamp};
+use crate::command::SessionStamp;
+use crate::fields::{DecodeError, Input};
 
 /// The state that carries over from one piece of a record to the next.
 #[derive(Debug, Clone)]

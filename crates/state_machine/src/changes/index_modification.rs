@@ -6,7 +6,7 @@ use document::Edition;
 
 use super::{ChangeKind, ChangeRecord, kind};
 use crate::catalog::{CollectionEntry, IndexEntry};
-use crate::command::{DecodeError, Input};
+use crate::fields::{DecodeError, Input};
 
 /// How an index has changed, in MongoDB's notation.
 #[derive(Debug, Clone, PartialEq)]

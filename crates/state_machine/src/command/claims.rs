@@ -9,8 +9,16 @@ use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, key_encoding};
 use query_language::sort::SortSpec;
 
-use super::fields::{DecodeError, Input, Output};
-use crate::write_journal::JournalPosition;
+use crate::fields::{DecodeError, Input, Output};
+
+/// The end of one collection's journal at some log index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct JournalPosition {
+    /// The collection.
+    pub collection_id: u32,
+    /// The sequence number of the next write.
+    pub sequence: u64,
+}
 
 /// The claims of one command, and the snapshot on which they were planned.
 #[derive(Debug, Clone, PartialEq)]

@@ -11,12 +11,12 @@
 
 use std::sync::Arc;
 
-use super::fields::{DecodeError, Input, Output};
 use super::format::{NEWEST, VERSION_OF_IDENTITIES};
 use super::{
     CollectionDefinition, Command, IndexChange, IndexSelection, NO_INDEX, SearchIndexChange,
     SessionStamp, Statement, WriteCommand, WriteTerms, claims, operations, results, transaction,
 };
+use crate::fields::{DecodeError, Input, Output};
 
 /// From this version on, a write may carry [`WriteTerms`].
 const VERSION_OF_TERMS: u8 = 2;

@@ -9,7 +9,7 @@
 //!
 //! Only this encoding is a format. [`Delta::between`] may change freely.
 
-use super::fields::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 use crate::limits::DOCUMENT_BYTES_MAX;
 
 const LITERAL: u8 = 0;

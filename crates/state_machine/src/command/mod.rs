@@ -8,7 +8,6 @@ mod claims;
 mod codec;
 mod delta;
 mod expectations;
-mod fields;
 mod format;
 mod operations;
 mod results;
@@ -25,11 +24,10 @@ use storage_engine::Slice;
 
 use crate::catalog::{Namespace, format_of};
 
-pub use claims::{ClaimOrder, Claims, claim_sort_key};
+pub use crate::fields::DecodeError;
+pub use claims::{ClaimOrder, Claims, JournalPosition, claim_sort_key};
 pub use delta::Delta;
 pub use expectations::CollectionDefinition;
-pub use fields::DecodeError;
-pub(crate) use fields::{Input, Output};
 pub use format::{
     COMMAND_FEATURE_LEVEL, FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_RESULTS, FormatTooNew,
 };

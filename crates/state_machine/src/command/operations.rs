@@ -2,8 +2,8 @@
 
 use bson::RawBson;
 
-use super::fields::{DecodeError, Input, Output};
 use super::{Image, Operation, Upsert};
+use crate::fields::{DecodeError, Input, Output};
 
 const INSERT: u8 = 1;
 const UPDATE: u8 = 2;

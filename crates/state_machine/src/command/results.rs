@@ -9,10 +9,10 @@ use bson::{RawBson, RawDocumentBuf};
 use query_language::update::Diff;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::fields::{DecodeError, Input, Output};
 use super::operations::{decode_image, image_byte};
 use super::{Delta, Image, SessionStamp};
 use crate::catalog::{CollectionEntry, IdKey, Namespace};
+use crate::fields::{DecodeError, Input, Output};
 
 /// The evaluated statements of one [`super::WriteCommand`], or of its first part.
 #[derive(Debug, Clone, PartialEq)]

@@ -2,8 +2,8 @@
 
 use bson::RawDocumentBuf;
 
-use super::fields::{DecodeError, Input, Output};
 use crate::catalog::SearchIndexKind;
+use crate::fields::{DecodeError, Input, Output};
 
 /// A search index to create.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,7 +3,7 @@
 use bson::{RawBson, RawDocumentBuf};
 use query_language::update::Diff;
 
-use super::fields::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 
 /// How a commit produces change events.
 #[derive(Debug, Clone, PartialEq)]

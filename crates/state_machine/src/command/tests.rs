@@ -7,13 +7,14 @@ use proptest::prelude::*;
 
 use super::format::{FORMATS, NEWEST};
 use super::{
-    COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, DecodeError, Delta,
-    Digest, DocumentChange, DocumentVersion, Ending, EvaluatedStatement, EventOrder, FormatTooNew,
-    Image, IndexChange, IndexSelection, KnownCollection, MatchChange, NewSearchIndex, Operation,
+    COMMAND_FEATURE_LEVEL, CollectionChanges, CollectionDefinition, Command, Delta, Digest,
+    DocumentChange, DocumentVersion, Ending, EvaluatedStatement, EventOrder, FormatTooNew, Image,
+    IndexChange, IndexSelection, KnownCollection, MatchChange, NewSearchIndex, Operation,
     SearchIndexChange, SessionStamp, Statement, StatementEvent, TransactionCommit, UpdateEvent,
     Upsert, WriteCommand, WriteResults, WriteStep, WriteTerms,
 };
 use crate::catalog::{IdKey, Namespace, SearchIndexKind};
+use crate::fields::DecodeError;
 
 fn value() -> impl Strategy<Value = Bson> {
     prop_oneof![

@@ -3,9 +3,9 @@
 use bson::RawDocumentBuf;
 
 use super::SessionStamp;
-use super::fields::{DecodeError, Input, Output};
 use super::statements::{self, EventOrder};
 use crate::catalog::Namespace;
+use crate::fields::{DecodeError, Input, Output};
 
 /// All writes of one transaction, which are applied atomically or rejected as a whole.
 #[derive(Debug, Clone, PartialEq)]

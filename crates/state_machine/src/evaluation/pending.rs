@@ -24,8 +24,8 @@ use super::contents::Contents;
 use crate::catalog::{Catalog, IdKey, Namespace};
 use crate::command::{DocumentChange, KnownCollection, TransactionCommit};
 use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
+use crate::namespace::Hashes;
 use crate::reply::Reply;
-use crate::transaction::WriteSet;
 
 /// Shared by all writers of one member.
 #[derive(Clone, Default)]
@@ -161,7 +161,7 @@ pub(super) enum NotSubmitted {
 impl Target {
     pub(super) fn new(namespace: &Namespace, id: Option<u32>) -> Target {
         Target {
-            name: WriteSet::place(namespace),
+            name: Hashes::of(namespace).place(),
             id,
         }
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bson::{RawBsonRef, RawDocumentBuf};
 use storage_engine::{Slice, StorageFault};
 
-use super::{CollectionCounts, EntryScan, ReadableState, Snapshot};
-use crate::catalog::{Catalog, Namespace, new_collection};
+use super::{EntryScan, ReadableState, Snapshot};
+use crate::catalog::{Catalog, CollectionCounts, Namespace, new_collection};
 use crate::keyspace;
 
 /// Replicated collections count up from 1, so their ids do not reach this one.

@@ -15,8 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use super::full_scan::Batch;
 use super::{FullScan, IndexVerification, Snapshot, begin_digest};
-use crate::apply::next_record_id;
-use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace};
+use crate::catalog::{CappedWindow, CollectionEntry, IndexEntry, Namespace, next_record_id};
 use crate::keyspace;
 
 /// The result of [`Snapshot::inspect`].

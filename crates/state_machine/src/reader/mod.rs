@@ -42,15 +42,6 @@ use crate::cluster_time::{ClockReading, index_of};
 use crate::command::Command;
 use crate::error::CommandError;
 
-/// The size of a collection.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CollectionCounts {
-    /// Documents.
-    pub documents: u64,
-    /// Bytes of their BSON.
-    pub bytes: u64,
-}
-
 /// Provides snapshots. Cheap to clone; lives independently of the [`crate::StateMachine`].
 #[derive(Clone)]
 pub struct Reader {

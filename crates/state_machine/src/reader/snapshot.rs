@@ -7,13 +7,12 @@ use bson::{RawBsonRef, Timestamp};
 use storage_engine::{Engine, Lookup, Slice, StorageFault};
 
 use super::versions::{Extent, Versions};
-use super::{CollectionCounts, EntryScan, ReadableState, Shared};
-use crate::apply::latest_transaction;
-use crate::catalog::{Catalog, CollectionEntry, IdKey, Namespace, load};
+use super::{EntryScan, ReadableState, Shared};
+use crate::applied_position::AppliedPosition;
+use crate::catalog::{Catalog, CollectionCounts, CollectionEntry, IdKey, Namespace, load};
 use crate::checksum::Checksum;
 use crate::cluster_time::{Clock, is_wall_time};
 use crate::keyspace;
-use crate::machine::AppliedPosition;
 
 /// Keeps a version readable while it lives.
 struct Registration {
@@ -283,12 +282,6 @@ impl Snapshot {
     /// Keys and values between two keys of [`crate::keyspace`].
     pub fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan {
         self.engine().range(from, to, self.as_of())
-    }
-
-    /// The newest transaction number of a session (as clients give it: 16 bytes), and whether it is
-    /// that of a committed transaction.
-    pub fn latest_transaction(&self, lsid: &[u8]) -> Result<Option<(i64, bool)>, StorageFault> {
-        latest_transaction(self, lsid)
     }
 
     /// All documents of a collection in key order.

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use storage_engine::{ColumnScan, ForwardScan, Lookup, Slice, StorageFault};
 
-use super::CollectionCounts;
-use crate::catalog::{Catalog, IdKey, Namespace};
+use crate::catalog::{Catalog, CollectionCounts, IdKey, Namespace};
 
 /// Keys and values in key order, from either end.
 pub type EntryScan =

@@ -11,7 +11,7 @@
 //! decompressed, `index` the log index of the snapshot. The checksum is CRC-32C over the header
 //! before it and the stored bytes. An entry is key length u32, key, value length u32, value.
 
-use super::import::ImportError;
+use super::error::{ChunkError, ImportError};
 
 /// Version of the chunks.
 pub const VERSION: u8 = 2;
@@ -34,36 +34,6 @@ const LZ4_EXPANSION_MAX: usize = 255;
 const _: () = assert!(
     crate::limits::DOCUMENT_BYTES_MAX + crate::limits::EXPORT_CHUNK_BYTES_MAX < BODY_BYTES_MAX
 );
-
-/// A chunk that is invalid or belongs to another snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ChunkError {
-    /// Written in an unsupported format version.
-    #[error("unsupported snapshot format version {0}; upgrade the older member")]
-    Version(u8),
-    /// Its length differs from the declared one.
-    #[error("a chunk of the snapshot is {found} bytes long, not {announced}")]
-    Length {
-        /// The declared length.
-        announced: usize,
-        /// The actual length.
-        found: usize,
-    },
-    /// Its checksum does not match.
-    #[error("a snapshot chunk is corrupt: the checksum does not match")]
-    Checksum,
-    /// It belongs to another snapshot.
-    #[error("a chunk belongs to the snapshot at index {found}, not {expected}")]
-    Index {
-        /// The log index in the chunk.
-        found: u64,
-        /// The snapshot being imported.
-        expected: u64,
-    },
-    /// Its flags or body are invalid.
-    #[error("a chunk of the snapshot is malformed: {0}")]
-    Malformed(&'static str),
-}
 
 /// The decoded body of a chunk.
 pub(super) enum Content {

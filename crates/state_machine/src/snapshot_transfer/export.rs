@@ -6,11 +6,11 @@ use storage_engine::StorageFault;
 
 use super::chunk::{self, push_entry};
 use super::progress::Progress;
-use crate::catalog::encode_counts;
+use crate::applied_position::{AppliedPosition, encode_applied};
+use crate::catalog::{CollectionCounts, encode_counts};
 use crate::keyspace::{self, KeySpace, MetaKey};
 use crate::limits::EXPORT_CHUNK_BYTES_MAX;
-use crate::machine::{AppliedPosition, encode_applied};
-use crate::reader::{CollectionCounts, EntryScan, Snapshot};
+use crate::reader::{EntryScan, Snapshot};
 
 /// An iterator over the chunks of a state, of about 256 KiB before they are compressed. Keeps the
 /// snapshot's version readable while it lives.

@@ -2,49 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use storage_engine::{BulkLoad, StorageFault};
+use storage_engine::BulkLoad;
 
-use super::chunk::{self, ChunkError, Content, each_entry};
+use super::chunk::{self, Content, each_entry};
+use super::error::ImportError;
 use super::progress::Progress;
-use crate::catalog::encode_counts;
-use crate::command::DecodeError;
+use crate::applied_position::{AppliedPosition, decode_applied};
+use crate::catalog::{CollectionCounts, encode_counts};
 use crate::keyspace;
-use crate::machine::{AppliedPosition, decode_applied};
-use crate::reader::CollectionCounts;
-
-/// A failed snapshot import.
-#[derive(Debug, thiserror::Error)]
-pub enum ImportError {
-    /// Writing the new engine failed.
-    #[error(transparent)]
-    Storage(#[from] StorageFault),
-    /// A chunk is invalid or belongs to another snapshot. None of it was imported, so the import
-    /// can continue with the correct chunk.
-    #[error(transparent)]
-    Chunk(#[from] ChunkError),
-    /// Entries are out of key order: chunks were reordered.
-    #[error("the snapshot's entries are not in order")]
-    Order,
-    /// The stream is truncated, or continues after its end marker.
-    #[error("the snapshot is incomplete: {0}")]
-    Incomplete(&'static str),
-    /// The count or digest of the received entries differs from the sender's.
-    #[error(
-        "the snapshot's entries do not match its summary ({announced} declared, {received} received)"
-    )]
-    Content {
-        /// The number of entries that the last chunk declares.
-        announced: u64,
-        /// The number of entries received.
-        received: u64,
-    },
-    /// Its applied position is missing or differs from the snapshot's index.
-    #[error("the snapshot's applied position is missing or wrong")]
-    Position,
-    /// The applied position in it cannot be read.
-    #[error("the snapshot's applied position cannot be read: {0}")]
-    Damaged(#[from] DecodeError),
-}
 
 /// Takes the chunks of an [`super::Export`] in order and builds an engine from them.
 pub struct SnapshotImport {

@@ -10,13 +10,15 @@
 //! a stream without storing it, and reports the size and hash of each collection.
 
 mod chunk;
+mod error;
 mod export;
 mod import;
 mod progress;
 mod survey;
 
-pub use chunk::{CHUNK_HEADER_BYTES, ChunkError, VERSION as CHUNK_VERSION, chunk_bytes};
+pub use chunk::{CHUNK_HEADER_BYTES, VERSION as CHUNK_VERSION, chunk_bytes};
+pub use error::{ChunkError, ImportError};
 pub use export::Export;
-pub use import::{ImportError, SnapshotImport};
+pub use import::SnapshotImport;
 pub use progress::Progress;
 pub use survey::{CollectionSummary, Survey};

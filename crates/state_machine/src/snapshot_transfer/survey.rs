@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use md5::{Digest, Md5};
 
 use super::chunk::{self, Content, each_entry};
-use super::import::ImportError;
+use super::error::ImportError;
 use super::progress::Progress;
-use crate::catalog::{Namespace, decode_collection};
+use crate::applied_position::decode_applied;
+use crate::catalog::{CollectionCounts, Namespace, decode_collection};
 use crate::keyspace;
-use crate::machine::decode_applied;
-use crate::reader::{CollectionCounts, begin_digest};
+use crate::reader::begin_digest;
 
 /// A collection in a surveyed state.
 #[derive(Debug, Clone, PartialEq, Eq)]

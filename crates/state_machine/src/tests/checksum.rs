@@ -7,7 +7,7 @@ use storage_engine::{LsmEngine, Options};
 
 use super::host::{Host, insert, places, write};
 use super::transfer::import_into;
-use crate::machine::{decode_applied, encode_applied};
+use crate::applied_position::{decode_applied, encode_applied};
 use crate::{Checksum, Command, Edition, Export, Namespace};
 
 fn create(name: &str) -> Command {

@@ -1,12 +1,15 @@
 //! A double-ended scan that merges a transaction's own writes with its snapshot.
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use storage_engine::{Slice, StorageFault};
 
-use super::view::Writes;
 use crate::reader::EntryScan;
+
+/// Keys and their new values; `None` for a deletion.
+pub(super) type Writes = BTreeMap<Vec<u8>, Option<Slice>>;
 
 /// The writes in a key range that have not been returned yet. It keeps the map as of the start of
 /// the scan and seeks for each write, which is cheaper than copying them all.

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use storage_engine::{Slice, StorageFault};
 
-use super::merged_scan::{MergedScan, OwnWrites};
+use super::merged_scan::{MergedScan, OwnWrites, Writes};
 use super::read_set::{NotedScan, ReadLog};
 use super::write_set::WriteSet;
-use crate::apply::{Base, Effect, next_record_id};
-use crate::catalog::{Catalog, CollectionEntry, CountsChange, IdKey, Namespace, StoredDocument};
+use crate::apply::{Base, Effect};
+use crate::catalog::{
+    Catalog, CollectionCounts, CollectionEntry, CountsChange, IdKey, Namespace, StoredDocument,
+    next_record_id,
+};
 use crate::keyspace;
-use crate::reader::{CollectionCounts, EntryScan, ReadableState, RetainedVersion, Snapshot};
-
-/// Keys and their new values; `None` for a deletion.
-pub(super) type Writes = BTreeMap<Vec<u8>, Option<Slice>>;
+use crate::reader::{EntryScan, ReadableState, RetainedVersion, Snapshot};
 
 /// A snapshot with the writes of one client on top. Clones share them until one of them writes.
 #[derive(Debug, Clone)]

@@ -2,7 +2,6 @@
 //! the documents that it has written against all other writers.
 
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bson::{RawBsonRef, RawDocumentBuf};
 use query_language::filter::Filter;
@@ -14,6 +13,7 @@ use crate::command::{
     CollectionChanges, Command, DocumentChange, Operation, WriteCommand, WriteStep,
 };
 use crate::keyspace;
+use crate::namespace::Hashes;
 
 /// Hashes of what a command may write ([`WriteSet::of`]) or has written
 /// ([`crate::StateMachine::take_written`]). A hash collision causes a needless wait or conflict.
@@ -34,36 +34,6 @@ pub struct WriteSet {
 }
 
 type Batch = [(Vec<u8>, Option<Vec<u8>>)];
-
-/// Hashes within one collection.
-struct Hashes(DefaultHasher);
-
-impl Hashes {
-    fn of(namespace: &Namespace) -> Hashes {
-        let mut hasher = DefaultHasher::new();
-        namespace.hash(&mut hasher);
-        Hashes(hasher)
-    }
-
-    /// The hash of the collection's name and options.
-    fn collection(&self) -> u64 {
-        self.0.finish()
-    }
-
-    /// The hash that stands for all of its documents.
-    fn place(&self) -> u64 {
-        let mut hasher = self.0.clone();
-        hasher.write_u8(b'*');
-        hasher.finish()
-    }
-
-    /// The hash of the document with this [`IdKey`].
-    fn document(&self, id: &[u8]) -> u64 {
-        let mut hasher = self.0.clone();
-        hasher.write(id);
-        hasher.finish()
-    }
-}
 
 impl WriteSet {
     /// The wildcard for TTL deletions in any collection.

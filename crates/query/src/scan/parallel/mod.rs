@@ -17,10 +17,9 @@
 //! not reproducible.
 
 mod boundaries;
-pub(crate) mod pipeline;
 mod preparation;
 mod read_ahead;
-mod stages;
+pub(crate) mod stages;
 mod top_rows;
 
 use std::sync::Arc;
@@ -31,7 +30,8 @@ use super::entries::EntryLayout;
 use super::measurements::Measurements;
 use super::range::RangeScan;
 use super::{Scan, Source};
-use crate::request::{QueryError, ScanDirection};
+use crate::error::QueryError;
+use crate::request::ScanDirection;
 use crate::row::Row;
 use crate::workers::Workers;
 use boundaries::{Boundaries, Keys, Ranges};

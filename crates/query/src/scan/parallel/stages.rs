@@ -9,14 +9,14 @@ use crate::row::Row;
 
 /// Per-document stages, and the fields that matter before and after them.
 pub(crate) struct Stages {
-    pub(super) pipeline: Pipeline,
-    pub(super) needed: Option<TopLevelFields>,
-    pub(super) kept: Option<TopLevelFields>,
+    pub pipeline: Pipeline,
+    pub needed: Option<TopLevelFields>,
+    pub kept: Option<TopLevelFields>,
 }
 
 impl Stages {
     /// The output for these stored documents.
-    pub(super) fn run(&self, rows: Vec<Row>) -> DocumentStream {
+    pub fn run(&self, rows: Vec<Row>) -> DocumentStream {
         let rows = Box::new(HeldRows {
             rows: rows.into_iter(),
             lent: None,
@@ -57,7 +57,7 @@ impl LendDocuments for HeldRows {
 }
 
 /// A copy of the fields `needed`; `None` for all.
-pub(super) fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
+pub(crate) fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
     match needed {
         Some(needed) => row.into_narrow_document(needed),
         None => row.into_document(),

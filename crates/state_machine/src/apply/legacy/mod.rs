@@ -11,6 +11,3 @@ mod write;
 
 pub(super) use claim::record_writes;
 pub(super) use write::run;
-
-/// A collection's id and its validator, kept for the statements of one entry.
-pub(super) type ParsedValidator = (u32, query_language::filter::Filter);

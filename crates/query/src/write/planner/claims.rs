@@ -11,10 +11,10 @@ use bson::RawDocument;
 use document::DocumentError;
 use state_machine::{IdKey, JournalPosition, Namespace, ReadableState, claim_sort_key};
 
-use super::assembly::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
-use super::pending::Id;
-use super::planner::WritePlanner;
+use super::WritePlanner;
+use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
 use crate::find::parse_find;
+use crate::write::pending::Id;
 use crate::{FindRequest, QueryError, Row};
 
 /// Candidates of a claim with many competitors.

@@ -12,13 +12,13 @@ use query_language::aggregation::{
 };
 use query_language::projection::TopLevelFields;
 
-use super::Preparation;
-use super::stages::{Stages, owned};
 use crate::cursor::{FindRows, SharedRows};
+use crate::error::QueryError;
 use crate::interrupt::Interrupt;
 use crate::pipeline_rows::{InputFailure, PipelineRows};
-use crate::request::QueryError;
 use crate::row::Row;
+use crate::scan::parallel::Preparation;
+use crate::scan::parallel::stages::{Stages, owned};
 
 /// Bytes of serially scanned documents that go through the stages together.
 const GROUP_BYTES: usize = 32 << 10;

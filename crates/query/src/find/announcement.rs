@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use state_machine::catalog::IndexEntry;
 
-use super::plan::{Access, IndexScan};
-use super::plan_summary::PlanSummary;
-use crate::explain::express::{self, ExpressIndex};
-use crate::find::PlannedFind;
+use super::PlannedFind;
+use super::express::{self, ExpressIndex};
 use crate::interrupt::CostlyStep;
+use crate::plan::{Access, IndexScan};
+use crate::plan_summary::PlanSummary;
 use crate::read_source::ReadSource;
 use crate::usage::{self, IndexUsage};
 

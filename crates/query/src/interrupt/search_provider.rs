@@ -7,8 +7,8 @@ use document::DocumentError;
 use query_language::search::{SearchKind, SearchRequest, SearchRow};
 use state_machine::{Namespace, ReadableState};
 
-use crate::interrupt::Interrupt;
-use crate::request::QueryError;
+use super::Interrupt;
+use crate::error::QueryError;
 
 /// Answers `$search`, `$searchMeta` and `$vectorSearch`.
 pub trait SearchProvider: Send + Sync {

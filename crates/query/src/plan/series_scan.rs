@@ -14,9 +14,9 @@ use state_machine::{ColumnBlock, Piece, ReadableState, keyspace};
 
 use super::bounds::{self, KeyRange};
 use super::conjunction::Conjunction;
-use super::series_ends::SeriesEnds;
-use crate::request::{QueryError, ScanDirection};
-use crate::scan::key_check::KeyCheck;
+use super::key_check::KeyCheck;
+use crate::error::QueryError;
+use crate::request::ScanDirection;
 
 /// Pieces among which planning looks for a column block.
 const PROBED_PIECES_MAX: usize = 8;
@@ -43,6 +43,14 @@ pub(crate) struct SeriesScan {
     conditions: Vec<MetaCondition>,
     /// Other top-level fields that a match has, with a value in these intervals.
     value_bounds: Vec<(String, Vec<Interval>)>,
+}
+
+/// How many matches a scan must return from each end of a series, with all others of the same time.
+/// It may return more.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SeriesEnds {
+    pub earliest: u64,
+    pub latest: u64,
 }
 
 /// Bounds on a path inside the meta value.

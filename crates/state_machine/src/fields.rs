@@ -7,7 +7,7 @@
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 
-use crate::catalog::Namespace;
+use crate::namespace::Namespace;
 
 /// A command or record that this build cannot decode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

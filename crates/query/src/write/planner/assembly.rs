@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bson::{RawBson, RawDocument, RawDocumentBuf};
-use document::{DocumentError, validate, work};
+use bson::{RawDocument, RawDocumentBuf};
+use document::{DocumentError, validate};
 use query_language::filter::Filter;
 use state_machine::catalog::time_series::Candidate;
 use state_machine::{
@@ -13,19 +13,17 @@ use state_machine::{
     is_statement_recorded, keyspace,
 };
 
-use super::chunks::{CANDIDATE_ID_BYTES_MAX, REWRITTEN_BYTES_MAX, document_id, nothing_matched};
+use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
 use super::claims::journal_position;
-use super::outcome::StatementOutcome;
-use super::pending::{Id, PendingChanges, Question, id_of};
-use super::planner::{Environment, InFlight, Search, WritePlanner};
-use super::request::WriteOptions;
-use super::statement::{Change, Work, checking, prepare_insert};
+use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
+use super::{InFlight, Search, WritePlanner};
+use crate::QueryError;
 use crate::find_entry::find;
-use crate::{QueryError, Row};
+use crate::write::outcome::StatementOutcome;
+use crate::write::pending::{Id, PendingChanges, Question};
+use crate::write::request::{Environment, WriteOptions};
+use crate::write::statement::{Change, Work, checking, prepare_insert};
 
-/// Maximum candidates for a single-document statement: enough that one survives a few competing
-/// writes.
-pub(super) const SINGLE_CANDIDATES_MAX: usize = 16;
 /// A multi-document statement is batched with others only if it has at most this many candidates.
 const FEW_CANDIDATES_MAX: usize = 100;
 /// Statements are added to a command until their documents reach this; one document may exceed it.
@@ -52,16 +50,6 @@ struct Draft {
     examined: u64,
     /// Whether no more statements may be added.
     is_closed: bool,
-}
-
-/// The candidates that a search found.
-pub(super) struct SearchResult {
-    pub ids: Vec<RawBson>,
-    pub keys: Vec<Id>,
-    documents: Vec<Row>,
-    id_bytes: usize,
-    /// Whether the search stopped early, so that there may be more matches.
-    pub is_cut: bool,
 }
 
 impl Draft {
@@ -475,32 +463,6 @@ impl WritePlanner {
             statements,
         }
     }
-}
-
-pub(super) fn collect(
-    rows: impl Iterator<Item = Result<Row, QueryError>>,
-    limit: usize,
-) -> Result<SearchResult, QueryError> {
-    let mut found = SearchResult {
-        ids: Vec::new(),
-        keys: Vec::new(),
-        documents: Vec::new(),
-        id_bytes: 0,
-        is_cut: false,
-    };
-    for row in rows {
-        if found.ids.len() == limit || found.id_bytes >= CANDIDATE_ID_BYTES_MAX {
-            found.is_cut = true;
-            break;
-        }
-        let row = row?;
-        let id = document_id(&row)?;
-        found.id_bytes += work::value_bytes(id.as_raw_bson_ref());
-        found.ids.push(id);
-        found.keys.extend(id_of(&row)?);
-        found.documents.push(row);
-    }
-    Ok(found)
 }
 
 /// Records a statement's changes to its candidates, of which it most likely changes `taken`.

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use document::key_encoding::Direction;
 use query_language::search::SearchKind;
-use state_machine::catalog::{IndexEntry, describe};
-
-use super::near_search;
+use state_machine::catalog::{IndexEntry, IndexKind, describe};
 
 /// The access path of an operation.
 #[derive(Debug, Clone)]
@@ -60,7 +58,7 @@ impl fmt::Display for PlanSummary {
             PlanSummary::Search(SearchKind::TextMeta) => formatter.write_str("SEARCH_META"),
             PlanSummary::Search(SearchKind::Vector) => formatter.write_str("VECTOR_SEARCH"),
             PlanSummary::Index(index) => write_scan(formatter, "IXSCAN", index),
-            PlanSummary::Near(index) => write_scan(formatter, near_search::stage(index), index),
+            PlanSummary::Near(index) => write_scan(formatter, near_stage(index), index),
             PlanSummary::CountIndex(index) => write_scan(formatter, "COUNT_SCAN", index),
             PlanSummary::DistinctIndex(index) => write_scan(formatter, "DISTINCT_SCAN", index),
             PlanSummary::Indexes(indexes) => {
@@ -73,6 +71,14 @@ impl fmt::Display for PlanSummary {
                 Ok(())
             }
         }
+    }
+}
+
+/// MongoDB's name for the search of `index`.
+pub(crate) fn near_stage(index: &IndexEntry) -> &'static str {
+    match &index.kind {
+        IndexKind::Geo(geo) if geo.plane().is_some() => "GEO_NEAR_2D",
+        _ => "GEO_NEAR_2DSPHERE",
     }
 }
 

@@ -9,7 +9,7 @@ use query_language::filter::{Interval, KeyPattern};
 use state_machine::catalog::IndexEntry;
 use state_machine::keyspace::PREFIX_BYTES;
 
-use crate::planner::bounds;
+use super::bounds;
 use crate::request::ScanDirection;
 
 /// A range of encoded values, in key order.
@@ -126,7 +126,7 @@ impl KeyCheck {
 }
 
 /// The encoding of one of the encoded `fields`.
-pub(super) fn field_at(
+pub(crate) fn field_at(
     mut fields: &[u8],
     directions: impl Iterator<Item = Direction>,
     position: usize,

@@ -7,13 +7,12 @@ use query_language::filter::Interval;
 use query_language::sort::SortSpec;
 use state_machine::catalog::{IndexEntry, path_prefixes};
 
-use super::plan::IndexScan;
-use super::{bounds, index_kind};
+use super::{IndexScan, bounds, index_kind};
 use crate::request::ScanDirection;
 
 /// How an index gives an order.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct IndexOrder {
+pub(crate) struct IndexOrder {
     pub direction: ScanDirection,
     /// The number of leading fields to explode into one scan per combination of values; 0 if they
     /// are already fixed.
@@ -23,7 +22,7 @@ pub(super) struct IndexOrder {
 /// How the index has to be scanned to give `sort`; `None` if it cannot. `fixed` leading fields hold
 /// one value each in every entry scanned, `points` hold a few. A multikey index must also be scanned
 /// within [`multikey_bounds`].
-pub(super) fn index_order(
+pub(crate) fn index_order(
     scan: &IndexScan,
     fixed: usize,
     points: usize,
@@ -82,7 +81,7 @@ pub(crate) fn sorts_by_arrays(index: &IndexEntry, sort: &SortSpec) -> bool {
 ///
 /// A document sorts by the first of all its keys, even if a later one is the reason it matches. So
 /// the scan has to begin at the very first value of the sort fields that hold arrays.
-pub(super) fn multikey_bounds(
+pub(crate) fn multikey_bounds(
     index: &IndexEntry,
     narrow: &[Vec<Interval>],
     sort: &SortSpec,

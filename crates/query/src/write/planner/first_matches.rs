@@ -7,15 +7,22 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
+use bson::RawBson;
+use document::work;
 use state_machine::ReadableState;
 
-use super::assembly::{SearchResult, collect};
-use super::planner::WritePlanner;
-use super::statement::Work;
+use super::WritePlanner;
+use super::chunks::{CANDIDATE_ID_BYTES_MAX, document_id};
+use crate::error::InterruptReason;
 use crate::find_entry::find;
-use crate::interrupt::{Interrupt, InterruptReason, Owner, Suspend};
-use crate::{FindRequest, PlanSummary, QueryError};
+use crate::interrupt::{Interrupt, Owner, Suspend};
+use crate::write::pending::{Id, id_of};
+use crate::write::statement::Work;
+use crate::{FindRequest, PlanSummary, QueryError, Row};
 
+/// Maximum candidates for a single-document statement: enough that one survives a few competing
+/// writes.
+pub(super) const SINGLE_CANDIDATES_MAX: usize = 16;
 /// Interrupt checks that a scan passes after the first match. It makes one every few dozen steps.
 const SPARE_CHECKS_MAX: u32 = 1;
 
@@ -94,4 +101,40 @@ impl Owner for SpareBudget {
     fn opened(&self, scan: Weak<dyn Suspend>) {
         self.owner.opened(scan);
     }
+}
+
+/// The candidates that a search found.
+pub(super) struct SearchResult {
+    pub ids: Vec<RawBson>,
+    pub keys: Vec<Id>,
+    pub documents: Vec<Row>,
+    pub id_bytes: usize,
+    /// Whether the search stopped early, so that there may be more matches.
+    pub is_cut: bool,
+}
+
+pub(super) fn collect(
+    rows: impl Iterator<Item = Result<Row, QueryError>>,
+    limit: usize,
+) -> Result<SearchResult, QueryError> {
+    let mut found = SearchResult {
+        ids: Vec::new(),
+        keys: Vec::new(),
+        documents: Vec::new(),
+        id_bytes: 0,
+        is_cut: false,
+    };
+    for row in rows {
+        if found.ids.len() == limit || found.id_bytes >= CANDIDATE_ID_BYTES_MAX {
+            found.is_cut = true;
+            break;
+        }
+        let row = row?;
+        let id = document_id(&row)?;
+        found.id_bytes += work::value_bytes(id.as_raw_bson_ref());
+        found.ids.push(id);
+        found.keys.extend(id_of(&row)?);
+        found.documents.push(row);
+    }
+    Ok(found)
 }

@@ -1,4 +1,14 @@
-//! The plan types: an access path and the work that remains after it.
+//! The plan types: an access path and the work that remains after it, and the index bounds
+//! that they are made of. `planner` chooses a plan and `scan` executes it.
+
+pub(crate) mod bounds;
+pub(crate) mod conjunction;
+pub(crate) mod covering;
+pub(crate) mod geo_bounds;
+pub(crate) mod index_kind;
+pub(crate) mod index_order;
+pub(crate) mod key_check;
+pub(crate) mod series_scan;
 
 use std::sync::Arc;
 
@@ -7,12 +17,11 @@ use query_language::filter::Interval;
 use query_language::near::Near;
 use state_machine::catalog::IndexEntry;
 
-use super::bounds::{self, KeyRange};
-use super::covering::Covering;
-use super::index_kind;
-use super::series_scan::SeriesScan;
 use crate::request::ScanDirection;
-use crate::scan::key_check::KeyCheck;
+use bounds::KeyRange;
+use covering::Covering;
+use key_check::KeyCheck;
+use series_scan::SeriesScan;
 
 /// An access path and the work that remains after it.
 #[derive(Debug, Clone)]
@@ -109,6 +118,13 @@ impl IndexScan {
         (!self.index.unique || self.index.kind.is_ordered())
             && self.seeking_fields == self.bounds.len()
             && self.bounds.iter().all(|field| bounds::are_points(field))
+    }
+
+    /// Whether every document that the scan finds has one of the terms of the search. Shortened keys
+    /// and ranges that end before the terms also find other documents.
+    pub fn proves_term(&self) -> bool {
+        let is_sought = |position| index_kind::is_terms(&self.index, position);
+        (0..self.seeking_fields).any(is_sought) && !self.ranges.iter().any(KeyRange::has_long_end)
     }
 
     /// Whether the scan may find a document more than once.

@@ -27,7 +27,7 @@ pub(crate) fn geo(index: &IndexEntry) -> Option<&GeoIndex> {
 
 /// Bounds each location field by the regions of `conjunction`. Returns whether there was one, which
 /// documents that are not in the index cannot match.
-pub(super) fn narrow(
+pub(crate) fn narrow(
     index: &IndexEntry,
     conjunction: &Conjunction<'_>,
     bounds: &mut [Vec<Interval>],
@@ -52,7 +52,7 @@ pub(super) fn narrow(
 }
 
 /// The intervals of a location field of `index` that cover the distance range of `near`.
-pub(super) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Interval> {
+pub(crate) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Interval> {
     // The margin exceeds the rounding of the scale.
     let radius = near.distances().end() / near.scale() * (1.0 + 1e-12);
     let cells = geo
@@ -62,7 +62,7 @@ pub(super) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Int
 }
 
 /// Whether the index measures distances in the same space as `near`.
-pub(super) fn serves(geo: &GeoIndex, near: &Near) -> bool {
+pub(crate) fn serves(geo: &GeoIndex, near: &Near) -> bool {
     match geo.space() {
         Space::Sphere => near.center().is_on_sphere(),
         Space::Plane(_) => !near.is_geojson(),
@@ -70,7 +70,7 @@ pub(super) fn serves(geo: &GeoIndex, near: &Near) -> bool {
 }
 
 /// Rejects a center outside the bounds of a `2d` index, as MongoDB does.
-pub(super) fn check_center(index: &IndexEntry, near: &Near) -> Result<(), DocumentError> {
+pub(crate) fn check_center(index: &IndexEntry, near: &Near) -> Result<(), DocumentError> {
     let grid = geo(index).and_then(GeoIndex::plane);
     match grid.filter(|grid| Space::Plane(*grid).leaf(near.center()).is_none()) {
         Some(grid) => {

@@ -4,10 +4,11 @@ use bson::{RawBson, RawDocument};
 use document::{DocumentError, Edition, ErrorKind, work};
 use state_machine::{CommandError, Slice, StatementResult, WriteCommand};
 
-use super::moved::MovedMeasurements;
-use super::outcome::StatementOutcome;
-use super::planner::{Environment, InFlight, WritePlanner};
-use super::statement::{Change, Work};
+use super::{InFlight, WritePlanner};
+use crate::write::moved::MovedMeasurements;
+use crate::write::outcome::StatementOutcome;
+use crate::write::request::Environment;
+use crate::write::statement::{Change, Work};
 use crate::{QueryError, Row, find};
 
 /// Maximum candidates per command.

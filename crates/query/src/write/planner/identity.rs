@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use state_machine::{Catalog, CommandError};
 
-use super::outcome::StatementOutcome;
-use super::planner::{InFlight, Search, WritePlanner};
+use super::{InFlight, Search, WritePlanner};
+use crate::write::outcome::StatementOutcome;
 
 impl WritePlanner {
     /// Offers the latest catalog before a step, for statements that list their `_id`s and are

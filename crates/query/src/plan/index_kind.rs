@@ -5,15 +5,14 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bson::RawBson;
-use document::hashing;
 use document::order::{TypeClass, type_class};
-use document::{DocumentError, ErrorKind};
+use document::{DocumentError, ErrorKind, hashing};
 use query_language::filter::{Interval, PathBounds};
 use state_machine::catalog::{CollectionEntry, IndexEntry, IndexKind};
 
 use super::bounds;
 use super::conjunction::Conjunction;
-use crate::request::QueryError;
+use crate::error::QueryError;
 
 /// Maximum paths considered per wildcard index. Conditions on further paths are tested on the
 /// documents.

@@ -4,21 +4,12 @@
 
 use std::sync::Arc;
 
-use bson::{Document, RawBsonRef, doc};
+use bson::RawBsonRef;
 use query_language::projection::Projection;
-use state_machine::catalog::{IndexEntry, describe};
+use state_machine::catalog::IndexEntry;
 
-use crate::find::{ParsedFind, PlannedFind};
-use crate::planner::plan::{Access, IndexScan};
-
-/// The single stage of an express find; `None` for other finds.
-pub(crate) fn stage(planned: &PlannedFind) -> Option<Document> {
-    let (key, name) = match index(planned)? {
-        ExpressIndex::Id => ("{ _id: 1 }".to_owned(), "_id_"),
-        ExpressIndex::Other(index) => (describe(&index.key), &*index.name),
-    };
-    Some(doc! { "stage": "EXPRESS_IXSCAN", "keyPattern": key, "indexName": name })
-}
+use super::{ParsedFind, PlannedFind};
+use crate::plan::{Access, IndexScan};
 
 /// The index that an express find uses.
 pub(crate) enum ExpressIndex<'a> {

@@ -193,11 +193,7 @@ fn encode(reading: &ClockReading) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Result<ClockReading, DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     let reading = ClockReading {
         index: input.u64("log index")?,
         time: unpack(input.u64("cluster time")?),

@@ -136,6 +136,15 @@ impl<'a> Input<'a> {
         Input { rest: bytes }
     }
 
+    /// The fields after a record's version byte, which must be `expected`.
+    pub(crate) fn of_version(bytes: &'a [u8], expected: u8) -> Result<Self, DecodeError> {
+        let mut input = Input::new(bytes);
+        match input.u8("version")? {
+            version if version == expected => Ok(input),
+            version => Err(DecodeError::Version(version)),
+        }
+    }
+
     /// The bytes not yet read.
     pub(crate) fn remaining(&self) -> &'a [u8] {
         self.rest

@@ -158,11 +158,7 @@ impl WriteJournal {
     }
 
     fn decode(collection_id: u32, bytes: &[u8]) -> Result<Self, DecodeError> {
-        let mut input = Input::new(bytes);
-        let version = input.u8("version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version(version));
-        }
+        let mut input = Input::of_version(bytes, VERSION)?;
         let journal = WriteJournal {
             collection_id,
             next: input.u64("next sequence")?,

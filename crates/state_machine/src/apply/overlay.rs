@@ -229,11 +229,6 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Whether the entry's budget is spent, so that its remaining statements need another entry.
-    pub(super) fn has_done_enough(&self) -> bool {
-        self.budget.stops_statements()
-    }
-
     pub(super) fn catalog(&self) -> &Catalog {
         self.changed.as_ref().unwrap_or(&self.base)
     }

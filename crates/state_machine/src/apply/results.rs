@@ -41,7 +41,7 @@ pub(super) fn run(
     let mut may_discard = steps_left <= ATOMIC_STEPS_MAX && entry.statements.len() > 1;
     reply.results.reserve(entry.statements.len());
     for statement in entry.statements {
-        if overlay.has_done_enough() {
+        if overlay.budget.stops_statements() {
             break;
         }
         let id = statement.statement_id;

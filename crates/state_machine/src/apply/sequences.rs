@@ -73,10 +73,7 @@ const SEQUENCE_VERSION: u8 = 1;
 
 /// Decodes the next value from a sequence's record.
 pub(crate) fn read_next(record: &[u8]) -> Result<i64, StorageFault> {
-    let damaged = |error| crate::catalog::damaged("reading a sequence", error);
-    let mut input = Input::new(record);
-    match input.u8("version").map_err(damaged)? {
-        SEQUENCE_VERSION => input.i64("next number").map_err(damaged),
-        newer => Err(damaged(crate::fields::DecodeError::Version(newer))),
-    }
+    Input::of_version(record, SEQUENCE_VERSION)
+        .and_then(|mut input| input.i64("next number"))
+        .map_err(|error| crate::catalog::damaged("reading a sequence", error))
 }

@@ -340,11 +340,7 @@ fn encode_record(record: &Record) -> Vec<u8> {
 }
 
 fn decode_record(bytes: &[u8]) -> Result<Record, DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     let txn_number = input.i64("transaction number")?;
     let last_used_ms = input.i64("last use")?;
     let count = input.count(8, "details")?;

@@ -149,11 +149,7 @@ impl CappedWindow {
     }
 
     fn decode(bytes: &[u8]) -> Result<CappedWindow, DecodeError> {
-        let mut input = Input::new(bytes);
-        let version = input.u8("version")?;
-        if version != VERSION {
-            return Err(DecodeError::Version(version));
-        }
+        let mut input = Input::of_version(bytes, VERSION)?;
         let window = CappedWindow {
             head: input.u64("head")?,
             documents: input.u64("documents")?,

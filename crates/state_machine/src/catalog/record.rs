@@ -413,11 +413,7 @@ pub(crate) fn encode_next_ids(catalog: &Catalog) -> Vec<u8> {
 }
 
 fn decode_next_ids(bytes: &[u8]) -> Result<(u32, u32), DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     let ids = (input.u32("collection id")?, input.u32("index id")?);
     input.finish()?;
     Ok(ids)
@@ -460,11 +456,7 @@ pub(crate) fn encode_counts(counts: CollectionCounts) -> Vec<u8> {
 }
 
 fn decode_counts(bytes: &[u8]) -> Result<CollectionCounts, DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     Ok(CollectionCounts {
         documents: input.u64("documents")?,
         bytes: input.u64("bytes")?,

@@ -25,10 +25,7 @@ impl SnapshotImport {
     pub fn new(loader: Box<dyn BulkLoad>, index: u64) -> SnapshotImport {
         SnapshotImport {
             loader,
-            progress: Progress {
-                index,
-                ..Progress::default()
-            },
+            progress: Progress::new(index),
             counts: BTreeMap::new(),
             applied: None,
             ended: false,
@@ -57,12 +54,7 @@ impl SnapshotImport {
                 self.take(key, value, entry)
             }),
             Content::Last { entries, digest } => {
-                if entries != self.progress.entries || digest != self.progress.digest {
-                    return Err(ImportError::Content {
-                        announced: entries,
-                        received: self.progress.entries,
-                    });
-                }
+                self.progress.check_totals(entries, digest)?;
                 self.ended = true;
                 Ok(())
             }

@@ -1,6 +1,6 @@
 //! The resume position of an import, which is valid for any sender.
 
-use super::ChunkError;
+use super::error::{ChunkError, ImportError};
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 1 + 8 + 8 + 4;
@@ -19,6 +19,25 @@ pub struct Progress {
 }
 
 impl Progress {
+    pub(super) fn new(index: u64) -> Progress {
+        Progress {
+            index,
+            ..Progress::default()
+        }
+    }
+
+    /// Compares the received entries with the totals that the last chunk declares.
+    pub(super) fn check_totals(&self, announced: u64, digest: u32) -> Result<(), ImportError> {
+        let received = self.entries;
+        if announced != received || digest != self.digest {
+            return Err(ImportError::Content {
+                announced,
+                received,
+            });
+        }
+        Ok(())
+    }
+
     pub(super) fn add(&mut self, key: &[u8], entry: &[u8]) {
         self.after.clear();
         self.after.extend_from_slice(key);
@@ -42,10 +61,7 @@ impl Progress {
 
     /// Decodes the progress of an importer of the snapshot at `index`.
     pub fn decode(index: u64, bytes: &[u8]) -> Result<Progress, ChunkError> {
-        let nothing = Progress {
-            index,
-            ..Progress::default()
-        };
+        let nothing = Progress::new(index);
         let Some((version, rest)) = bytes.split_first() else {
             return Ok(nothing);
         };

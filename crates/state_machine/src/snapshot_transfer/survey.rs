@@ -47,10 +47,7 @@ impl Survey {
     /// Starts a survey of the state at `index`.
     pub fn new(index: u64) -> Survey {
         Survey {
-            progress: Progress {
-                index,
-                ..Progress::default()
-            },
+            progress: Progress::new(index),
             collections: BTreeMap::new(),
             total: CollectionCounts::default(),
             positioned: false,
@@ -69,12 +66,7 @@ impl Survey {
                 self.take(key, value, entry)
             }),
             Content::Last { entries, digest } => {
-                if entries != self.progress.entries || digest != self.progress.digest {
-                    return Err(ImportError::Content {
-                        announced: entries,
-                        received: self.progress.entries,
-                    });
-                }
+                self.progress.check_totals(entries, digest)?;
                 if !self.positioned {
                     return Err(ImportError::Position);
                 }

@@ -55,7 +55,7 @@ pub(in crate::apply) fn run(
     let mut results = Vec::with_capacity(statements.len());
     for (position, statement) in statements.into_iter().enumerate() {
         // The proposer plans the statements that have no result again.
-        if overlay.has_done_enough() {
+        if overlay.budget.stops_statements() {
             break;
         }
         let id = statement.statement_id;

@@ -120,8 +120,8 @@ impl IndexScan {
             && self.bounds.iter().all(|field| bounds::are_points(field))
     }
 
-    /// Whether every document that the scan finds has one of the terms of the search. Shortened keys
-    /// and ranges that end before the terms also find other documents.
+    /// Whether every document that the scan finds has one of the terms of the search. Shortened
+    /// keys and ranges that end before the terms also find other documents.
     pub fn proves_term(&self) -> bool {
         let is_sought = |position| index_kind::is_terms(&self.index, position);
         (0..self.seeking_fields).any(is_sought) && !self.ranges.iter().any(KeyRange::has_long_end)

@@ -171,8 +171,8 @@ fn only_series(
 }
 
 impl SeriesEnds {
-    /// For a limit, a `$group` by the meta value that takes first or last documents, and `distinct`,
-    /// if nothing but the time orders the measurements of one series.
+    /// For a limit, a `$group` by the meta value that takes first or last documents, and
+    /// `distinct`, if nothing but the time orders the measurements of one series.
     fn of(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<SeriesEnds> {
         let is_in_key = |path: &str| path == series.time_field || series.is_meta_path(path);
         let sort = wanted.sort.map_or(&[][..], |sort| sort.fields());

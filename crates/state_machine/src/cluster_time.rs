@@ -13,7 +13,7 @@ use bson::Timestamp;
 use storage_engine::{Engine, StorageFault};
 
 use crate::catalog::damaged;
-use crate::command::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace::MetaKey;
 
 /// How far the planning time of an ordinary command may be ahead of the cluster time to count.
@@ -193,11 +193,7 @@ fn encode(reading: &ClockReading) -> Vec<u8> {
 }
 
 fn decode(bytes: &[u8]) -> Result<ClockReading, DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     let reading = ClockReading {
         index: input.u64("log index")?,
         time: unpack(input.u64("cluster time")?),

@@ -7,7 +7,7 @@
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 
-use crate::catalog::Namespace;
+use crate::namespace::Namespace;
 
 /// A command or record that this build cannot decode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,6 +134,15 @@ pub(crate) struct Input<'a> {
 impl<'a> Input<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Input { rest: bytes }
+    }
+
+    /// The fields after a record's version byte, which must be `expected`.
+    pub(crate) fn of_version(bytes: &'a [u8], expected: u8) -> Result<Self, DecodeError> {
+        let mut input = Input::new(bytes);
+        match input.u8("version")? {
+            version if version == expected => Ok(input),
+            version => Err(DecodeError::Version(version)),
+        }
     }
 
     /// The bytes not yet read.

@@ -136,7 +136,7 @@ impl BackupSource {
     pub fn capture(&self) -> Result<(AppliedPosition, BackupContent), BackupSourceError> {
         let (sender, confirmed) = crossbeam_channel::bounded(1);
         self.node
-            .read_index(Box::new(move |index| drop(sender.send(index))));
+            .read_index(Box::new(move |index| _ = sender.send(index)));
         let Ok(Ok(_)) = confirmed.recv_timeout(WAIT_MAX) else {
             return Err(BackupSourceError::NoLeader);
         };
@@ -165,7 +165,7 @@ impl BackupSource {
     /// `None` if the files are locked or the disk is full.
     fn flushed_files(&self) -> Result<Option<(Checkpoint, Arc<dyn Engine>)>, BackupSourceError> {
         let (sender, sealed) = crossbeam_channel::bounded(1);
-        self.node.flush(Box::new(move |it| drop(sender.send(it))));
+        self.node.flush(Box::new(move |it| _ = sender.send(it)));
         let sealed = sealed.recv_timeout(WAIT_MAX);
         let sealed = sealed.map_err(|_| BackupSourceError::NotFlushed)?;
         for _ in 0..WAIT_MAX.div_duration_f64(FLUSH_POLL) as u32 {

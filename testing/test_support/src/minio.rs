@@ -71,6 +71,14 @@ impl Minio {
         &self.credentials_file
     }
 
+    /// The number of multipart uploads that were neither completed nor aborted.
+    #[must_use]
+    pub fn unfinished_uploads(&self) -> usize {
+        let entries = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten();
+        let objects = entries(&self.directory.path().join("data/.minio.sys/multipart"));
+        objects.map(|it| entries(&it.path()).count()).sum()
+    }
+
     /// Kills the server, so that connections are refused.
     pub fn kill(&mut self) {
         let Some(mut process) = self.process.take() else {

@@ -120,11 +120,11 @@ impl Root {
             return Ok(true);
         };
         let result = match (if_exists, error.kind()) {
-            (IfExists::Replace, _) | (_, ErrorKind::NotFound) => Err(error),
+            (IfExists::Replace, _) => Err(error),
             // NFS reports this for our own link if it had to repeat the request.
             (_, ErrorKind::AlreadyExists) => is_same_file(file.as_file(), path),
-            // File systems that support neither operation differ in the error that they return.
-            _ => self.rename_under_lock(file.path(), path),
+            _ if is_unsupported(&error) => self.rename_under_lock(file.path(), path),
+            _ => Err(error),
         };
         result.map_err(|error| (error, file))
     }
@@ -185,6 +185,16 @@ fn temporary_prefix() -> String {
 
 fn create_directories(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Whether the file system has neither hard links nor a rename that keeps an existing file.
+fn is_unsupported(error: &io::Error) -> bool {
+    const MACOS_ENOTSUP: i32 = 45;
+    // FAT reports a lack of permission.
+    matches!(
+        error.kind(),
+        ErrorKind::Unsupported | ErrorKind::PermissionDenied
+    ) || (cfg!(target_os = "macos") && error.raw_os_error() == Some(MACOS_ENOTSUP))
 }
 
 fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {

@@ -64,9 +64,6 @@ fn unquote(text: &str) -> Option<&str> {
     }
     // A secret may contain these characters, so a comment must follow white space.
     let mut marks = text.match_indices(['#', ';']).map(|(at, _)| at);
-    let comment = marks.find(|&at| {
-        let before = &text[..at];
-        before.ends_with(char::is_whitespace) && !before.trim().is_empty()
-    });
+    let comment = marks.find(|&at| text[..at].ends_with(char::is_whitespace));
     Some(text[..comment.unwrap_or(text.len())].trim())
 }

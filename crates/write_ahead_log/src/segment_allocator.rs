@@ -32,6 +32,8 @@ pub(crate) struct SegmentAllocator<D: Disk> {
 
 /// The writer's requests and their results.
 struct Handover<D: Disk> {
+    /// The last segment that the writer has taken since the log was opened.
+    taken: Option<u64>,
     /// The segment to preallocate next.
     wanted: Option<u64>,
     /// The writer has also requested a reserve.
@@ -66,6 +68,7 @@ impl<D: Disk> SegmentAllocator<D> {
     ) -> Result<Arc<Self>, WalError> {
         let free = FreeSegments::open(disk, dir, options)?;
         let handover = Handover {
+            taken: None,
             wanted: None,
             reserve_wanted: false,
             has_reserve: free.has_reserve(),
@@ -82,7 +85,13 @@ impl<D: Disk> SegmentAllocator<D> {
 
     /// Queues a freed segment for recycling or deletion.
     pub fn put_freed(&self, sequence: u64, file: SegmentFile) {
-        self.handover.lock().freed.push_back((sequence, file));
+        let freed = &mut self.handover.lock().freed;
+        // Otherwise a crash could leave a gap, which recovery reports as corruption.
+        assert!(
+            freed.back().is_none_or(|(newest, _)| *newest < sequence),
+            "WAL segment {sequence} is freed after a newer one"
+        );
+        freed.push_back((sequence, file));
     }
 
     /// Requests the preallocation of segment `sequence`.
@@ -138,6 +147,13 @@ impl<D: Disk> SegmentAllocator<D> {
     fn step_with(&self, free: &mut FreeSegments<D>) -> Result<(), WalError> {
         let (wanted, freed, reserve_wanted) = {
             let mut handover = self.handover.lock();
+            // Preallocation renames a file into place, which would replace a segment in use.
+            if let (Some(wanted), Some(taken)) = (handover.wanted, handover.taken) {
+                assert!(
+                    wanted > taken,
+                    "WAL segment {wanted} would be preallocated, but {taken} is in use"
+                );
+            }
             let may_recycle = handover.wanted.is_none() || !free.has_spare();
             let freed = if may_recycle {
                 handover.freed.pop_front()
@@ -183,6 +199,7 @@ impl<D: Disk> SegmentAllocator<D> {
             }
             prepared.len = bytes;
         }
+        self.handover.lock().taken = Some(sequence);
         Ok(prepared)
     }
 

@@ -1,5 +1,7 @@
 //! The log's single writer.
 
+mod invariants;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -383,6 +385,7 @@ impl<D: Disk> WriteAheadLog<D> {
         let unpadded = self.buffer.len();
         self.buffer
             .resize(unpadded.next_multiple_of(BATCH_ALIGNMENT), 0);
+        self.check_before_write();
         let tail = self.tail.as_mut().expect("a segment was begun");
         let header_at = match tail.offset {
             0 => SEGMENT_HEADER_BYTES,
@@ -408,6 +411,7 @@ impl<D: Disk> WriteAheadLog<D> {
         self.fsyncs += 1;
         self.written_bytes += self.buffer.len() as u64;
         self.publish(body_at, offset);
+        self.check_after_sync();
         self.records = 0;
         self.buffer.truncate(BATCH_HEADER_BYTES);
         if self.buffer.capacity() > BUFFER_BYTES_KEPT {
@@ -513,6 +517,9 @@ impl<D: Disk> WriteAheadLog<D> {
             .groups
             .oldest_segment()
             .map_or(tail, |oldest| oldest.min(tail));
+        if published.files.range(..needed).next().is_some() {
+            invariants::check_before_free(&published.groups, needed);
+        }
         while let Some(first) = published
             .files
             .first_entry()

@@ -50,6 +50,7 @@ pub(crate) mod directory;
 pub(crate) mod extent;
 pub(crate) mod flush;
 pub(crate) mod garbage;
+mod invariants;
 pub(crate) mod key_limit;
 pub(crate) mod list;
 pub(crate) mod maintenance;

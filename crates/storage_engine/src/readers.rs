@@ -24,6 +24,11 @@ impl Readers {
         self.since
     }
 
+    /// The readable versions before the window, ascending.
+    pub(crate) fn older(&self) -> &[Version] {
+        &self.older
+    }
+
     /// The oldest readable version.
     pub fn oldest(&self) -> Version {
         self.older.first().copied().unwrap_or(self.since)

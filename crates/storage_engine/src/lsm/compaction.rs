@@ -12,6 +12,7 @@ use std::time::Duration;
 use crate::engine::Version;
 use crate::files::is_disk_full;
 use crate::lsm::Shared;
+use crate::lsm::invariants::check_compaction;
 use crate::lsm::list::{Edit, RunId, TableList, Tier};
 use crate::lsm::maintenance::report;
 use crate::lsm::order::successor;
@@ -239,6 +240,7 @@ impl Compactor {
         plan: Compaction,
         retired: &mut RetiredViews,
     ) -> io::Result<()> {
+        check_compaction(&plan, list, self.turns.iter().map(|turn| &turn.job.plan));
         if plan.reason == Reason::TrivialMove {
             let moved = list
                 .tables()

@@ -12,6 +12,7 @@ use crate::fault::FaultContext;
 use crate::files::is_disk_full;
 use crate::lsm::extent::Extent;
 use crate::lsm::garbage::Sampler;
+use crate::lsm::invariants::check_flush;
 use crate::lsm::maintenance::report;
 use crate::lsm::manifest::format_3::RUNS_MAX;
 use crate::lsm::table::{Codec, Table, TableBuilder, TableStyle};
@@ -141,7 +142,10 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, E
             }
         }
     }
+    let written = builder.versions();
     let table = builder.finish()?;
+    let durable = shared.views.current().durable;
+    check_flush(&table, &written, durable, sealed.version);
     shared.store.sync_names()?;
     Ok((table, extent, sampler.superseded()))
 }

@@ -163,6 +163,13 @@ impl TableList {
 
     pub fn apply(&mut self, edit: &Edit) {
         let is_removed = |table: &Table| edit.removed.contains(&table.id());
+        // A compaction whose inputs are gone would bring back their entries.
+        assert_eq!(
+            self.tables().filter(|table| is_removed(table)).count(),
+            edit.removed.len(),
+            "an edit removes SSTables that are not listed: {:?}",
+            edit.removed
+        );
         let successor = |table: &Table| {
             let truncated = edit.truncated.iter().find(|it| it.id() == table.id());
             truncated.or((!is_removed(table)).then_some(table)).cloned()
@@ -233,6 +240,7 @@ impl Lists {
         let mut next = state.list.clone();
         next.number += 1;
         change(&mut next);
+        next.check_transition(&state.list);
         manifest::prepare(store, &next)?;
 
         if let Err(error) = manifest::commit(store) {

@@ -17,6 +17,7 @@ use crate::lsm::Shared;
 use crate::lsm::compaction::run_compactions;
 use crate::lsm::deletion::run_deletions;
 use crate::lsm::flush::run_flushes;
+use crate::lsm::invariants::check_readers;
 use crate::lsm::verification::run_verification;
 use crate::lsm::view::RetiredViews;
 use crate::{Readers, StorageFault};
@@ -95,6 +96,7 @@ impl Maintenance {
         if readers.since() < state.readers.since() {
             return;
         }
+        check_readers(&state.readers, &readers);
         let window = state.awaited_window.take_if(|it| *it <= readers.since());
         let reader = state.awaited_reader.take_if(|it| *it <= readers.oldest());
         state.readers = readers;

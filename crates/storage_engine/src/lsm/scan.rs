@@ -114,7 +114,7 @@ impl ForwardScan for MergeScan {
         &mut self,
         is_wanted: EntryTest<'_>,
     ) -> Option<Result<(Slice, Slice), StorageFault>> {
-        debug_assert!(self.back.is_none(), "a forward scan has one end");
+        assert!(self.back.is_none(), "a forward scan has one end");
         loop {
             if let Some(front) = &mut self.front
                 && !(self.has_ended || self.origin.may_meet_deleted_prefix)

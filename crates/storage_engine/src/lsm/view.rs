@@ -98,6 +98,7 @@ impl Views {
             deleted: std::mem::take(&mut view.deleted_in_active).into(),
         };
         view.sealed.insert(0, sealed);
+        view.check_invariants();
     }
 
     pub fn delete_prefix(&self, prefix: &[u8], version: Version) {

@@ -45,7 +45,9 @@ pub(super) struct Job {
     is_key_purged: bool,
     /// The oldest tombstone of the key so far, unless a value has followed it.
     tombstone: Option<Version>,
-    /// Entries that were read but not written, excluding those of deleted prefixes.
+    /// Entries that were read, excluding those of deleted prefixes.
+    merged: u64,
+    /// Those of them that were not written.
     dropped: u64,
 }
 
@@ -131,6 +133,7 @@ impl Job {
             key: Vec::new(),
             is_key_purged: false,
             tombstone: None,
+            merged: 0,
             dropped: 0,
             plan,
         })
@@ -161,6 +164,13 @@ impl Job {
     /// Syncs the outputs.
     pub fn finish(self) -> io::Result<Outcome> {
         let outputs = self.writer.finish()?;
+        let written: u64 = outputs.iter().map(|table| table.summary.entries).sum();
+        assert_eq!(
+            written + self.dropped,
+            self.merged,
+            "a compaction has lost or repeated entries: {:?}",
+            self.plan
+        );
         let left = self.sources.iter().flat_map(|source| &source.tables);
         let left: BTreeSet<TableId> = left.map(Table::id).collect();
         let begun = self.sources.iter().filter(|source| source.passed > 0);
@@ -199,6 +209,7 @@ impl Job {
         if self.is_key_purged {
             return Ok(bytes_of(key, value));
         }
+        self.merged += 1;
         if !self.versions.keeps(version) {
             self.dropped += 1;
         } else if value.is_none() {

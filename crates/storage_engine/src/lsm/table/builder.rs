@@ -1,6 +1,7 @@
 //! Writes one table: its data blocks as they fill, then its index, filter and footer.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::Xxh3Default;
@@ -47,6 +48,8 @@ pub(crate) struct TableBuilder {
     /// The last entry added to `block` or to a column block.
     placed_key: Vec<u8>,
     placed_version: Version,
+    /// The entries that were added to `block`.
+    placed_entries: u64,
     /// Buffered measurements after that entry; `None` if the format has no column blocks.
     measurements: Option<columns::Builder>,
     column_rows: u64,
@@ -108,6 +111,7 @@ impl TableBuilder {
             block_bytes: 0,
             placed_key: Vec::new(),
             placed_version: 0,
+            placed_entries: 0,
             measurements: (style.format == TableFormat::Current).then(Default::default),
             column_rows: 0,
             training: (style.codec == Codec::Zstd).then(Vec::new),
@@ -148,6 +152,11 @@ impl TableBuilder {
 
     pub fn entries(&self) -> u64 {
         self.summary.entries
+    }
+
+    /// The lowest and the highest version so far.
+    pub fn versions(&self) -> RangeInclusive<Version> {
+        self.statistics.oldest..=self.statistics.newest
     }
 
     /// Adds the next entry; `None` is a tombstone.
@@ -203,6 +212,7 @@ impl TableBuilder {
         self.place_measurements()?;
         self.end_block()?;
         self.end_training()?;
+        self.check_complete();
         if self.index.len() > 0 {
             self.end_index_block();
         }
@@ -259,6 +269,21 @@ impl TableBuilder {
         })
     }
 
+    /// Panics if an entry is left in a buffer: that of measurements, of the block, or of training.
+    fn check_complete(&self) {
+        let id = self.out.table.id;
+        assert_eq!(
+            self.placed_entries + self.column_rows,
+            self.summary.entries,
+            "the blocks of SSTable {id} do not hold all of its entries"
+        );
+        let (key, version) = &self.index_end;
+        assert!(
+            key[..] == self.last_key[..] && *version == self.last_version,
+            "the index of SSTable {id} does not reach its last entry"
+        );
+    }
+
     #[inline]
     fn place(
         &mut self,
@@ -272,6 +297,7 @@ impl TableBuilder {
             key.clone_into(&mut self.placed_key);
         }
         self.placed_version = version;
+        self.placed_entries += 1;
         self.block.add(key, version, value);
         self.block_bytes += key.len() + value.map_or(0, <[u8]>::len);
         if self.block_bytes >= BLOCK_BYTES {

@@ -17,6 +17,7 @@ mod disk_space;
 mod entry_waiters;
 mod initial_sync;
 mod inputs;
+mod invariants;
 mod log_retention;
 mod members;
 mod outputs;
@@ -198,12 +199,14 @@ impl Core {
     pub fn begin(&mut self, effects: consensus::Effects) -> Outputs {
         let mut out = Outputs::default();
         self.carry_out(effects, &mut out);
+        self.check_invariants();
         out
     }
 
     /// Steps `events` and `ticks` ticks. Proposals are held until their batch is due;
     /// [`Core::rest`] returns that time.
     pub fn process(&mut self, events: &mut Vec<Event>, ticks: u32, now: Duration) -> Outputs {
+        let before = self.observe();
         let mut out = Outputs::default();
         let mut inputs = Vec::with_capacity(events.len() + ticks as usize);
         for event in events.drain(..) {
@@ -232,6 +235,8 @@ impl Core {
         self.answer_applied_by(ticks, &mut out);
         self.initial_sync.advance(&self.replica);
         self.note_changes(ticks, &mut out);
+        self.check_transition(&before);
+        self.check_invariants();
         out
     }
 

@@ -153,7 +153,8 @@ impl Core {
     }
 
     fn applied(&mut self, index: LogIndex) -> Input {
-        self.applied = index;
+        // A report that was queued before a snapshot was installed arrives after it.
+        self.applied = self.applied.max(index);
         self.backlog.applied(index);
         self.transactions.applied(index, self.replica.last().index);
         Input::Applied(index)

@@ -47,6 +47,7 @@ impl Outputs {
 impl Core {
     /// Adds the work for `effects` to `out`.
     pub(super) fn carry_out(&mut self, effects: Effects, out: &mut Outputs) {
+        self.check_effects(&effects);
         let Effects {
             persist,
             send_now,

@@ -110,6 +110,11 @@ impl Transactions {
         !self.open.is_empty()
     }
 
+    /// The number of recorded proposals that have no log index yet.
+    pub fn unplaced_writes(&self) -> usize {
+        self.pending.unplaced() + self.on_their_way.len()
+    }
+
     /// A transaction other than `own` that holds a lock on one of `hashes`.
     fn holder<'h>(
         &self,

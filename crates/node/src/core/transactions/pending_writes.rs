@@ -20,6 +20,11 @@ impl PendingWrites {
         hashes.any(|hash| self.counts.contains_key(hash))
     }
 
+    /// The number of proposals that have no log index yet.
+    pub fn unplaced(&self) -> usize {
+        self.unplaced.len()
+    }
+
     pub fn add(&mut self, id: ProposalId, hashes: Vec<u64>) {
         for hash in &hashes {
             *self.counts.entry(*hash).or_default() += 1;

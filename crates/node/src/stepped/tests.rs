@@ -16,6 +16,7 @@ use crate::{Addresses, ProposeOutcome};
 
 mod disk_faults;
 mod drops;
+mod failed_install;
 
 /// A network without other members.
 struct Alone;

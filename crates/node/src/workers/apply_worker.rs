@@ -85,6 +85,8 @@ impl<D: Disk> ApplySide<D> {
     fn fail(&self, reason: ExitReason) {
         self.worker.core.push(Event::End(reason.clone()));
         self.inbox.close();
+        // The core waits for a queued install until it is answered or dropped.
+        self.inbox.take(&mut Vec::new());
         // If the core has already exited, only this reports the fault.
         self.exit.set(reason);
     }

@@ -270,6 +270,9 @@ impl<C: Clock> CoreWorker<C> {
         if let Some(staged) = out.install
             && !self.install(staged)
         {
+            // Until the fault's event arrives, consensus continues from the snapshot. Its entries
+            // must not be appended to a WAL that was never reset.
+            self.inboxes.log.close();
             return;
         }
         // Before a follower learns the commit index: see `Node::leader_position`.

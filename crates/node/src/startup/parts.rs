@@ -229,6 +229,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             core: core.clone(),
             peers: self.peers.clone(),
             gauges: self.gauges.clone(),
+            appended: consensus::PersistPosition(0),
             pending: PendingSync::default(),
             sync_report: FullDiskReporter::new(StoragePart::Log, core),
             segments_report: FullDiskReporter::new(StoragePart::Segments, core),

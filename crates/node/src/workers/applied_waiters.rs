@@ -74,7 +74,11 @@ impl AppliedWaiters {
 
     /// The state machine has applied up to `index`.
     pub fn release(&self, index: u64) {
-        self.gauges.applied.store(index, Ordering::Release);
+        let before = self.gauges.applied.swap(index, Ordering::AcqRel);
+        assert!(
+            index >= before,
+            "the applied index went back from {before} to {index}"
+        );
         let ready = {
             let mut waiting = self.waiting.lock();
             if waiting.count == 0 {

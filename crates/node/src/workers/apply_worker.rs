@@ -3,6 +3,9 @@
 //! Guarantees: entries are applied in order, exactly once; a waiter is answered only after its
 //! entry is applied; the memtable is rotated only between entries. A storage fault stops the node
 //! and is never returned to a client.
+//!
+//! The state machine asserts the order of entries. This thread asserts that a snapshot only moves
+//! the state forward, and that the new state is the one that consensus accepted.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -268,13 +271,20 @@ impl<D: Disk> ApplyWorker<D> {
     /// Installs a staged snapshot. Open read snapshots keep reading the old generation's files.
     fn install(&mut self, staged: StagedSnapshot) -> Result<u64, Fault> {
         let index = staged.meta.position.index;
+        let replaced = self.machine.applied().index;
+        assert!(
+            index.0 > replaced,
+            "a snapshot at entry {index} would replace the state at entry {replaced}"
+        );
         engine_dirs::make_current(&self.disk, &self.engine_root, &staged.directory, index)?;
         let engine = (self.open_engine)(&staged.directory)?;
         let mut machine = StateMachine::open(engine.clone())?;
         machine.planned_before(self.machine.planned_ms());
         let applied = machine.applied();
+        // Staging has rejected a snapshot whose content differs from its announcement.
         assert_eq!(
-            applied.index, staged.meta.position.index.0,
+            (applied.index, applied.term),
+            (index.0, staged.meta.position.term.0),
             "the staged engine holds the snapshot it was staged from"
         );
         self.history.begin_at(applied.index);

@@ -6,6 +6,9 @@
 //! retries: the operating system may have dropped the dirty pages, so a successful second sync
 //! would prove nothing. A full disk is not a fault: the worker reports it to the core, and
 //! completes the pending writes once there is free space.
+//!
+//! Asserts: no persist is skipped, because reporting one as durable covers all earlier ones; the
+//! synced WAL ends at the index that is reported; truncation stays within the synced entries.
 
 use std::sync::Arc;
 
@@ -31,6 +34,8 @@ pub(crate) struct LogWorker<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub peers: Arc<dyn Peers>,
     pub gauges: Arc<Gauges>,
+    /// The last persist that was appended.
+    pub appended: PersistPosition,
     /// The work that waits for the next sync.
     pub pending: PendingSync,
     /// Reports a full disk in a sync.
@@ -138,7 +143,11 @@ impl<D: Disk> LogWorker<D> {
     /// Completes the work that waited for the sync.
     fn synced(&mut self) -> Result<(), Fault> {
         let done = std::mem::take(&mut self.pending);
-        if done.synced_up_to.is_some() {
+        if let Some(position) = done.synced_up_to {
+            assert!(
+                !self.log.is_dirty(),
+                "{position} would be acknowledged before it is synced"
+            );
             self.gauges.log.synced(done.entries);
             self.gauges.log.set(self.log.stats());
             // Before anything that builds on the snapshot is acknowledged.
@@ -146,6 +155,11 @@ impl<D: Disk> LogWorker<D> {
                 (self.installed)(snapshot.index)?;
             }
             if let Some(index) = done.last_index {
+                assert_eq!(
+                    self.last_synced(),
+                    index,
+                    "the synced WAL does not end at the index that would be acknowledged"
+                );
                 Gauges::set(&self.gauges.durable, index);
             }
         }
@@ -157,6 +171,11 @@ impl<D: Disk> LogWorker<D> {
             self.core.report(Event::Durable(position));
         }
         for through in done.removals {
+            let last = self.last_synced();
+            assert!(
+                through.index <= last,
+                "the WAL would be truncated through {through}, but is synced only up to {last}"
+            );
             self.log.remove_prefix(self.group.0, start_of(through))?;
             self.core.push(Event::LogRemoved(through));
         }
@@ -200,7 +219,18 @@ impl<D: Disk> LogWorker<D> {
         Ok(self.sync_report.checked(synced)?.is_some())
     }
 
+    fn last_synced(&self) -> LogIndex {
+        let bounds = self.log.reader().bounds(self.group.0);
+        LogIndex(bounds.map_or(0, |(_, last)| last))
+    }
+
     fn append(&mut self, persist: &Persist) -> Result<(), WalError> {
+        assert_eq!(
+            persist.position.0,
+            self.appended.0 + 1,
+            "a persist was skipped or repeated on its way to the WAL"
+        );
+        self.appended = persist.position;
         let group = self.group.0;
         if let Some(position) = persist.reset_to {
             self.log.reset(group, start_of(position))?;

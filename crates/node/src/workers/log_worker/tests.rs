@@ -74,6 +74,7 @@ fn all_that_waits_goes_in_one_sync_and_nothing_leaves_before_it() {
         core: core.clone(),
         peers: peers.clone(),
         gauges: gauges.clone(),
+        appended: PersistPosition(0),
         pending: PendingSync::default(),
         sync_report: FullDiskReporter::new(StoragePart::Log, &core),
         segments_report: FullDiskReporter::new(StoragePart::Segments, &core),

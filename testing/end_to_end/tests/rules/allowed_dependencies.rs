@@ -59,7 +59,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("object_storage", &["platform"]),
-    ("parquet_files", &["document"]),
+    ("parquet_files", &["document", "platform"]),
     (
         "continuous_backup",
         &[

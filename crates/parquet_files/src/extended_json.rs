@@ -1,0 +1,207 @@
+//! The text of JSON columns: Extended JSON v2, relaxed wherever that keeps the type.
+//!
+//! An ordinary field may have the name of a type wrapper, such as `$date`. Its dollar sign is then
+//! written as `\u0024`, which means the same to other JSON parsers and tells [`parse`] that the
+//! object is not a wrapper.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use bson::{Bson, Document, JavaScriptCodeWithScope, RawBsonRef, RawDocument};
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+
+/// The first keys of type wrappers.
+const WRAPPERS: [&str; 16] = [
+    "$binary",
+    "$code",
+    "$date",
+    "$dbPointer",
+    "$maxKey",
+    "$minKey",
+    "$numberDecimal",
+    "$numberDouble",
+    "$numberInt",
+    "$numberLong",
+    "$oid",
+    "$regularExpression",
+    "$symbol",
+    "$timestamp",
+    "$undefined",
+    "$uuid",
+];
+/// The dates that relaxed Extended JSON writes as text: the years 1970 to 9999.
+const TEXT_DATES_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
+
+/// Appends the text of `value`. Duplicate names are kept.
+pub(crate) fn write(value: RawBsonRef<'_>, out: &mut Vec<u8>) -> bson::error::Result<()> {
+    match value {
+        RawBsonRef::Document(document) => write_document(document, out)?,
+        RawBsonRef::Array(elements) => {
+            out.push(b'[');
+            for (index, element) in elements.into_iter().enumerate() {
+                out.extend((index > 0).then_some(b','));
+                write(element?, out)?;
+            }
+            out.push(b']');
+        }
+        RawBsonRef::JavaScriptCodeWithScope(code) => {
+            out.extend(b"{\"$code\":");
+            write_json(code.code, out);
+            out.extend(b",\"$scope\":");
+            write_document(code.scope, out)?;
+            out.push(b'}');
+        }
+        RawBsonRef::String(text) => write_json(text, out),
+        scalar => {
+            let needs_canonical = match scalar {
+                RawBsonRef::Int64(integer) => i32::try_from(integer).is_ok(),
+                RawBsonRef::DateTime(time) => !TEXT_DATES_MS.contains(&time.timestamp_millis()),
+                _ => false,
+            };
+            let scalar = Bson::try_from(scalar)?;
+            if needs_canonical {
+                write_json(&scalar.into_canonical_extjson(), out);
+            } else {
+                write_json(&scalar.into_relaxed_extjson(), out);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Appends an object with these fields.
+pub(crate) fn write_object<'a>(
+    fields: impl Iterator<Item = bson::error::Result<(&'a str, RawBsonRef<'a>)>>,
+    out: &mut Vec<u8>,
+) -> bson::error::Result<()> {
+    out.push(b'{');
+    for (index, field) in fields.enumerate() {
+        let (name, value) = field?;
+        out.extend((index > 0).then_some(b','));
+        if WRAPPERS.contains(&name) {
+            out.extend(format!("\"\\u0024{}\"", &name[1..]).bytes());
+        } else {
+            write_json(name, out);
+        }
+        out.push(b':');
+        write(value, out)?;
+    }
+    out.push(b'}');
+    Ok(())
+}
+
+/// Parses JSON or Extended JSON v2. Duplicate names are an error.
+pub(crate) fn parse(text: &str) -> serde_json::Result<Bson> {
+    serde_json::from_str(text).map(|Parsed(value)| value)
+}
+
+fn write_document(document: &RawDocument, out: &mut Vec<u8>) -> bson::error::Result<()> {
+    let fields = document.iter();
+    write_object(
+        fields.map(|field| field.map(|(name, value)| (name.as_str(), value))),
+        out,
+    )
+}
+
+fn write_json(value: &(impl serde::Serialize + ?Sized), out: &mut Vec<u8>) {
+    serde_json::to_writer(out, value).expect("strings and JSON values serialize into memory");
+}
+
+struct Parsed(Bson);
+
+/// A field name, which is borrowed from the text unless it contains an escape sequence.
+#[derive(serde::Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'de> Deserialize<'de> for Parsed {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Parsed, D::Error> {
+        deserializer.deserialize_any(AnyValue).map(Parsed)
+    }
+}
+
+struct AnyValue;
+
+impl<'de> Visitor<'de> for AnyValue {
+    type Value = Bson;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Bson, E> {
+        Ok(Bson::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Bson, E> {
+        Ok(Bson::Boolean(value))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Bson, E> {
+        Ok(i32::try_from(value).map_or(Bson::Int64(value), Bson::Int32))
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<Bson, E> {
+        match i64::try_from(value) {
+            Ok(value) => self.visit_i64(value),
+            Err(_) => Ok(Bson::Decimal128(crate::decimal::from_unsigned(value))),
+        }
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Bson, E> {
+        Ok(Bson::Double(value))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Bson, E> {
+        Ok(Bson::String(value.to_owned()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Bson, A::Error> {
+        let mut array = Vec::new();
+        while let Some(Parsed(element)) = elements.next_element()? {
+            array.push(element);
+        }
+        Ok(Bson::Array(array))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Bson, A::Error> {
+        let mut document = Document::new();
+        while let Some(Name(name)) = fields.next_key()? {
+            if let Cow::Borrowed(name) = name
+                && document.is_empty()
+                && WRAPPERS.contains(&name)
+            {
+                return wrapped(name, fields);
+            }
+            let Parsed(value) = fields.next_value()?;
+            if document.insert(&*name, value).is_some() {
+                return Err(A::Error::custom(format!("duplicate field {name:?}")));
+            }
+        }
+        Ok(Bson::Document(document))
+    }
+}
+
+/// Parses the rest of a type wrapper whose first key is `name`.
+fn wrapped<'de, A: MapAccess<'de>>(name: &str, mut fields: A) -> Result<Bson, A::Error> {
+    let mut wrapper = serde_json::Map::new();
+    wrapper.insert(name.to_owned(), fields.next_value()?);
+    let mut scope = None;
+    while let Some(Name(other)) = fields.next_key()? {
+        if name == "$code" && other == "$scope" {
+            // The library would take escaped names in the scope for wrappers.
+            scope = Some(fields.next_value::<Parsed>()?.0);
+        } else {
+            wrapper.insert(other.into_owned(), fields.next_value()?);
+        }
+    }
+    let value = Bson::try_from(Value::Object(wrapper))
+        .map_err(|error| A::Error::custom(format!("invalid {name} value: {error}")))?;
+    match (value, scope) {
+        (value, None) => Ok(value),
+        (Bson::JavaScriptCode(code), Some(Bson::Document(scope))) => {
+            Ok(JavaScriptCodeWithScope { code, scope }.into())
+        }
+        _ => Err(A::Error::custom("invalid $scope value")),
+    }
+}

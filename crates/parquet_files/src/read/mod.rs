@@ -1,0 +1,216 @@
+//! Reads the rows of a Parquet file as documents.
+//!
+//! Memory holds the footer and, for each column, its dictionary, its current page and a few rows.
+//! Page checksums are verified if the file has them. The caller checks that a document is valid for
+//! storage.
+
+mod assembly;
+mod column;
+mod layout;
+mod values;
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use bson::Document;
+use parquet::basic::Compression;
+use parquet::file::metadata::ColumnChunkMetaData;
+use parquet::file::reader::{FileReader, SerializedFileReader};
+
+use crate::Error;
+use crate::hints::{self, Hint};
+use assembly::Assembly;
+use column::Column;
+use layout::Layout;
+
+const MAGIC: [u8; 4] = *b"PAR1";
+const ENCRYPTED_MAGIC: [u8; 4] = *b"PARE";
+
+/// The treatment of fields whose value is null.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Nulls {
+    /// Keep them, unless the file's metadata says that they stand for missing fields.
+    Keep,
+    /// Omit them. Array elements are always kept.
+    Omit,
+}
+
+/// Whether a file starts like a Parquet file.
+pub fn has_magic_number(file: &File) -> io::Result<bool> {
+    Ok(matches!(magic_at(file, 0)?, Some(MAGIC | ENCRYPTED_MAGIC)))
+}
+
+/// A cursor over the rows of a file.
+pub struct Reader {
+    file: SerializedFileReader<File>,
+    layout: Layout,
+    nulls: Nulls,
+    next_group: usize,
+    /// The columns of the current row group.
+    columns: Vec<Column>,
+    rows_left_in_group: u64,
+    rows_read: u64,
+    rows: u64,
+}
+
+impl Reader {
+    /// Reads the footer, and rejects unsupported types and codecs. The reader moves the file's
+    /// offset.
+    pub fn open(file: File, nulls: Nulls) -> Result<Reader, Error> {
+        let length = file.metadata()?.len();
+        match magic_at(&file, 0)? {
+            Some(MAGIC) => {}
+            Some(ENCRYPTED_MAGIC) => {
+                return Err(Error::Unsupported("Parquet encryption".to_owned()));
+            }
+            _ => return Err(Error::NotParquet),
+        }
+        // The smallest file has both magic numbers and the footer's length.
+        if length < 12 || magic_at(&file, length - 4)? != Some(MAGIC) {
+            return Err(Error::Truncated);
+        }
+        contained(|| Reader::from_footer(file, length, nulls))
+    }
+
+    /// The number of rows, according to the footer.
+    pub fn rows(&self) -> u64 {
+        self.rows
+    }
+
+    /// The next row, or `None` at the end. After an error, the reader must be dropped.
+    pub fn next_document(&mut self) -> Result<Option<Document>, Error> {
+        let row = self.rows_read + 1;
+        contained(|| self.assemble()).map_err(|error| Error::Row(row, Box::new(error)))
+    }
+
+    /// The lossy conversions in the rows so far.
+    pub fn notices(&self) -> Vec<String> {
+        let conversions = self.layout.conversions.iter();
+        conversions
+            .filter_map(|it| Some(format!("column {:?}: {}", it.path, it.notice?)))
+            .collect()
+    }
+
+    fn from_footer(file: File, length: u64, nulls: Nulls) -> Result<Reader, Error> {
+        let file = SerializedFileReader::new(file).map_err(Error::of_reading)?;
+        let footer = file.metadata().file_metadata();
+        let mut entries = footer.key_value_metadata().into_iter().flatten();
+        let hint = entries.find(|entry| entry.key == hints::KEY);
+        let hint = hint.and_then(|entry| entry.value.as_deref());
+        let hint: Option<Hint> = hint
+            .map(serde_json::from_str)
+            .transpose()
+            .map_err(|error| Error::Corrupt(format!("metadata {:?}: {error}", hints::KEY)))?;
+        let layout = Layout::new(footer.schema(), hint.as_ref(), nulls)?;
+        let mut rows = 0_u64;
+        for group in file.metadata().row_groups() {
+            let count = u64::try_from(group.num_rows()).ok();
+            let total = count.and_then(|count| rows.checked_add(count));
+            rows = total.ok_or_else(|| Error::Corrupt("invalid row count".to_owned()))?;
+            if group.num_rows() > 0 {
+                let mut chunks = group.columns().iter();
+                chunks.try_for_each(|chunk| check_chunk(chunk, length))?;
+            }
+        }
+        if rows > 0 && layout.conversions.is_empty() {
+            return Err(Error::Unsupported("a file without columns".to_owned()));
+        }
+        Ok(Reader {
+            file,
+            layout,
+            nulls,
+            next_group: 0,
+            columns: Vec::new(),
+            rows_left_in_group: 0,
+            rows_read: 0,
+            rows,
+        })
+    }
+
+    fn assemble(&mut self) -> Result<Option<Document>, Error> {
+        while self.rows_left_in_group == 0 {
+            self.advance_columns(false)?;
+            self.columns.clear();
+            if self.next_group == self.file.num_row_groups() {
+                return Ok(None);
+            }
+            self.open_group().map_err(Error::of_reading)?;
+        }
+        self.advance_columns(true)?;
+        let mut assembly = Assembly {
+            columns: &mut self.columns,
+            conversions: &mut self.layout.conversions,
+            nulls: self.nulls,
+            bytes: 0,
+        };
+        let document = assembly.document(&self.layout.fields)?;
+        self.rows_left_in_group -= 1;
+        self.rows_read += 1;
+        Ok(Some(document))
+    }
+
+    fn open_group(&mut self) -> parquet::errors::Result<()> {
+        let group = self.file.get_row_group(self.next_group)?;
+        let rows = group.metadata().num_rows().unsigned_abs();
+        if rows > 0 {
+            for (index, chunk) in group.metadata().columns().iter().enumerate() {
+                let reader = group.get_column_reader(index)?;
+                self.columns.push(Column::new(reader, chunk, rows));
+            }
+        }
+        self.next_group += 1;
+        self.rows_left_in_group = rows;
+        Ok(())
+    }
+
+    /// Moves every column to its next row, which must exist exactly if the footer says so.
+    fn advance_columns(&mut self, expects_row: bool) -> Result<(), Error> {
+        for (column, conversion) in self.columns.iter_mut().zip(&self.layout.conversions) {
+            let corrupt = |cause| Error::Corrupt(format!("column {:?}: {cause}", conversion.path));
+            match column.next_row() {
+                Ok(has_row) if has_row == expects_row => {}
+                Ok(_) => return Err(corrupt("its row count differs from the footer's".to_owned())),
+                Err(Error::Corrupt(cause)) => return Err(corrupt(cause)),
+                Err(other) => return Err(other),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn check_chunk(chunk: &ColumnChunkMetaData, file_length: u64) -> Result<(), Error> {
+    let path = || chunk.column_path().string();
+    let unsupported = |feature| Error::Unsupported(format!("column {:?}: {feature}", path()));
+    match chunk.compression() {
+        Compression::BROTLI(_) => return Err(unsupported("Brotli compression")),
+        Compression::LZO => return Err(unsupported("LZO compression")),
+        _ if chunk.file_path().is_some() => return Err(unsupported("data in another file")),
+        _ => {}
+    }
+    let start = chunk.dictionary_page_offset();
+    let start = u64::try_from(start.unwrap_or(chunk.data_page_offset())).ok();
+    let size = u64::try_from(chunk.compressed_size()).ok();
+    match start.zip(size) {
+        Some((start, size)) if start + size <= file_length => Ok(()),
+        _ => Err(Error::Corrupt(format!(
+            "column {:?} lies outside the file",
+            path()
+        ))),
+    }
+}
+
+/// Runs decoders of the `parquet` crate, some of which panic on corrupt input.
+fn contained<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    let undecodable = |_| Err(Error::Corrupt("its data cannot be decoded".to_owned()));
+    platform::panics::catch(work).unwrap_or_else(undecodable)
+}
+
+fn magic_at(file: &File, offset: u64) -> io::Result<Option<[u8; 4]>> {
+    let mut magic = [0; 4];
+    match file.read_exact_at(&mut magic, offset) {
+        Ok(()) => Ok(Some(magic)),
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
+        Err(error) => Err(error),
+    }
+}

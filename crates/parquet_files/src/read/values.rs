@@ -1,0 +1,232 @@
+//! Converts the values of one column to BSON. Any conversion that loses precision or changes the
+//! kind of a value leaves a notice.
+
+use bson::oid::ObjectId;
+use bson::spec::BinarySubtype;
+use bson::{Binary, Bson, DateTime, Document, RawDocument, doc};
+use document::validate::{self, NESTING_MAX};
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type as Physical};
+use parquet::schema::types::Type;
+
+use crate::hints::BsonType;
+use crate::{Error, decimal, extended_json};
+
+const DAY_MS: i64 = 86_400_000;
+const JULIAN_DAY_OF_1970: i64 = 2_440_588;
+/// Arrow's widest decimal has 76 digits in 32 bytes. Conversion takes quadratic time.
+const DECIMAL_DIGITS_MAX: i32 = 300;
+const DECIMAL_BYTES_MAX: usize = 128;
+
+/// A value as the file stores it.
+#[derive(Clone, Copy)]
+pub(super) enum Stored<'a> {
+    Boolean(bool),
+    Int32(i32),
+    Int64(i64),
+    /// Nanoseconds in the day (low and high word), and the Julian day.
+    Int96(&'a [u32]),
+    Double(f64),
+    Bytes(&'a [u8]),
+}
+
+/// The logical type of a column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Meaning {
+    /// That of the physical type.
+    Plain,
+    Unsigned,
+    Float16,
+    Decimal { scale: u32 },
+    Date,
+    /// With the digits of a second's fraction.
+    Time(u32),
+    Timestamp(u32),
+    Interval,
+    Text,
+    ObjectId,
+    Json,
+    Bson,
+    Binary { subtype: u8 },
+}
+
+/// The converter of one column.
+pub(super) struct Conversion {
+    pub path: String,
+    meaning: Meaning,
+    /// What was lost, if anything.
+    pub notice: Option<&'static str>,
+}
+
+impl Meaning {
+    /// The meaning of a primitive schema element, or the name of its unsupported type.
+    pub fn of(column: &Type, hint: Option<BsonType>) -> Result<Meaning, String> {
+        let is_bytes = column.get_physical_type() == Physical::BYTE_ARRAY;
+        Ok(match (Meaning::annotated(column)?, hint) {
+            (Meaning::Text, Some(BsonType::ObjectId)) => Meaning::ObjectId,
+            (Meaning::Text, Some(BsonType::Json | BsonType::OtherFields)) => Meaning::Json,
+            (Meaning::Plain, Some(BsonType::Binary(subtype))) if is_bytes => {
+                Meaning::Binary { subtype }
+            }
+            (meaning, _) => meaning,
+        })
+    }
+
+    fn annotated(column: &Type) -> Result<Meaning, String> {
+        use ConvertedType as Converted;
+        let digits = |unit: &TimeUnit| match unit {
+            TimeUnit::MILLIS => 3,
+            TimeUnit::MICROS => 6,
+            TimeUnit::NANOS => 9,
+        };
+        let info = column.get_basic_info();
+        // The library derives the converted type from the logical type where there is one.
+        Ok(match (info.logical_type_ref(), info.converted_type()) {
+            (Some(LogicalType::Time(time)), _) => Meaning::Time(digits(&time.unit)),
+            (Some(LogicalType::Timestamp(time)), _) => Meaning::Timestamp(digits(&time.unit)),
+            (Some(LogicalType::Float16), _) => Meaning::Float16,
+            (Some(LogicalType::Uuid), _) => Meaning::Binary {
+                subtype: BinarySubtype::Uuid.into(),
+            },
+            (_, Converted::UTF8 | Converted::ENUM) => Meaning::Text,
+            (_, Converted::JSON) => Meaning::Json,
+            (_, Converted::BSON) => Meaning::Bson,
+            (_, Converted::DATE) => Meaning::Date,
+            (_, Converted::TIME_MILLIS) => Meaning::Time(3),
+            (_, Converted::TIME_MICROS) => Meaning::Time(6),
+            (_, Converted::TIMESTAMP_MILLIS) => Meaning::Timestamp(3),
+            (_, Converted::TIMESTAMP_MICROS) => Meaning::Timestamp(6),
+            (_, Converted::INTERVAL) => Meaning::Interval,
+            (_, Converted::UINT_32 | Converted::UINT_64) => Meaning::Unsigned,
+            (_, Converted::DECIMAL) => match column.get_scale() {
+                scale @ 0..=DECIMAL_DIGITS_MAX => Meaning::Decimal {
+                    scale: scale.unsigned_abs(),
+                },
+                scale => return Err(format!("a DECIMAL with scale {scale}")),
+            },
+            (None | Some(LogicalType::Integer(_) | LogicalType::Unknown), _) => Meaning::Plain,
+            (Some(LogicalType::Geometry(_)), _) => return Err("the type GEOMETRY".to_owned()),
+            (Some(LogicalType::Geography(_)), _) => return Err("the type GEOGRAPHY".to_owned()),
+            (Some(_), _) => return Err("an unknown logical type".to_owned()),
+        })
+    }
+}
+
+impl Conversion {
+    pub fn new(path: String, meaning: Meaning) -> Conversion {
+        Conversion {
+            path,
+            meaning,
+            notice: None,
+        }
+    }
+
+    pub fn convert(&mut self, stored: Stored<'_>) -> Result<Bson, Error> {
+        let value = match (self.meaning, stored) {
+            (_, Stored::Boolean(it)) => Ok(Bson::Boolean(it)),
+            (_, Stored::Double(it)) => Ok(Bson::Double(it)),
+            (_, Stored::Int96(words)) => {
+                let nanoseconds = (i64::from(words[1]) << 32) | i64::from(words[0]);
+                let days = i64::from(words[2] as i32) - JULIAN_DAY_OF_1970;
+                Ok(date(days * DAY_MS + self.milliseconds(nanoseconds, 9)))
+            }
+            (Meaning::Plain, Stored::Int32(it)) => Ok(Bson::Int32(it)),
+            (Meaning::Unsigned, Stored::Int32(it)) => Ok(Bson::Int64((it as u32).into())),
+            (Meaning::Date, Stored::Int32(days)) => Ok(date(i64::from(days) * DAY_MS)),
+            (_, Stored::Int32(it)) => self.of_integer(it.into()),
+            (_, Stored::Int64(it)) => self.of_integer(it),
+            (_, Stored::Bytes(bytes)) => self.of_bytes(bytes),
+        };
+        value.map_err(|cause| Error::Value(format!("column {:?}: {cause}", self.path)))
+    }
+
+    fn of_integer(&mut self, integer: i64) -> Result<Bson, String> {
+        Ok(match self.meaning {
+            Meaning::Unsigned if integer < 0 => decimal::from_unsigned(integer as u64).into(),
+            Meaning::Decimal { .. } => self.of_bytes(&integer.to_be_bytes())?,
+            Meaning::Timestamp(digits) => date(self.milliseconds(integer, digits)),
+            Meaning::Time(digits) => Bson::String(time_of_day(integer, digits)?),
+            _ => Bson::Int64(integer),
+        })
+    }
+
+    fn of_bytes(&mut self, bytes: &[u8]) -> Result<Bson, String> {
+        let text = || str::from_utf8(bytes).map_err(|_| "the text is not valid UTF-8");
+        let binary = |subtype: u8| Binary {
+            subtype: subtype.into(),
+            bytes: bytes.to_vec(),
+        };
+        Ok(match (self.meaning, bytes) {
+            (Meaning::Text, _) => text()?.into(),
+            (Meaning::ObjectId, _) => {
+                let text = text()?;
+                ObjectId::parse_str(text).map_or_else(|_| text.into(), Bson::ObjectId)
+            }
+            (Meaning::Json, _) => extended_json::parse(text()?)
+                .map_err(|error| format!("cannot convert its JSON: {error}"))?,
+            (Meaning::Bson, _) => embedded(bytes)?.into(),
+            (Meaning::Decimal { .. }, _) if bytes.len() > DECIMAL_BYTES_MAX => {
+                return Err(format!("a decimal exceeds {DECIMAL_BYTES_MAX} bytes"));
+            }
+            (Meaning::Decimal { scale }, _) => match decimal::from_unscaled(bytes, scale) {
+                Ok(number) => number.into(),
+                Err(exact) => {
+                    self.notice = Some("decimals with over 34 significant digits become strings");
+                    exact.into()
+                }
+            },
+            (Meaning::Float16, [low, high]) => float16(u16::from_le_bytes([*low, *high])).into(),
+            (Meaning::Interval, _) if bytes.len() == 12 => {
+                let (parts, _) = bytes.as_chunks::<4>();
+                let part = |index: usize| i64::from(u32::from_le_bytes(parts[index]));
+                doc! { "months": part(0), "days": part(1), "milliseconds": part(2) }.into()
+            }
+            (Meaning::Binary { subtype }, _) => binary(subtype).into(),
+            _ => binary(0).into(),
+        })
+    }
+
+    /// Converts a time in units of 10^-`digits` seconds, rounding down.
+    fn milliseconds(&mut self, time: i64, digits: u32) -> i64 {
+        let per_millisecond = 10_i64.pow(digits - 3);
+        if time % per_millisecond != 0 {
+            self.notice = Some("timestamps are truncated to milliseconds");
+        }
+        time.div_euclid(per_millisecond)
+    }
+}
+
+fn date(milliseconds: i64) -> Bson {
+    Bson::DateTime(DateTime::from_millis(milliseconds))
+}
+
+fn time_of_day(time: i64, digits: u32) -> Result<String, String> {
+    let per_second = 10_i64.pow(digits);
+    if !(0..=86_400 * per_second).contains(&time) {
+        return Err(format!("{time} is not a time of day"));
+    }
+    let (seconds, fraction, width) = (time / per_second, time % per_second, digits as usize);
+    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+    Ok(format!(
+        "{hour:02}:{minute:02}:{second:02}.{fraction:0width$}"
+    ))
+}
+
+fn embedded(bytes: &[u8]) -> Result<Document, String> {
+    let invalid = |error: &dyn std::error::Error| format!("invalid BSON: {error}");
+    let raw = RawDocument::from_bytes(bytes).map_err(|error| invalid(&error))?;
+    // This bounds the recursion of the conversion.
+    validate::well_formed(raw, NESTING_MAX).map_err(|error| invalid(&error))?;
+    Document::try_from(raw).map_err(|error| invalid(&error))
+}
+
+/// IEEE 754 binary16.
+fn float16(bits: u16) -> f64 {
+    let (exponent, fraction) = (i32::from((bits >> 10) & 0x1f), bits & 0x3ff);
+    let magnitude = match exponent {
+        0 => f64::from(fraction) * 2_f64.powi(-24),
+        31 if fraction == 0 => f64::INFINITY,
+        31 => return f64::NAN,
+        _ => f64::from(fraction | 0x400) * 2_f64.powi(exponent - 25),
+    };
+    if bits >> 15 == 1 { -magnitude } else { magnitude }
+}

@@ -1,5 +1,5 @@
 //! Moves documents between files and a running cluster, in the formats of MongoDB's tools:
-//! [`import`] and [`export`] for JSON and CSV, [`dump`] and [`restore`] for BSON.
+//! [`import`] and [`export`] for JSON, CSV and Parquet, [`dump`] and [`restore`] for BSON.
 //!
 //! Each module has a `run` function that takes options and returns a summary. The options derive
 //! `clap::Args`, so that a command line can embed them. The caller supplies the connection and
@@ -12,6 +12,7 @@ pub mod export;
 mod formula;
 pub mod import;
 pub mod progress;
+mod remote;
 pub mod restore;
 pub mod search_indexes;
 mod senders;
@@ -31,6 +32,9 @@ pub enum TransferError {
     /// The server would reject a collection or an index.
     #[error(transparent)]
     DryRun(#[from] requests::DryRunError),
+    /// An object store failed, or its settings are invalid.
+    #[error(transparent)]
+    Storage(#[from] object_storage::Error),
     /// A reply lacks a field.
     #[error(
         "the reply from {0} lacks the field {1:?}; it may be running a different version of cstore"
@@ -67,6 +71,19 @@ pub type Connect<'a> = &'a dyn Fn() -> Result<client::Access, TransferError>;
 
 fn read_text(path: &Path) -> Result<String, TransferError> {
     std::fs::read_to_string(path).map_err(|error| TransferError::file(path, error))
+}
+
+/// Checks that this build supports Parquet, and that none of `flags`, which belong to other formats,
+/// was given.
+fn check_parquet(flags: &[(&str, bool)]) -> Result<(), String> {
+    if !cfg!(feature = "parquet") {
+        let reason = "this build of cstore has no Parquet support (Cargo feature \"parquet\")";
+        return Err(reason.to_owned());
+    }
+    match flags.iter().find(|(_, is_given)| *is_given) {
+        Some((flag, _)) => Err(format!("{flag} does not apply to Parquet")),
+        None => Ok(()),
+    }
 }
 
 /// One ASCII character, or `tab`.

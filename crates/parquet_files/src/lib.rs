@@ -21,5 +21,5 @@ mod write;
 mod tests;
 
 pub use error::Error;
-pub use read::{Nulls, Reader, has_magic_number};
+pub use read::{Nulls, Reader};
 pub use write::Writer;

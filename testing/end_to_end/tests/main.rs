@@ -32,6 +32,7 @@ mod network;
 mod non_voting;
 mod old_drivers;
 mod operator;
+mod parquet;
 mod readiness;
 mod recovery;
 #[cfg(target_os = "linux")]

@@ -74,9 +74,9 @@ enum Command {
     /// Manage users
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Import JSON, CSV or TSV into a collection
+    /// Import JSON, CSV, TSV or Parquet into a collection
     Import(Box<transfer::TransferArgs<ImportOptions>>),
-    /// Export a collection as JSON, CSV or TSV
+    /// Export a collection as JSON, CSV, TSV or Parquet
     Export(Box<transfer::TransferArgs<ExportOptions>>),
     #[command(about = "Dump databases in mongodump format")]
     Dump(Box<transfer::DumpArgs>),

@@ -59,6 +59,7 @@ impl Writer {
                     escaped: 0,
                 },
             },
+            Format::Parquet => unreachable!("Parquet is not a text format"),
         }
     }
 

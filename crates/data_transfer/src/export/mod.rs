@@ -1,4 +1,4 @@
-//! Exports a query's results as JSON, CSV or TSV, in a form that `import` reads back.
+//! Exports a query's results as JSON, CSV, TSV or Parquet, in a form that `import` reads back.
 //!
 //! The documents are read in batches from one snapshot. The output file gets its final name only
 //! when it is complete and synced, so a failed export leaves an existing file unchanged.
@@ -7,17 +7,20 @@ mod cursor;
 mod format;
 mod options;
 mod output;
+#[cfg(feature = "parquet")]
+mod parquet;
 
 #[cfg(test)]
 mod tests;
 
-use std::io::{self, IsTerminal};
+use std::io::{self, BufWriter, IsTerminal};
 
 use bson::raw::cstr;
-use bson::{Document, RawDocumentBuf, doc, rawdoc};
+use bson::{Document, RawDocument, RawDocumentBuf, doc, rawdoc};
 
 use crate::import::Json;
 use crate::progress::{TransferProgress, Unit};
+use crate::remote::Remote;
 use crate::{Connect, TransferError};
 use cursor::Source;
 use format::Writer;
@@ -34,12 +37,9 @@ pub fn run(
     warn: &dyn Fn(&str),
 ) -> Result<u64, TransferError> {
     let fields = args.field_names()?;
-    if fields.is_empty() && args.format != Format::Json {
-        let reason =
-            "CSV and TSV output require a field list, for example --fields _id,name,address.city";
-        return Err(TransferError::Failed(reason.to_owned()));
-    }
+    check_format(args, &fields, warn)?;
     let find = find(args, &fields)?;
+    let remote = Remote::of(args.out.as_deref(), args.s3_credentials_file.as_deref())?;
     let mut source = Source::open(&connect()?, args.read_preference)?;
     if args.assert_exists {
         let filter = rawdoc! { "listCollections": 1, "filter": { "name": &*args.collection }, "nameOnly": true };
@@ -56,38 +56,112 @@ pub fn run(
         (false, None) => source.count(database, &args.collection),
         (true, None) => None,
     };
-    let mut batch = source.find(database, find)?;
-    let mut output = Output::create(args.out.as_deref())?;
-    // Documents and a bar on one terminal would be hard to read.
-    let is_hidden = args.quiet || (output.is_standard() && io::stdout().is_terminal());
-    let progress = TransferProgress::of(Unit::Pieces, total, is_hidden);
-    progress.say("documents");
-    let mut writer = Writer::new(args, fields);
-    let mut count = 0_u64;
-    writer.begin(&mut output).map_err(TransferError::Output)?;
-    while !batch.is_empty() {
-        for raw in &batch {
-            let document = Document::try_from(raw).map_err(|error| {
-                TransferError::Failed(format!("document {} is not valid BSON: {error}", count + 1))
-            })?;
-            writer
-                .write(document, &mut output)
-                .map_err(TransferError::Output)?;
-            count += 1;
-        }
-        progress.at_least(count);
-        batch = source.more(database, &args.collection)?;
+    let first_batch = source.find(database, find)?;
+    let mut output = match remote {
+        Some(remote) => Output::Object(BufWriter::new(remote.upload()?)),
+        None => Output::create(args.out.as_deref())?,
+    };
+    let is_terminal = output.is_standard() && io::stdout().is_terminal();
+    if is_terminal && args.format == Format::Parquet {
+        let reason = "Parquet is a binary format; use --out FILE or redirect standard output";
+        return Err(TransferError::Failed(reason.to_owned()));
     }
+    // Documents and a bar on one terminal would be hard to read.
+    let progress = TransferProgress::of(Unit::Pieces, total, args.quiet || is_terminal);
+    progress.say("documents");
+    let documents = Documents {
+        source,
+        first_batch,
+        database,
+        collection: &args.collection,
+        progress: &progress,
+    };
+    let written = match args.format {
+        #[cfg(feature = "parquet")]
+        Format::Parquet => parquet::write(documents, &mut output),
+        _ => write_text(documents, Writer::new(args, fields), &mut output),
+    };
     progress.finish();
-    writer.end(&mut output).map_err(TransferError::Output)?;
+    let (count, notices) = written?;
     output.finish()?;
+    for notice in notices {
+        warn(&notice);
+    }
+    Ok(count)
+}
+
+/// The results of the query.
+struct Documents<'a> {
+    source: Source,
+    first_batch: Vec<RawDocumentBuf>,
+    database: &'a str,
+    collection: &'a str,
+    progress: &'a TransferProgress,
+}
+
+impl Documents<'_> {
+    /// Passes each document and its number, from 1, to `take`, and returns their count.
+    fn for_each(
+        mut self,
+        mut take: impl FnMut(&RawDocument, u64) -> Result<(), TransferError>,
+    ) -> Result<u64, TransferError> {
+        let (mut batch, mut count) = (self.first_batch, 0);
+        while !batch.is_empty() {
+            for document in &batch {
+                count += 1;
+                take(document, count)?;
+            }
+            self.progress.at_least(count);
+            batch = self.source.more(self.database, self.collection)?;
+        }
+        Ok(count)
+    }
+}
+
+/// Checks that the flags suit the output format.
+fn check_format(
+    args: &ExportOptions,
+    fields: &[String],
+    warn: &dyn Fn(&str),
+) -> Result<(), TransferError> {
+    if args.format == Format::Parquet {
+        return args.check_parquet().map_err(TransferError::Failed);
+    }
+    if fields.is_empty() && args.format.is_table() {
+        let reason =
+            "CSV and TSV output require a field list, for example --fields _id,name,address.city";
+        return Err(TransferError::Failed(reason.to_owned()));
+    }
+    let extension = args.out.as_ref().and_then(|path| path.extension());
+    if extension.is_some_and(|it| it.eq_ignore_ascii_case("parquet")) {
+        warn("the output is named .parquet but will be text; pass --type parquet");
+    }
+    Ok(())
+}
+
+/// Returns the number of documents, and notices.
+fn write_text(
+    documents: Documents<'_>,
+    mut writer: Writer,
+    output: &mut Output,
+) -> Result<(u64, Vec<String>), TransferError> {
+    writer.begin(output).map_err(TransferError::Output)?;
+    let count = documents.for_each(|raw, number| {
+        let document = Document::try_from(raw).map_err(|error| {
+            TransferError::Failed(format!("document {number} is not valid BSON: {error}"))
+        })?;
+        let written = writer.write(document, output);
+        written.map_err(TransferError::Output)
+    })?;
+    writer.end(output).map_err(TransferError::Output)?;
+    let mut notices = Vec::new();
     if let escaped @ 1.. = writer.escaped_formulas() {
-        warn(&format!(
+        notices.push(format!(
             "cells that a spreadsheet would evaluate as formulas start with an apostrophe \
              ({escaped} in all); cstore import removes it, and --raw-formulas omits it"
         ));
     }
-    Ok(count)
+    Ok((count, notices))
 }
 
 /// Builds the `find` command.
@@ -131,7 +205,7 @@ fn find(args: &ExportOptions, fields: &[String]) -> Result<RawDocumentBuf, Trans
 fn projection(fields: &[String], format: Format) -> Document {
     // A projection cannot select an array index, so CSV and TSV fetch the whole top-level field.
     let sent = |field: &String| match format {
-        Format::Json => field.clone(),
+        Format::Json | Format::Parquet => field.clone(),
         Format::Csv | Format::Tsv => field.split('.').next().unwrap_or(field).to_owned(),
     };
     let sent: Vec<String> = fields.iter().map(sent).collect();
@@ -147,7 +221,7 @@ fn projection(fields: &[String], format: Format) -> Document {
             projection.insert(field, 1);
         }
     }
-    if format != Format::Json && !projection.contains_key("_id") {
+    if format.is_table() && !projection.contains_key("_id") {
         projection.extend(doc! { "_id": 0 });
     }
     projection

@@ -10,9 +10,12 @@ pub struct ExportOptions {
     /// Collection or view to export
     #[arg(long, short)]
     pub collection: String,
-    /// Output file, created only if the export succeeds [default: standard output]
+    /// Output file or s3://BUCKET/KEY, created only if the export succeeds [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+    /// Read S3 credentials from this file instead of the AWS_* environment variables
+    #[arg(long, value_name = "FILE")]
+    pub(crate) s3_credentials_file: Option<PathBuf>,
     /// Output format
     #[arg(
         long = "type",
@@ -105,6 +108,15 @@ pub(crate) enum Format {
     Csv,
     /// Tab-separated values
     Tsv,
+    /// Apache Parquet, with an inferred schema
+    Parquet,
+}
+
+impl Format {
+    /// Whether the user must list the columns.
+    pub fn is_table(self) -> bool {
+        matches!(self, Format::Csv | Format::Tsv)
+    }
 }
 
 /// How types are written that JSON lacks.
@@ -129,6 +141,18 @@ pub(crate) enum ReadPreference {
 }
 
 impl ExportOptions {
+    /// Checks that Parquet output is available and that the other flags apply to it.
+    pub(crate) fn check_parquet(&self) -> Result<(), String> {
+        crate::check_parquet(&[
+            ("--json-format", self.json_format != JsonFormat::Relaxed),
+            ("--json-array", self.json_array),
+            ("--pretty", self.pretty),
+            ("--no-header-line", self.no_header_line),
+            ("--delimiter", self.delimiter.is_some()),
+            ("--raw-formulas", self.raw_formulas),
+        ])
+    }
+
     /// The selected fields.
     pub(crate) fn field_names(&self) -> Result<Vec<String>, TransferError> {
         let names: Vec<String> = match &self.field_file {

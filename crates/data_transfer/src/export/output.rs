@@ -1,11 +1,12 @@
-//! The output file. It is written under a temporary name in the same directory until it is
-//! complete.
+//! The output file or object, which appears only when it is complete. Until then, a file has a
+//! temporary name in the same directory.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, BufWriter, Stdout, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
+use object_storage::Upload;
 use tempfile::NamedTempFile;
 
 use crate::TransferError;
@@ -16,6 +17,7 @@ pub(crate) enum Output {
     /// A pipe or a device, which has no contents to replace.
     Special(BufWriter<File>),
     File(BufWriter<NamedTempFile>, PathBuf),
+    Object(BufWriter<Box<dyn Upload>>),
 }
 
 impl Output {
@@ -55,6 +57,10 @@ impl Output {
         let (file, path) = match self {
             Output::Standard(mut out) => return out.flush().map_err(TransferError::Output),
             Output::Special(mut out) => return out.flush().map_err(TransferError::Output),
+            Output::Object(out) => {
+                let upload = out.into_inner().map_err(io::IntoInnerError::into_error);
+                return Ok(upload.map_err(TransferError::Output)?.finish()?);
+            }
             Output::File(out, path) => (out, path),
         };
         let file = file
@@ -75,6 +81,7 @@ impl Write for Output {
             Output::Standard(out) => out.write(buffer),
             Output::Special(out) => out.write(buffer),
             Output::File(out, _) => out.write(buffer),
+            Output::Object(out) => out.write(buffer),
         }
     }
 
@@ -83,6 +90,7 @@ impl Write for Output {
             Output::Standard(out) => out.flush(),
             Output::Special(out) => out.flush(),
             Output::File(out, _) => out.flush(),
+            Output::Object(out) => out.flush(),
         }
     }
 }

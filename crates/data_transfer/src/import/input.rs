@@ -1,31 +1,48 @@
-//! The input file, which is read twice: once to validate it and once to send it. Standard input and
-//! pipes cannot be rewound, so they are buffered in a temporary file.
+//! The input file, which is read twice: once to validate it and once to send it. Standard input,
+//! pipes and objects in a bucket are buffered in a temporary file.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use encoding_rs::Encoding;
 
+use super::ImportOptions;
 use super::text::Text;
 use crate::TransferError;
 use crate::progress::{CountingReader, TransferProgress};
+use crate::remote::Remote;
 
 /// An open file that can be rewound.
 pub(super) struct Input {
-    file: File,
+    pub file: File,
     pub length: u64,
 }
 
 impl Input {
-    /// Opens a file; `None` or `-` selects standard input.
-    pub fn open(path: Option<&Path>) -> Result<Input, TransferError> {
-        let path = path.filter(|path| *path != Path::new("-"));
+    /// Opens the file or object that `args` name; none or `-` selects standard input.
+    pub fn open(args: &ImportOptions) -> Result<Input, TransferError> {
+        let path = args.file().filter(|path| *path != Path::new("-"));
         let name = name(path);
         let failed = |error: io::Error| TransferError::File {
             path: name.clone(),
             reason: error.to_string(),
         };
+        let unbuffered = |error: io::Error| TransferError::File {
+            path: name.clone(),
+            reason: format!(
+                "cannot buffer the input in {}: {error}; set TMPDIR to use another directory",
+                std::env::temp_dir().display()
+            ),
+        };
+        if let Some(remote) = Remote::of(path, args.s3_credentials_file.as_deref())? {
+            let mut file = tempfile::tempfile().map_err(unbuffered)?;
+            let length = remote
+                .download(&mut file, args.quiet)?
+                .map_err(unbuffered)?;
+            return Ok(Input { file, length });
+        }
         let mut given: Box<dyn Read> = match path {
             Some(path) => {
                 let file = File::open(path).map_err(failed)?;
@@ -45,17 +62,19 @@ impl Input {
             }
             None => Box::new(io::stdin()),
         };
-        let kept = tempfile::tempfile().and_then(|mut file| {
-            let length = io::copy(&mut given, &mut file)?;
-            Ok(Input { file, length })
-        });
-        kept.map_err(|error| TransferError::File {
-            path: name,
-            reason: format!(
-                "cannot buffer the input in {}: {error}; set TMPDIR to use another directory",
-                std::env::temp_dir().display()
-            ),
-        })
+        let mut file = tempfile::tempfile().map_err(unbuffered)?;
+        let length = io::copy(&mut given, &mut file).map_err(unbuffered)?;
+        Ok(Input { file, length })
+    }
+
+    /// Whether the input starts with the magic number of Parquet. That of an encrypted file begins
+    /// ordinary words, so it must be at the end too.
+    pub fn looks_like_parquet(&self) -> bool {
+        let has = |expected: &[u8; 4], offset| {
+            let mut magic = [0; 4];
+            self.file.read_exact_at(&mut magic, offset).is_ok() && magic == *expected
+        };
+        has(b"PAR1", 0) || (has(b"PARE", 0) && has(b"PARE", self.length - 4))
     }
 
     /// Rewinds the file and returns a reader of its decoded text.

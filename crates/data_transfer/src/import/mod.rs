@@ -1,4 +1,4 @@
-//! Imports JSON, CSV or TSV into a collection.
+//! Imports JSON, CSV, TSV or Parquet into a collection.
 //!
 //! The input is read twice. The first pass only validates it: a parse error aborts the import with
 //! its line, column and cause, before a collection is dropped or a document written. In the second
@@ -19,6 +19,8 @@ mod inference;
 mod input;
 mod json_source;
 mod options;
+#[cfg(feature = "parquet")]
+mod parquet_source;
 mod position;
 mod shell_syntax;
 mod statements;
@@ -99,7 +101,7 @@ pub fn run(
     let collection = collection(args)?;
     let access = connect()?;
     let statements = Statements::new(args)?;
-    let input = Input::open(args.file())?;
+    let input = Input::open(args)?;
     let progress = TransferProgress::new(Some(2 * input.length), args.quiet);
     progress.say("checking");
     let checked = File::new(args, &input, &progress).and_then(|mut file| {
@@ -159,8 +161,15 @@ struct File<'a> {
     args: &'a ImportOptions,
     input: &'a Input,
     progress: &'a TransferProgress,
-    /// Set for CSV and TSV; JSON keeps no state between passes.
-    table: Option<CsvSource<'a>>,
+    parser: Parser<'a>,
+}
+
+/// Only CSV and TSV keep state between passes.
+enum Parser<'a> {
+    Json,
+    Table(Box<CsvSource<'a>>),
+    #[cfg(feature = "parquet")]
+    Parquet,
 }
 
 impl<'a> File<'a> {
@@ -169,53 +178,80 @@ impl<'a> File<'a> {
         input: &'a Input,
         progress: &'a TransferProgress,
     ) -> Result<File<'a>, SourceError> {
-        let hidden = TransferProgress::hidden();
-        let mut text = input.text(args.encoding, &hidden)?;
-        let start = text.fill_buf()?;
-        if args.drop && start.trim_ascii().is_empty() {
-            // A failed export can leave an empty file.
-            let reason = "the input is empty; the collection was not dropped";
-            return Err(SourceError::Input(reason.to_owned()));
+        let format = args.format.or_else(|| format_of_file(args, input));
+        if format == Some(Format::Parquet) {
+            args.check_parquet().map_err(SourceError::Input)?;
         }
-        let format = args.format.map_or_else(|| format_of(args, start), Ok)?;
-        let table = match format {
-            Format::Json if args.legacy => {
-                document_size::check(&mut ShellSyntax::new(text)).map(|()| None)?
-            }
-            Format::Json => document_size::check(&mut text).map(|()| None)?,
-            Format::Csv | Format::Tsv => Some(CsvSource::new(args, format == Format::Tsv)?),
+        let parser = match format {
+            #[cfg(feature = "parquet")]
+            Some(Format::Parquet) => Parser::Parquet,
+            _ => text_parser(args, input, format)?,
         };
         Ok(File {
             args,
             input,
             progress,
-            table,
+            parser,
         })
     }
 
     /// Passes each document to `take`, and returns warnings for the user.
     fn read(&mut self, take: Take<'_>) -> Result<Vec<String>, SourceError> {
-        let mut text = self.input.text(self.args.encoding, self.progress)?;
-        match &mut self.table {
-            None if self.args.legacy => json_source::read(&mut ShellSyntax::new(text), take),
-            None => json_source::read(&mut text, take),
-            Some(table) => table.read(&mut text, take),
+        let text = || self.input.text(self.args.encoding, self.progress);
+        match &mut self.parser {
+            Parser::Json if self.args.legacy => {
+                json_source::read(&mut ShellSyntax::new(text()?), take)
+            }
+            Parser::Json => json_source::read(&mut text()?, take),
+            Parser::Table(table) => table.read(&mut text()?, take),
+            #[cfg(feature = "parquet")]
+            Parser::Parquet => parquet_source::read(self.args, self.input, self.progress, take),
         }
     }
 }
 
-/// Detects the format from the file extension, then from the flags and the first character.
-fn format_of(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
+/// Prepares to read JSON, CSV or TSV, and checks the size of JSON documents.
+fn text_parser<'a>(
+    args: &'a ImportOptions,
+    input: &Input,
+    format: Option<Format>,
+) -> Result<Parser<'a>, SourceError> {
+    let mut text = input.text(args.encoding, &TransferProgress::hidden())?;
+    let start = text.fill_buf()?;
+    if args.drop && start.trim_ascii().is_empty() {
+        // A failed export can leave an empty file.
+        let reason = "the input is empty; the collection was not dropped";
+        return Err(SourceError::Input(reason.to_owned()));
+    }
+    match format.map_or_else(|| format_of_text(args, start), Ok)? {
+        Format::Json if args.legacy => document_size::check(&mut ShellSyntax::new(text))?,
+        Format::Json => document_size::check(&mut text)?,
+        table => {
+            let source = CsvSource::new(args, table == Format::Tsv)?;
+            return Ok(Parser::Table(Box::new(source)));
+        }
+    }
+    Ok(Parser::Json)
+}
+
+/// Detects the format from the file extension or a magic number.
+fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
     let ending = args.file().and_then(Path::extension);
     let ending = ending
         .and_then(|ending| ending.to_str())
         .map(str::to_ascii_lowercase);
     match ending.as_deref() {
-        Some("csv") => return Ok(Format::Csv),
-        Some("tsv" | "tab") => return Ok(Format::Tsv),
-        Some("json" | "jsonl" | "ndjson") => return Ok(Format::Json),
-        _ => {}
+        Some("csv") => Some(Format::Csv),
+        Some("tsv" | "tab") => Some(Format::Tsv),
+        Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
+        Some("parquet") => Some(Format::Parquet),
+        // A header line may start with the same letters.
+        _ => (input.looks_like_parquet() && !args.means_table()).then_some(Format::Parquet),
     }
+}
+
+/// Detects the format from the flags and the first character.
+fn format_of_text(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
     match start.trim_ascii_start().first() {
         _ if args.means_table() => Ok(Format::Csv),
         Some(b'{' | b'[') => Ok(Format::Json),

@@ -9,7 +9,7 @@ use super::column_types;
 /// The flags of `import`.
 #[derive(clap::Args, Debug)]
 pub struct ImportOptions {
-    /// Input file; omit it or use - for standard input
+    /// Input file or s3://BUCKET/KEY; omit it or use - for standard input
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// Input file (mongoimport syntax)
@@ -20,10 +20,13 @@ pub struct ImportOptions {
         conflicts_with = "file"
     )]
     named_file: Option<PathBuf>,
+    /// Read S3 credentials from this file instead of the AWS_* environment variables
+    #[arg(long, value_name = "FILE")]
+    pub(crate) s3_credentials_file: Option<PathBuf>,
     /// Target collection [default: the file name up to its first dot]
     #[arg(long, short)]
     pub(crate) collection: Option<String>,
-    /// Input format [default: detected from the file name or first character]
+    /// Input format [default: detected from the file name or first bytes]
     #[arg(long = "type", value_name = "FORMAT", ignore_case = true)]
     pub(crate) format: Option<Format>,
     /// JSON: the input is one array (detected automatically)
@@ -82,7 +85,7 @@ pub struct ImportOptions {
     /// CSV: import every value as a string
     #[arg(long)]
     pub(crate) no_type_inference: bool,
-    /// CSV: omit empty fields
+    /// CSV: omit empty fields; Parquet: omit null fields
     #[arg(long, alias = "ignoreBlanks")]
     pub(crate) ignore_blanks: bool,
     /// Drop the collection before importing, after the input has been validated
@@ -128,6 +131,8 @@ pub(crate) enum Format {
     Csv,
     /// Tab-separated values
     Tsv,
+    /// Apache Parquet
+    Parquet,
 }
 
 /// What becomes of a value that is not of its column's type.
@@ -179,6 +184,27 @@ impl ImportOptions {
         };
         let names = self.fields.iter().flat_map(cut);
         Ok(names.map(|name| name.trim().to_owned()).collect())
+    }
+
+    /// Checks that Parquet input is available and that the other flags apply to it.
+    pub(crate) fn check_parquet(&self) -> Result<(), String> {
+        crate::check_parquet(&[
+            ("--json-array", self.json_array),
+            ("--legacy", self.legacy),
+            ("--encoding", self.encoding.is_some()),
+            ("--headerline", self.headerline),
+            ("--skip-lines", self.skip_lines > 0),
+            ("--fields", !self.fields.is_empty()),
+            ("--field-file", self.field_file.is_some()),
+            ("--columns-have-types", self.columns_have_types),
+            ("--parse-grace", self.parse_grace != ParseGrace::Stop),
+            ("--use-array-index-fields", self.use_array_index_fields),
+            ("--delimiter", self.delimiter.is_some()),
+            ("--no-quotes", self.no_quotes),
+            ("--decimal-comma", self.decimal_comma),
+            ("--raw-formulas", self.raw_formulas),
+            ("--no-type-inference", self.no_type_inference),
+        ])
     }
 
     /// Whether a flag implies CSV or TSV input.

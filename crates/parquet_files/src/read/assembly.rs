@@ -4,10 +4,10 @@
 use bson::{Bson, Document};
 use document::validate::DOCUMENT_BYTES_MAX;
 
+use super::Nulls;
 use super::column::Column;
 use super::layout::{Field, Kind, Node};
 use super::values::{Conversion, Stored};
-use super::Nulls;
 use crate::Error;
 
 /// The type and the name's terminator of a BSON element.

@@ -103,7 +103,9 @@ impl Column {
         }
         self.next_level += 1;
         self.next_value += 1;
-        self.values.get(self.next_value - 1).ok_or_else(inconsistent)
+        self.values
+            .get(self.next_value - 1)
+            .ok_or_else(inconsistent)
     }
 }
 
@@ -150,7 +152,8 @@ impl<T: DataType> Values for Typed<T> {
     ) -> ParquetResult<usize> {
         self.batch.clear();
         let (reader, batch) = (&mut self.reader, &mut self.batch);
-        let (_, _, levels) = reader.read_records(rows, Some(definitions), Some(repetitions), batch)?;
+        let (_, _, levels) =
+            reader.read_records(rows, Some(definitions), Some(repetitions), batch)?;
         Ok(levels)
     }
 

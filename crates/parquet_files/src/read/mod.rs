@@ -36,11 +36,6 @@ pub enum Nulls {
     Omit,
 }
 
-/// Whether a file starts like a Parquet file.
-pub fn has_magic_number(file: &File) -> io::Result<bool> {
-    Ok(matches!(magic_at(file, 0)?, Some(MAGIC | ENCRYPTED_MAGIC)))
-}
-
 /// A cursor over the rows of a file.
 pub struct Reader {
     file: SerializedFileReader<File>,
@@ -170,7 +165,11 @@ impl Reader {
             let corrupt = |cause| Error::Corrupt(format!("column {:?}: {cause}", conversion.path));
             match column.next_row() {
                 Ok(has_row) if has_row == expects_row => {}
-                Ok(_) => return Err(corrupt("its row count differs from the footer's".to_owned())),
+                Ok(_) => {
+                    return Err(corrupt(
+                        "its row count differs from the footer's".to_owned(),
+                    ));
+                }
                 Err(Error::Corrupt(cause)) => return Err(corrupt(cause)),
                 Err(other) => return Err(other),
             }

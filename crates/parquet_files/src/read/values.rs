@@ -36,7 +36,9 @@ pub(super) enum Meaning {
     Plain,
     Unsigned,
     Float16,
-    Decimal { scale: u32 },
+    Decimal {
+        scale: u32,
+    },
     Date,
     /// With the digits of a second's fraction.
     Time(u32),
@@ -46,7 +48,9 @@ pub(super) enum Meaning {
     ObjectId,
     Json,
     Bson,
-    Binary { subtype: u8 },
+    Binary {
+        subtype: u8,
+    },
 }
 
 /// The converter of one column.
@@ -228,5 +232,9 @@ fn float16(bits: u16) -> f64 {
         31 => return f64::NAN,
         _ => f64::from(fraction | 0x400) * 2_f64.powi(exponent - 25),
     };
-    if bits >> 15 == 1 { -magnitude } else { magnitude }
+    if bits >> 15 == 1 {
+        -magnitude
+    } else {
+        magnitude
+    }
 }

@@ -19,11 +19,18 @@ fn other_files_are_rejected_with_the_cause() {
     let file = sample();
     for length in 0..file.len() {
         let error = read(&file[..length]).expect_err("truncated");
-        let expected = if length < 4 { "not a Parquet" } else { "truncated" };
+        let expected = if length < 4 {
+            "not a Parquet"
+        } else {
+            "truncated"
+        };
         assert!(error.contains(expected), "{length}: {error}");
     }
     let encrypted = read(b"PARE....PARE");
-    assert_eq!(encrypted, Err("Parquet encryption is not supported".to_owned()));
+    assert_eq!(
+        encrypted,
+        Err("Parquet encryption is not supported".to_owned())
+    );
 }
 
 #[test]

@@ -27,9 +27,15 @@ fn file(fields: &str, columns: &[Column<'_>]) -> Vec<u8> {
         let fixed: Vec<FixedLenByteArray> = bytes.iter().cloned().map(Into::into).collect();
         match column.untyped() {
             ColumnWriter::Int32ColumnWriter(it) => it.write_batch(&short, definitions, repetitions),
-            ColumnWriter::Int64ColumnWriter(it) => it.write_batch(integers, definitions, repetitions),
-            ColumnWriter::ByteArrayColumnWriter(it) => it.write_batch(&bytes, definitions, repetitions),
-            ColumnWriter::FixedLenByteArrayColumnWriter(it) => it.write_batch(&fixed, definitions, repetitions),
+            ColumnWriter::Int64ColumnWriter(it) => {
+                it.write_batch(integers, definitions, repetitions)
+            }
+            ColumnWriter::ByteArrayColumnWriter(it) => {
+                it.write_batch(&bytes, definitions, repetitions)
+            }
+            ColumnWriter::FixedLenByteArrayColumnWriter(it) => {
+                it.write_batch(&fixed, definitions, repetitions)
+            }
             _ => panic!("no test has this type"),
         }
         .expect("matching levels");
@@ -49,11 +55,23 @@ fn legacy_lists_are_arrays() {
     let structs = bson!([{ "n": 1 }, { "n": 2 }]);
     let cases = [
         ("repeated int32 v;".to_owned(), bson!([1, 2])),
-        ("repeated group v { required int32 n; }".to_owned(), structs.clone()),
+        (
+            "repeated group v { required int32 n; }".to_owned(),
+            structs.clone(),
+        ),
         (list("repeated int32 n;"), bson!([1, 2])),
-        (list("repeated group bag { required int32 n; }"), bson!([1, 2])),
-        (list("repeated group array { required int32 n; }"), structs.clone()),
-        (list("repeated group v_tuple { required int32 n; }"), structs),
+        (
+            list("repeated group bag { required int32 n; }"),
+            bson!([1, 2]),
+        ),
+        (
+            list("repeated group array { required int32 n; }"),
+            structs.clone(),
+        ),
+        (
+            list("repeated group v_tuple { required int32 n; }"),
+            structs,
+        ),
     ];
     for (schema, expected) in cases {
         let file = file(&schema, &[(&[1, 1, 0], &[0, 1, 0], &[1, 2], &[])]);
@@ -69,8 +87,14 @@ fn legacy_lists_are_arrays() {
 fn maps_are_documents_if_their_keys_are_text() {
     let map = |outer: &str, key: &str, keys: &[&[u8]]| {
         let entry = format!("repeated group map {{ required {key}; optional int32 value; }}");
-        let columns: [Column<'_>; 2] = [(&[1, 1], &[0, 1], &[7, 8], keys), (&[2, 1], &[0, 1], &[1], &[])];
-        file(&format!("required group v ({outer}) {{ {entry} }}"), &columns)
+        let columns: [Column<'_>; 2] = [
+            (&[1, 1], &[0, 1], &[7, 8], keys),
+            (&[2, 1], &[0, 1], &[1], &[]),
+        ];
+        file(
+            &format!("required group v ({outer}) {{ {entry} }}"),
+            &columns,
+        )
     };
     for outer in ["MAP", "MAP_KEY_VALUE"] {
         let file = map(outer, "binary key (UTF8)", &[b"a", b"b"]);
@@ -91,22 +115,67 @@ fn logical_types_are_converted_exactly_or_with_a_notice() {
     let round = (-10_i128.pow(37)).to_be_bytes();
     let embedded = doc! { "a": 1 }.to_vec().expect("valid BSON");
     let cases: [(&str, i64, &[u8], Bson, bool); 13] = [
-        ("int32 v (UINT_32)", -1, b"", 4_294_967_295_i64.into(), false),
-        ("int64 v (UINT_64)", -1, b"", decimal("18446744073709551615"), false),
+        (
+            "int32 v (UINT_32)",
+            -1,
+            b"",
+            4_294_967_295_i64.into(),
+            false,
+        ),
+        (
+            "int64 v (UINT_64)",
+            -1,
+            b"",
+            decimal("18446744073709551615"),
+            false,
+        ),
         ("int32 v (DATE)", -1, b"", date(-86_400_000), false),
-        ("int32 v (TIME_MILLIS)", 3_723_004, b"", "01:02:03.004".into(), false),
+        (
+            "int32 v (TIME_MILLIS)",
+            3_723_004,
+            b"",
+            "01:02:03.004".into(),
+            false,
+        ),
         ("int64 v (TIMESTAMP_MICROS)", -2000, b"", date(-2), false),
         ("int64 v (TIMESTAMP(NANOS,false))", -1, b"", date(-1), true),
         ("int32 v (DECIMAL(5,3))", -50, b"", decimal("-0.050"), false),
-        ("binary v (DECIMAL(38,37))", 0, &round, decimal(&format!("-1.{:033}", 0)), false),
-        ("binary v (DECIMAL(38,37))", 0, &wide, format!("1.{:037}", 1).into(), true),
-        ("fixed_len_byte_array(2) v (FLOAT16)", 0, &[0x00, 0xbe], (-1.5).into(), false),
+        (
+            "binary v (DECIMAL(38,37))",
+            0,
+            &round,
+            decimal(&format!("-1.{:033}", 0)),
+            false,
+        ),
+        (
+            "binary v (DECIMAL(38,37))",
+            0,
+            &wide,
+            format!("1.{:037}", 1).into(),
+            true,
+        ),
+        (
+            "fixed_len_byte_array(2) v (FLOAT16)",
+            0,
+            &[0x00, 0xbe],
+            (-1.5).into(),
+            false,
+        ),
         ("binary v (ENUM)", 0, b"red", "red".into(), false),
-        ("binary v (JSON)", 0, b"[1, {\"$date\": \"1970-01-01T00:00:01Z\"}]", bson!([1, date(1000)]), false),
+        (
+            "binary v (JSON)",
+            0,
+            b"[1, {\"$date\": \"1970-01-01T00:00:01Z\"}]",
+            bson!([1, date(1000)]),
+            false,
+        ),
         ("binary v (BSON)", 0, &embedded, bson!({ "a": 1 }), false),
     ];
     for (column, integer, bytes, expected, has_notice) in cases {
-        let file = file(&format!("optional {column};"), &[(&[1], &[0], &[integer], &[bytes])]);
+        let file = file(
+            &format!("optional {column};"),
+            &[(&[1], &[0], &[integer], &[bytes])],
+        );
         let (documents, notices) = read_with(&file, Nulls::Keep).expect(column);
         assert_eq!(documents, [doc! { "v": expected }], "{column}");
         assert_eq!(notices.len(), usize::from(has_notice), "{column}");
@@ -118,13 +187,22 @@ fn invalid_values_are_reported_with_their_row_and_column() {
     for (annotation, value, cause) in [("UTF8", &b"\xff"[..], "UTF-8"), ("JSON", b"{", "JSON")] {
         let schema = format!("optional binary v ({annotation});");
         let error = read(&file(&schema, &[(&[0, 1], &[0, 0], &[], &[value])])).expect_err(cause);
-        assert!(error.starts_with("row 2: column \"v\"") && error.contains(cause), "{error}");
+        assert!(
+            error.starts_with("row 2: column \"v\"") && error.contains(cause),
+            "{error}"
+        );
     }
     let large = vec![b'x'; 1 << 19];
     let mut repetitions = [1; 33];
     repetitions[0] = 0;
-    let file = file("repeated binary v;", &[(&[1; 33], &repetitions, &[], &[&large[..]; 33])]);
-    assert_eq!(read(&file), Err("row 1: the document exceeds the limit of 16 MiB".to_owned()));
+    let file = file(
+        "repeated binary v;",
+        &[(&[1; 33], &repetitions, &[], &[&large[..]; 33])],
+    );
+    assert_eq!(
+        read(&file),
+        Err("row 1: the document exceeds the limit of 16 MiB".to_owned())
+    );
 }
 
 #[test]

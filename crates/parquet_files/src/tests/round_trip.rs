@@ -128,7 +128,10 @@ fn exact(number: &Bson) -> Option<(String, i64)> {
     };
     let (mantissa, exponent) = text.split_once('E').unwrap_or((&text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{fraction}").parse::<i128>().ok()?.to_string();
+    let digits = format!("{whole}{fraction}")
+        .parse::<i128>()
+        .ok()?
+        .to_string();
     let kept = digits.trim_end_matches('0');
     let shift = (digits.len() - kept.len()) as i64 - fraction.len() as i64;
     let exponent = exponent.parse::<i64>().ok()? + shift;

@@ -27,7 +27,9 @@ fn exact(documents: &[Document]) -> (usize, Vec<String>) {
 
 fn numbered(count: usize, value: impl Into<Bson>) -> Document {
     let value = value.into();
-    (0..count).map(|it| (format!("k{it}"), value.clone())).collect()
+    (0..count)
+        .map(|it| (format!("k{it}"), value.clone()))
+        .collect()
 }
 
 #[test]
@@ -70,7 +72,11 @@ fn a_notice_names_each_json_field_and_the_reason() {
     let mut sparse = vec![Document::new(); 33_000];
     sparse.push(numbered(256, 1));
     let cases: [(Bson, Bson, &str); 13] = [
-        (1.into(), "1".into(), "\"v\" is stored as JSON text: it has mixed types (int and string)"),
+        (
+            1.into(),
+            "1".into(),
+            "\"v\" is stored as JSON text: it has mixed types (int and string)",
+        ),
         (vec![1].into(), 1.into(), "mixed types (array and int)"),
         (vec![1].into(), vec![true].into(), "\"v[]\""),
         (0.5.into(), ((1_i64 << 53) + 1).into(), "beyond 2^53"),
@@ -79,8 +85,16 @@ fn a_notice_names_each_json_field_and_the_reason() {
         (DateTime::MAX.into(), Bson::Null, "years 1 to 9999"),
         (Bson::MinKey, Bson::Null, "Parquet has no minKey type"),
         (doc! {}.into(), Bson::Null, "only empty documents"),
-        (doc! { "a": 1 }.into(), doc! { "A": 1 }.into(), "only in case"),
-        (numbered(257, 1).into(), Bson::Null, "more than 256 distinct"),
+        (
+            doc! { "a": 1 }.into(),
+            doc! { "A": 1 }.into(),
+            "only in case",
+        ),
+        (
+            numbered(257, 1).into(),
+            Bson::Null,
+            "more than 256 distinct",
+        ),
         (deep, Bson::Null, "more than 16 levels"),
         (sparse.into(), Bson::Null, "lack most fields"),
     ];
@@ -114,7 +128,10 @@ fn the_widest_documents_become_json_until_the_columns_fit() {
 
 #[test]
 fn duplicate_names_are_written_and_rejected_on_reading() {
-    for document in [rawdoc! { "a": 1, "a": 2 }, rawdoc! { "d": { "a": 1, "a": 2 } }] {
+    for document in [
+        rawdoc! { "a": 1, "a": 2 },
+        rawdoc! { "d": { "a": 1, "a": 2 } },
+    ] {
         let (file, notices) = write_raw(&[document], usize::MAX);
         assert!(notices[0].contains("the field \"a\" twice"), "{notices:?}");
         let error = read(&file).expect_err("a duplicate");
@@ -139,7 +156,10 @@ fn missing_fields_do_not_fill_row_groups() {
 
 #[test]
 fn columns_have_statistics_unless_they_contain_nan() {
-    let documents = [doc! { "a": 1.0, "b": 1.0 }, doc! { "a": 2.0, "b": f64::NAN }];
+    let documents = [
+        doc! { "a": 1.0, "b": 1.0 },
+        doc! { "a": 2.0, "b": f64::NAN },
+    ];
     let footer = footer(&write(&documents, usize::MAX).0);
     let columns = footer.row_group(0).columns().iter();
     let present: Vec<bool> = columns.map(|it| it.statistics().is_some()).collect();

@@ -54,13 +54,19 @@ pub(super) enum Leaf {
     Boolean,
     Int32,
     Int64,
-    Double { has_nan: bool },
-    Decimal { scale: u32 },
+    Double {
+        has_nan: bool,
+    },
+    Decimal {
+        scale: u32,
+    },
     Date,
     String,
     ObjectId,
     Uuid,
-    Binary { subtype: u8 },
+    Binary {
+        subtype: u8,
+    },
     Json,
 }
 

@@ -3,15 +3,17 @@
 mod json;
 mod limits;
 mod notations;
+#[cfg(feature = "parquet")]
+mod parquet;
 mod tables;
 
 use bson::{Document, doc, rawdoc};
-use clap::Parser;
+use clap::Parser as _;
 
 use super::statements::with_id;
 use super::*;
 
-#[derive(Parser)]
+#[derive(clap::Parser)]
 struct Flags {
     #[command(flatten)]
     args: ImportOptions,
@@ -40,7 +42,7 @@ fn import(name: &str, bytes: &[u8], flags: &[&str]) -> Outcome {
     all.extend(flags);
     let args = args(&all);
     let read = || {
-        let input = Input::open(args.file()).map_err(SourceError::Sending)?;
+        let input = Input::open(&args).map_err(SourceError::Sending)?;
         let hidden = TransferProgress::hidden();
         let mut file = File::new(&args, &input, &hidden)?;
         let warnings = file.read(&mut |document| check(&document))?;

@@ -30,6 +30,7 @@ const WRAPPERS: [&str; 16] = [
     "$undefined",
     "$uuid",
 ];
+const VALUES_MAX: usize = document::validate::DOCUMENT_BYTES_MAX / 2;
 /// The dates that relaxed Extended JSON writes as text: the years 1970 to 9999.
 const TEXT_DATES_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
 
@@ -93,7 +94,26 @@ pub(crate) fn write_object<'a>(
 
 /// Parses JSON or Extended JSON v2. Duplicate names are an error.
 pub(crate) fn parse(text: &str) -> serde_json::Result<Bson> {
+    // A parsed value takes about 50 times the memory of its text, and at least 2 bytes of BSON.
+    if text.len() > VALUES_MAX && count_values(text) > VALUES_MAX {
+        return Err(Error::custom("the value exceeds the limit of 16 MiB"));
+    }
     serde_json::from_str(text).map(|Parsed(value)| value)
+}
+
+/// Counts the commas and opening brackets outside strings.
+fn count_values(text: &str) -> usize {
+    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
+    for byte in text.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => in_string = !in_string,
+            b',' | b'[' | b'{' if !in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 fn write_document(document: &RawDocument, out: &mut Vec<u8>) -> bson::error::Result<()> {

@@ -170,6 +170,11 @@ impl Reader {
                         "its row count differs from the footer's".to_owned(),
                     ));
                 }
+                // The library does not reveal whether a plaintext footer has encrypted columns.
+                Err(Error::Corrupt(cause)) if self.rows_read == 0 => {
+                    let hint = "or the column is encrypted, which is not supported";
+                    return Err(corrupt(format!("{cause} ({hint})")));
+                }
                 Err(Error::Corrupt(cause)) => return Err(corrupt(cause)),
                 Err(other) => return Err(other),
             }

@@ -11,6 +11,7 @@ use parquet::schema::types::Type;
 use crate::hints::BsonType;
 use crate::{Error, decimal, extended_json};
 
+const TRUNCATED: &str = "timestamps are truncated to milliseconds";
 const DAY_MS: i64 = 86_400_000;
 const JULIAN_DAY_OF_1970: i64 = 2_440_588;
 /// Arrow's widest decimal has 76 digits in 32 bytes. Conversion takes quadratic time.
@@ -128,11 +129,7 @@ impl Conversion {
         let value = match (self.meaning, stored) {
             (_, Stored::Boolean(it)) => Ok(Bson::Boolean(it)),
             (_, Stored::Double(it)) => Ok(Bson::Double(it)),
-            (_, Stored::Int96(words)) => {
-                let nanoseconds = (i64::from(words[1]) << 32) | i64::from(words[0]);
-                let days = i64::from(words[2] as i32) - JULIAN_DAY_OF_1970;
-                Ok(date(days * DAY_MS + self.milliseconds(nanoseconds, 9)))
-            }
+            (_, Stored::Int96(words)) => Ok(self.of_int96(words)),
             (Meaning::Plain, Stored::Int32(it)) => Ok(Bson::Int32(it)),
             (Meaning::Unsigned, Stored::Int32(it)) => Ok(Bson::Int64((it as u32).into())),
             (Meaning::Date, Stored::Int32(days)) => Ok(date(i64::from(days) * DAY_MS)),
@@ -141,6 +138,18 @@ impl Conversion {
             (_, Stored::Bytes(bytes)) => self.of_bytes(bytes),
         };
         value.map_err(|cause| Error::Value(format!("column {:?}: {cause}", self.path)))
+    }
+
+    fn of_int96(&mut self, words: &[u32]) -> Bson {
+        let nanoseconds = (i64::from(words[1]) << 32) | i64::from(words[0]);
+        let days = i64::from(words[2] as i32) - JULIAN_DAY_OF_1970;
+        // Spark's microseconds wrap around when it adds the Julian offset to a distant date.
+        let day_start = days.wrapping_mul(DAY_MS * 1000);
+        let microseconds = day_start.wrapping_add(nanoseconds.div_euclid(1000));
+        if nanoseconds % 1000 != 0 {
+            self.notice = Some(TRUNCATED);
+        }
+        date(self.milliseconds(microseconds, 6))
     }
 
     fn of_integer(&mut self, integer: i64) -> Result<Bson, String> {
@@ -193,7 +202,7 @@ impl Conversion {
     fn milliseconds(&mut self, time: i64, digits: u32) -> i64 {
         let per_millisecond = 10_i64.pow(digits - 3);
         if time % per_millisecond != 0 {
-            self.notice = Some("timestamps are truncated to milliseconds");
+            self.notice = Some(TRUNCATED);
         }
         time.div_euclid(per_millisecond)
     }

@@ -206,6 +206,14 @@ fn invalid_values_are_reported_with_their_row_and_column() {
 }
 
 #[test]
+fn json_with_too_many_values_is_rejected_before_it_is_parsed() {
+    let commas = ",".repeat((8 << 20) + 1);
+    let error = crate::extended_json::parse(&commas).expect_err("too large");
+    assert!(error.to_string().contains("16 MiB"), "{error}");
+    assert!(crate::extended_json::parse(&format!("\"\\\"{commas}\"")).is_ok());
+}
+
+#[test]
 fn columns_that_disagree_about_a_list_are_corrupt() {
     let schema = "repeated group v { required int32 a; required int32 b; }";
     let (longer, shorter): (Column<'_>, Column<'_>) = (

@@ -139,18 +139,18 @@ groups:
             with `cstore backup`.
 
       - alert: CstoreBackupWalBehind
-        expr: min by (job) (cstore_backup_wal_lag_seconds) > 120
+        expr: max by (job) (cstore_backup_wal_lag_seconds) > 120
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "{{ $labels.job }}: writes have not been shipped for {{ $value | humanizeDuration }}"
           description: >-
-            Losing all members now would lose these writes. `cstore status` shows the cause. Raise the threshold if
-            backup_wal_interval is above a minute.
+            Losing all members now would lose these writes, unless only some members cannot reach the repository. `cstore status`
+            shows the cause. Raise the threshold if backup_wal_interval is above a minute.
 
       - alert: CstoreBackupOld
-        expr: min by (job) (cstore_backup_age_seconds / cstore_backup_interval_seconds) > 2
+        expr: max by (job) (cstore_backup_age_seconds / cstore_backup_interval_seconds) > 2
         for: 1m
         labels:
           severity: warning

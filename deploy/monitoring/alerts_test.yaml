@@ -157,11 +157,13 @@ tests:
           - { labels: 'ALERTS{alertname="CstoreDamage", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
           - { labels: 'ALERTS{alertname="CstoreCertificateEnds", alertstate="firing", instance="a", job="cstore", severity="warning"}', value: 1 }
 
-  - name: continuous backup fails on one member of a cluster, and on all of another
+  - name: a member that is cut off or has restarted does not hide a failing backup
     interval: 1m
     input_series:
       - { series: 'cstore_backup_failing{job="one", instance="a"}', values: "1x20" }
-      - { series: 'cstore_backup_wal_lag_seconds{job="one", instance="a"}', values: "0+60x20" }
+      - { series: 'cstore_backup_wal_lag_seconds{job="all", instance="d"}', values: "0x20" }
+      - { series: 'cstore_backup_age_seconds{job="all", instance="d"}', values: "60x20" }
+      - { series: 'cstore_backup_interval_seconds{job="all", instance="d"}', values: "86400x20" }
       - { series: 'cstore_backup_wal_lag_seconds{job="one", instance="b"}', values: "9x20" }
       - { series: 'cstore_backup_age_seconds{job="one", instance="b"}', values: "90000x20" }
       - { series: 'cstore_backup_interval_seconds{job="one", instance="b"}', values: "86400x20" }

@@ -137,7 +137,12 @@ impl Inventory {
                 // An outage says nothing about the objects.
                 (_, Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
                 (Item::Data(backup, object), Err(error)) => {
-                    bad_data.insert(data_name(&backup, &object.id), error);
+                    // Later backups would keep referring to it.
+                    let is_present = matches!(error, Error::Altered { .. });
+                    let hint =
+                        is_present.then_some("; delete it, so that the next backup replaces it");
+                    let problem = format!("{error}{}", hint.unwrap_or_default());
+                    bad_data.insert(data_name(&backup, &object.id), problem);
                 }
                 (Item::Segment(name), Err(error)) => bad_segments.push((name, error)),
             }
@@ -150,7 +155,8 @@ impl Inventory {
         for ListedBackup { name, manifest } in self.backups.iter().filter(is_retained) {
             let objects = manifest.iter().flat_map(Manifest::objects);
             let errors = objects.filter_map(|it| bad_data.get(&data_name(name, &it.id)));
-            let errors = manifest.as_ref().err().into_iter().chain(errors);
+            let unreadable = manifest.as_ref().err().map(Error::to_string);
+            let errors = unreadable.iter().chain(errors);
             let problems: Vec<_> = errors.map(|it| format!("backup {name}: {it}")).collect();
             verified.backups.extend(problems.is_empty().then_some(name));
             verified.problems.extend(problems);

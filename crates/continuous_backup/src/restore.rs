@@ -21,7 +21,7 @@ use crate::wal::chain;
 /// What to restore.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Required if several clusters have a suitable backup.
+    /// Required if several clusters have backups, unless `backup` is set.
     pub cluster: Option<[u8; 16]>,
     /// By default, the latest one that is not after `until`.
     pub backup: Option<BackupName>,
@@ -79,40 +79,29 @@ impl Repository {
         for (_, backups) in &mut clusters {
             backups.retain(|it| target.backup.is_none_or(|wanted| wanted == *it));
         }
-        let precedes_target = |backup: &&BackupName| match target.until {
-            Until::End => true,
-            Until::Index(asked) => backup.index <= asked,
-            Until::Time(asked) => backup.taken_ms <= asked,
-        };
-        let latest = |(cluster, backups): &(ClusterDirectory, Vec<BackupName>)| {
-            Some((cluster.clone(), *backups.iter().rfind(precedes_target)?))
-        };
-        let mut candidates: Vec<_> = clusters.iter().filter_map(latest).collect();
+        clusters.retain(|(_, backups)| !backups.is_empty());
         let url = self.url();
-        if candidates.len() > 1 {
-            let described = candidates.iter().map(|(cluster, backup)| {
-                let time = format_time(backup.taken_ms);
-                format!("{} (backup of {time})", hex(&cluster.id))
+        // Log indexes, and even times, of different clusters say nothing about which one is meant.
+        if clusters.len() > 1 {
+            let described = clusters.iter().map(|(cluster, backups)| {
+                let time = format_time(backups[backups.len() - 1].taken_ms);
+                format!("{} (last backup {time})", hex(&cluster.id))
             });
             let clusters = described.collect::<Vec<_>>().join(", ");
             return Err(Error::SeveralClusters { url, clusters });
         }
-        candidates.pop().ok_or_else(|| {
-            let all = clusters.iter().flat_map(|(_, backups)| backups);
-            match (all.min_by_key(|it| it.taken_ms), target.backup) {
-                (
-                    Some(&BackupName {
-                        index, taken_ms, ..
-                    }),
-                    _,
-                ) => Error::TooEarly { taken_ms, index },
-                (None, named) => {
-                    let named = named.map(|it| it.to_string()).unwrap_or_default();
-                    let wanted = format!("backup {named}");
-                    Error::NoBackup { url, wanted }
-                }
-            }
-        })
+        let Some((cluster, backups)) = clusters.pop() else {
+            let named = target.backup.map(|it| it.to_string()).unwrap_or_default();
+            let wanted = format!("backup {named}");
+            return Err(Error::NoBackup { url, wanted });
+        };
+        let latest = backups.iter().rfind(|backup| match target.until {
+            Until::End => true,
+            Until::Index(asked) => backup.index <= asked,
+            Until::Time(asked) => backup.taken_ms <= asked,
+        });
+        let (index, taken_ms) = (backups[0].index, backups[0].taken_ms);
+        Ok((cluster, *latest.ok_or(Error::TooEarly { taken_ms, index })?))
     }
 }
 

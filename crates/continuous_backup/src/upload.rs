@@ -30,7 +30,7 @@ impl Repository {
     /// Begins a manual backup, to which the caller writes a backup file with this head.
     pub fn upload(&self, head: &BackupHead) -> Result<BackupUpload, Error> {
         let cluster = self.cluster(head.cluster_id);
-        BackupUpload::begin(cluster, head, Owner::Manual, Content::File)
+        BackupUpload::begin(cluster, head, Owner::Manual, Content::File, None)
     }
 }
 
@@ -40,6 +40,7 @@ impl BackupUpload {
         head: &BackupHead,
         owner: Owner,
         content: Content,
+        last_entry: Option<String>,
     ) -> Result<Self, Error> {
         cluster.check_key()?;
         let name = BackupName {
@@ -54,6 +55,7 @@ impl BackupUpload {
             manifest: Manifest {
                 content,
                 term: head.term,
+                last_entry,
                 replica_set: head.replica_set.clone(),
                 uploaded_bytes: 0,
                 sections: Vec::new(),

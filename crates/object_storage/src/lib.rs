@@ -65,7 +65,7 @@ pub trait Store: Send + Sync {
     fn size(&self, key: &str) -> Result<u64, Error>;
 
     /// The objects below `directory` (recursively) whose key is greater than `after`, sorted by
-    /// key. A missing directory is empty; a missing bucket is an error.
+    /// key. A missing `directory` is empty; a missing bucket or root directory is an error.
     fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<Object>, Error>;
 
     /// The sorted names of the subdirectories of `directory` that contain an object.

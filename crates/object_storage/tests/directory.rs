@@ -15,14 +15,16 @@ fn store_in(path: &Path) -> Arc<dyn Store> {
 }
 
 #[test]
-fn only_a_write_creates_the_directory_and_all_of_it_is_private() {
+fn the_root_must_exist_and_all_that_is_written_is_private() {
     let directory = tempfile::tempdir().expect("a directory");
-    let root = directory.path().join("new/root");
+    let root = directory.path().join("root");
     let store = store_in(&root);
-    assert_eq!(store.list("", None), Ok(Vec::new()));
-    assert!(!directory.path().join("new").exists());
+    for result in [store.list("", None).map(drop), store.put("d/a", vec![1])] {
+        assert!(matches!(result, Err(Error::Failed { .. })), "{result:?}");
+    }
+    fs::create_dir(&root).expect("it was not created");
     store.put("d/a", vec![1]).expect("written");
-    for (path, mode) in [("..", 0o700), (".", 0o700), ("d", 0o700), ("d/a", 0o600)] {
+    for (path, mode) in [("d", 0o700), ("d/a", 0o600)] {
         let permissions = fs::metadata(root.join(path)).expect("exists").permissions();
         assert_eq!(permissions.mode() & 0o777, mode, "{path}");
     }

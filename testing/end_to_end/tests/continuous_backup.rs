@@ -22,6 +22,7 @@ impl Repository {
     fn new(minio: Option<&Minio>, is_encrypted: bool) -> Self {
         let scratch = tempfile::tempdir().expect("a directory");
         let directory = text(&scratch.path().join("repository")).to_owned();
+        std::fs::create_dir(&directory).expect("writable");
         let mut flags = Vec::new();
         let credentials = minio.map(|it| text(it.credentials_file()));
         flags.extend(credentials.map(|file| format!("--s3-credentials-file={file}")));

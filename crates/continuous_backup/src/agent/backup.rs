@@ -37,7 +37,8 @@ pub(super) fn take(
     }
     let (head, capture) = context.member.capture()?;
     let owner = Owner::Member(context.member.view().id);
-    let begin = |content| BackupUpload::begin(context.cluster.clone(), &head, owner, content);
+    let (cluster, last_entry) = (context.cluster.clone(), context.fingerprint_at(head.index)?);
+    let begin = |content| BackupUpload::begin(cluster, &head, owner, content, last_entry);
     let mut due = context.member.now();
     let mut pace = |bytes: usize| {
         let (rate, now) = (context.settings.bytes_per_second, context.member.now());

@@ -82,6 +82,12 @@ impl Context {
         self.settings.wal_interval.mul_f64(count)
     }
 
+    /// The fingerprint of an applied entry, unless it has left the WAL.
+    pub fn fingerprint_at(&self, index: u64) -> Result<Option<String>, Error> {
+        let entries = self.member.entries(index, 1, &|_| 0)?;
+        Ok(entries.first().map(|it| self.cluster.entry_fingerprint(it)))
+    }
+
     /// Extends the timeline, and returns the status.
     pub fn sample(&self) -> BackupStatus {
         let view = self.member.view();
@@ -92,7 +98,9 @@ impl Context {
             wall_ms: self.member.wall_ms(),
         };
         let mut progress = self.progress.lock();
-        progress.timeline.record(sample);
+        if view.is_ready {
+            progress.timeline.record(sample);
+        }
         let unshipped = progress.timeline.first_write_after(progress.shipped);
         BackupStatus {
             location: self.cluster.url(""),

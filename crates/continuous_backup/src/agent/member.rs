@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use node::directory::entry_codec::decode_entry;
 use node::{ArchivedEntry, BackupContent, BackupSource, RoleName};
 use offline_tools::BackupHead;
 use parking_lot::{Condvar, Mutex};
@@ -23,7 +24,7 @@ pub(crate) struct View {
     pub log_start: u64,
     pub applied: u64,
     pub last: u64,
-    /// The last entry that is not a time mark; 0 if there was none since the start.
+    /// The last entry that is worth shipping; 0 if there was none since the start.
     pub last_write: u64,
 }
 
@@ -50,6 +51,8 @@ pub(crate) trait Member: Send + Sync {
         bytes_max: usize,
         fallback_ms: &dyn Fn(u64) -> i64,
     ) -> Result<Vec<ArchivedEntry>, Error>;
+    /// The term of an applied entry, unless it has left the WAL.
+    fn term_at(&self, index: u64) -> Result<Option<u64>, Error>;
     /// See [`BackupSource::retain_after`].
     fn retain_after(&self, index: u64);
     /// See [`BackupSource::capture`].
@@ -61,6 +64,10 @@ pub(super) struct NodeMember {
     pub source: BackupSource,
     replica_set: String,
     clock: OsClock,
+    /// The revision of the node's status, and the applied index when it was first seen. A change
+    /// counts as a write: a new member lacks the time marks before its snapshot, and would take
+    /// them for a gap.
+    changed: Mutex<(u64, u64)>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
 }
@@ -71,6 +78,7 @@ impl NodeMember {
             source,
             replica_set,
             clock: OsClock::new(),
+            changed: Mutex::default(),
             is_stopping: Mutex::new(false),
             stopping: Condvar::new(),
         }
@@ -107,6 +115,10 @@ impl Member for NodeMember {
         let (status, indices) = (node.status(), node.indices());
         let is_uninitiated = node.requires_initiation() && status.is_unconfigured();
         let is_member = status.membership.members.contains_key(&status.id) && !status.removed;
+        let mut changed = self.changed.lock();
+        if changed.0 < status.revision {
+            *changed = (status.revision, indices.applied);
+        }
         View {
             id: status.id.0,
             leader: status.leader.map(|id| id.0),
@@ -116,7 +128,7 @@ impl Member for NodeMember {
             log_start: self.source.log_start(),
             applied: indices.applied,
             last: indices.last,
-            last_write: self.source.last_write_index(),
+            last_write: self.source.last_write_index().max(changed.1),
         }
     }
 
@@ -128,6 +140,12 @@ impl Member for NodeMember {
     ) -> Result<Vec<ArchivedEntry>, Error> {
         let entries = self.source.entries(first, bytes_max, fallback_ms);
         entries.map_err(Error::local)
+    }
+
+    fn term_at(&self, index: u64) -> Result<Option<u64>, Error> {
+        let entries = self.entries(index, 1, &|_| 0)?;
+        let entry = entries.first().map(|it| decode_entry(index, &it.payload));
+        Ok(entry.transpose().map_err(Error::local)?.map(|it| it.term.0))
     }
 
     fn retain_after(&self, index: u64) {

@@ -44,6 +44,8 @@ pub(crate) struct Scheduler {
     next_poll: Duration,
     /// The number of the period in which the WAL was last checked.
     checked_period: Option<i64>,
+    /// When this member began its last backup, by the monotonic clock.
+    own_backup_at: Option<Duration>,
     /// Consecutive failed attempts, and the earliest time of the next.
     backoff: (u32, Duration),
 }
@@ -59,6 +61,7 @@ impl Scheduler {
             due: None,
             next_poll: Duration::ZERO,
             checked_period: None,
+            own_backup_at: None,
             backoff: (0, Duration::ZERO),
         }
     }
@@ -84,12 +87,8 @@ impl Scheduler {
         let period_ms = self.context.periods(IDLE_POLL).as_millis().max(1) as i64;
         let now_ms = self.context.member.wall_ms();
         let to_poll = Duration::from_millis((period_ms - now_ms.rem_euclid(period_ms)) as u64);
-        to_poll.min(
-            self.context
-                .settings
-                .interval
-                .saturating_sub(self.age(newest)),
-        )
+        let to_backup = self.context.settings.interval.checked_sub(self.age(newest));
+        to_poll.min(to_backup.unwrap_or(to_poll))
     }
 
     /// A backup from the future counts as old, so that a wrong clock cannot suspend the schedule.
@@ -143,6 +142,7 @@ impl Scheduler {
             manifest.uploaded_bytes
         );
         context.notices.say(Part::Storage, text);
+        self.own_backup_at = Some(started);
         self.note_newest(Some(name));
         Ok(())
     }
@@ -163,7 +163,10 @@ impl Scheduler {
         let Some(newest) = self.newest else {
             return Ok(Some("the first one"));
         };
-        if self.age(newest) >= context.settings.interval {
+        // After a step of the clock, even a new backup can look old.
+        let (now, interval) = (context.member.now(), context.settings.interval);
+        let has_rested = self.own_backup_at.is_none_or(|at| at + interval / 2 <= now);
+        if self.age(newest) >= interval && has_rested {
             return Ok(Some("on schedule"));
         }
         let period_ms = context.periods(CHECK_PERIOD).as_millis().max(1) as i64;
@@ -172,7 +175,7 @@ impl Scheduler {
             let progress = context.progress.lock();
             (progress.shipped, progress.gap_at)
         };
-        let is_gap_final = |at| at + context.periods(GAP_WAIT) <= context.member.now();
+        let is_gap_final = |at| at + context.periods(GAP_WAIT) <= now;
         if !gap_at.map_or(period != self.checked_period, is_gap_final) {
             return Ok(None);
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use super::context::{Context, Task};
 use super::member::View;
 use crate::error::Error;
+use crate::manifest::Manifest;
 use crate::names::SegmentName;
 use crate::wal::{Segment, chain};
 
@@ -32,6 +33,10 @@ pub(crate) struct Shipper {
     listed: Option<u64>,
     /// The index of the newest backup when this member started.
     backed_up: u64,
+    /// Its manifest, until it has been compared with this member's log.
+    uncompared: Option<Manifest>,
+    /// An entry that differs from this member's. The evidence eventually leaves the WAL.
+    conflict: Option<u64>,
     not_before: Duration,
     /// Like `not_before`, but it ends if this member is elected.
     yields_until: Duration,
@@ -44,6 +49,8 @@ impl Shipper {
             context,
             listed: None,
             backed_up: 0,
+            uncompared: None,
+            conflict: None,
             not_before: Duration::ZERO,
             yields_until: Duration::ZERO,
             is_failing: false,
@@ -91,6 +98,11 @@ impl Shipper {
 
     fn ship(&mut self, is_stopping: bool) -> Result<bool, Error> {
         let context = self.context.clone();
+        if let Some(index) = self.conflict {
+            return Err(self.other_history(index));
+        }
+        // Only segments that have appeared since the last listing show that a member is at work.
+        let may_yield = self.listed.is_some() && !is_stopping;
         let listed = match self.listed {
             Some(listed) => listed,
             None => self.start()?,
@@ -120,7 +132,7 @@ impl Shipper {
         }
         let outranks = |id| Some(id) == view.leader || id < view.id;
         let mut passed = segments.iter().filter(|it| it.name.last <= shipped);
-        if !view.is_leader && !is_stopping && passed.any(|it| outranks(it.name.member)) {
+        if may_yield && !view.is_leader && passed.any(|it| outranks(it.name.member)) {
             self.yields_until = context.member.now() + context.periods(YIELD_WAIT);
             return Ok(false);
         }
@@ -134,34 +146,61 @@ impl Shipper {
         context.cluster.check_key()?;
         let backups = context.cluster.backups()?;
         self.backed_up = backups.last().map_or(0, |it| it.index);
+        self.uncompared = match backups.last().map(|it| context.cluster.manifest(it)) {
+            // A corrupt manifest must not stop the WAL; retention reports it.
+            Some(Err(Error::Altered { .. })) => None,
+            manifest => manifest.transpose()?,
+        };
         let oldest = backups.first().map_or(0, |it| it.index);
-        let log_start = context.member.view().log_start;
-        context.progress.lock().shipped = oldest.max(log_start);
-        Ok(oldest.max(log_start).saturating_sub(1))
+        let (log_start, now) = (context.member.view().log_start, context.member.now());
+        let mut progress = context.progress.lock();
+        progress.shipped = oldest.max(log_start);
+        progress.gap_at = (log_start > oldest).then_some(now);
+        Ok(progress.shipped.saturating_sub(1))
     }
 
     /// A cluster keeps its id if it is rolled back, and then reuses log indexes for other entries.
     /// Mixing the two histories would make a restore silently wrong.
-    fn compare_histories(&self, view: &View, segments: &[Segment]) -> Result<(), Error> {
-        let context = &self.context;
-        let other_history = |index| {
-            context.progress.lock().is_own_history = false;
-            let url = context.cluster.url("");
-            Err(Error::OtherHistory { url, index })
-        };
+    fn compare_histories(&mut self, view: &View, segments: &[Segment]) -> Result<(), Error> {
+        let context = self.context.clone();
         let names = || segments.iter().map(|it| &it.name);
         let newest = names().map(|it| it.last).fold(self.backed_up, u64::max);
+        // Not final, because this member may have been deposed.
         if view.is_leader && newest > view.last {
-            return other_history(newest);
+            return Err(self.other_history(newest));
         }
+        let differs = |index, expected: &String| -> Result<bool, Error> {
+            Ok(context
+                .fingerprint_at(index)?
+                .is_some_and(|own| own != *expected))
+        };
         let applied = names().filter(|it| it.last <= view.applied);
         if let Some(segment) = applied.max_by_key(|it| it.last)
-            && let Some(own) = context.member.entries(segment.last, 1, &|_| 0)?.first()
-            && context.cluster.entry_fingerprint(own) != segment.last_entry
+            && differs(segment.last, &segment.last_entry)?
         {
-            return other_history(segment.last);
+            self.conflict = Some(segment.last);
         }
-        Ok(())
+        // An idle cluster's newest backup is ahead of its segments.
+        let index = self.backed_up;
+        if let Some(manifest) = self.uncompared.as_ref().filter(|_| index <= view.applied) {
+            let is_other = match &manifest.last_entry {
+                Some(expected) => differs(index, expected)?,
+                None => context
+                    .member
+                    .term_at(index)?
+                    .is_some_and(|it| it != manifest.term),
+            };
+            self.conflict = self.conflict.or(is_other.then_some(index));
+            self.uncompared = None;
+        }
+        self.conflict
+            .map_or(Ok(()), |it| Err(self.other_history(it)))
+    }
+
+    fn other_history(&self, index: u64) -> Error {
+        self.context.progress.lock().is_own_history = false;
+        let url = self.context.cluster.url("");
+        Error::OtherHistory { url, index }
     }
 
     /// Advances over the shipped entries and over those that have left the WAL. Returns the new

@@ -246,29 +246,36 @@ fn a_drop_keeps_its_time_although_it_is_shipped_late() {
 
 #[test]
 fn a_cluster_that_was_rolled_back_uploads_nothing() {
-    let world = World::new(0, 20);
-    world.run(30, "write");
-    let mut state = world.state.lock();
-    state.log.truncate(30);
-    state.members.values_mut().for_each(|it| it.applied = 30);
-    state.puts.clear();
-    drop(state);
-    MEMBERS.for_each(|id| world.restart(id));
-    // First its log is shorter than the repository's, and then it is longer.
-    for seconds in [5, 60] {
-        world.run(seconds, "write");
-        assert!(
+    // Time marks are not shipped, so only a backup shows that part of the old history.
+    for lost in ["write", "mark"] {
+        let world = World::new(0, 20);
+        world.run(5, "write");
+        world.run(10, "mark");
+        world.run(30, lost);
+        let mut state = world.state.lock();
+        state.log.truncate(30);
+        state.members.values_mut().for_each(|it| it.applied = 30);
+        state.puts.clear();
+        drop(state);
+        MEMBERS.for_each(|id| world.restart(id));
+        // Its log is first shorter than the repository's, then longer, and then starts after it.
+        for (seconds, log_start) in [(5, 0), (60, 0), (30, 150)] {
             world
-                .status(1)
-                .error
-                .is_some_and(|it| it.contains("another history"))
-        );
-        assert_eq!(world.state.lock().puts, []);
+                .state
+                .lock()
+                .members
+                .values_mut()
+                .for_each(|it| it.log_start = log_start);
+            world.run(seconds, "write");
+            let error = world.status(1).error;
+            assert!(error.is_some_and(|it| it.contains("another history")));
+            assert_eq!(world.state.lock().puts, []);
+        }
     }
 }
 
 #[test]
-fn a_missing_or_altered_object_is_named_and_a_later_backup_replaces_it() {
+fn an_altered_or_missing_object_is_named_and_the_next_backup_replaces_a_missing_one() {
     let world = World::new(0, 30);
     world.run(50, "write");
     let newest = *backups(&world).last().expect("a backup");

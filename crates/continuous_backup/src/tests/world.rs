@@ -340,6 +340,10 @@ impl Member for Port {
         Ok(indexes.take(bytes_max.min(25)).map(entry).collect())
     }
 
+    fn term_at(&self, _: u64) -> Result<Option<u64>, Error> {
+        Ok(Some(1))
+    }
+
     fn retain_after(&self, index: u64) {
         self.with(|it| {
             it.members

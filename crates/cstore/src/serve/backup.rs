@@ -1,5 +1,6 @@
 //! Validates the options of continuous backup.
 
+use std::path::{Path, absolute};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -65,18 +66,17 @@ pub(super) fn resolve(
         };
     };
     let location = Location::parse(location).map_err(continuous_backup::Error::from)?;
-    if let (Location::Directory(directory), Some(data_dir)) = (&location, &options.data_dir)
-        && let (Ok(directory), Ok(data_dir)) = (
-            std::path::absolute(directory),
-            std::path::absolute(data_dir),
-        )
-        && directory.starts_with(data_dir)
-    {
-        return Err(BackupOptionError::InsideDataDir);
-    }
     let credentials_file = options.s3_credentials_file.clone();
     let key_file = options.backup_key_file.as_deref();
     let repository = Repository::open(&location, &Options { credentials_file }, key_file)?;
+    if let (Location::Directory(directory), Some(data_dir)) = (&location, &options.data_dir)
+        && let (Ok(directory), Ok(data_dir)) = (absolute(directory), absolute(data_dir))
+    {
+        if directory.starts_with(data_dir) {
+            return Err(BackupOptionError::InsideDataDir);
+        }
+        create_directory(&directory);
+    }
     let settings = AgentSettings {
         interval: options.backup_interval.0,
         retention: options.backup_retention.0,
@@ -85,6 +85,15 @@ pub(super) fn resolve(
         replica_set: options.replica_set.clone(),
     };
     Ok(Some((repository, settings)))
+}
+
+/// Creates the directory that `--backup-to` names, unless its parent is missing or empty, as a mount
+/// point is while nothing is mounted. The agent then reports the directory until it exists.
+fn create_directory(directory: &Path) {
+    let parent = directory.parent().and_then(|it| std::fs::read_dir(it).ok());
+    if parent.is_some_and(|mut entries| entries.next().is_some()) {
+        std::fs::create_dir(directory).ok();
+    }
 }
 
 #[cfg(test)]
@@ -99,6 +108,17 @@ mod tests {
         for invalid in ["", "7", "0s", "-1h", "1.5h", "10ms", "99999999999999999d"] {
             assert_eq!(seconds(invalid), None, "{invalid}");
         }
+    }
+
+    #[test]
+    fn nothing_is_created_below_what_may_be_a_mount_point() {
+        let parent = tempfile::tempdir().expect("a directory");
+        let directory = parent.path().join("backups");
+        create_directory(&directory);
+        assert!(!directory.exists());
+        std::fs::write(parent.path().join("other"), "").expect("writable");
+        create_directory(&directory);
+        assert!(directory.is_dir());
     }
 
     #[test]

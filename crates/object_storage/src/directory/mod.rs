@@ -1,6 +1,7 @@
 //! A store in a directory: one file per object, and one subdirectory per segment of a key.
 //!
-//! Several processes may share the directory. `writing` makes changes atomic and durable, and
+//! Like a bucket, the directory must exist: its absence may mean that a file system is not mounted.
+//! Several processes may share it. `writing` makes changes atomic and durable, and
 //! `listing` walks the tree.
 
 mod listing;
@@ -36,8 +37,8 @@ impl DirectoryStore {
     /// Whether the error means that there is no such object, and not that the root is unusable.
     fn is_missing(&self, error: &io::Error) -> bool {
         match error.kind() {
-            ErrorKind::NotFound | ErrorKind::IsADirectory => true,
-            ErrorKind::NotADirectory => self.root.path.is_dir(),
+            ErrorKind::IsADirectory => true,
+            ErrorKind::NotFound | ErrorKind::NotADirectory => self.root.path.is_dir(),
             _ => false,
         }
     }

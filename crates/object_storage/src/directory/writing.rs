@@ -30,7 +30,7 @@ pub(super) enum IfExists {
 
 pub(super) struct Root {
     pub(super) path: PathBuf,
-    /// When the root was last created, synced and swept of stale files.
+    /// When the root was last synced and swept of stale files.
     prepared: Mutex<Option<Instant>>,
 }
 
@@ -149,10 +149,6 @@ impl Root {
             return Ok(());
         }
         *prepared = None;
-        create_directories(&self.path).map_err(|error| match error.kind() {
-            ErrorKind::AlreadyExists => ErrorKind::NotADirectory.into(),
-            _ => error,
-        })?;
         for ancestor in self.path.canonicalize()?.ancestors().skip(1) {
             match sync_directory(ancestor) {
                 // An ancestor that we cannot read was not created by us.

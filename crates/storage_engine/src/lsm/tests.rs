@@ -741,3 +741,12 @@ fn questions_about_keys_longer_than_any_are_answered() {
         }
     }
 }
+
+#[test]
+#[should_panic(expected = "version 3 is declared readable after its release")]
+fn a_released_version_cannot_be_declared_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    engine.set_readers(Readers::new(8, [2]));
+    engine.set_readers(Readers::new(9, [2, 3]));
+}

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::lsm::extent::Extent;
+use crate::lsm::invariants::check_compaction;
 use crate::lsm::list::Edit;
 use crate::lsm::table::{Summary, TableStore};
 
@@ -167,7 +168,7 @@ proptest! {
         for step in 0.. {
             prop_assert!(step < 3_000, "no end");
             if let Some(picked) = (Picker { list: &list, options }).pick(&Vec::from_iter(&running)) {
-                prop_assert!(running.iter().all(|it| it.inputs.is_disjoint(&picked.inputs)));
+                check_compaction(&picked, &list, running.iter());
                 match picked.reason {
                     Reason::TrivialMove => apply(&mut maker, &mut list, &picked),
                     _ => running.push(picked),
@@ -283,4 +284,17 @@ fn the_fuller_the_upper_runs_the_more_urgent_it_is() {
     let at = |bytes| picker(&Maker::new().tree(&[bytes, 9_000])).urgency();
     assert_eq!((at(2_900), at(4_500), at(9_000)), (0.0, 1.0, 1.0));
     assert!(at(3_300) > 0.1 && at(3_300) < at(4_000), "{}", at(3_300));
+}
+
+#[test]
+#[should_panic(expected = "would move below older versions")]
+fn a_compaction_that_skips_an_overlapping_run_is_stopped() {
+    let list = Maker::new().tree(&[100, 100, 100]);
+    let skipping = Compaction {
+        inputs: ids(list.runs[0].tables.iter().chain(&*list.runs[2].tables)),
+        runs: RunId::LAST..=list.runs[0].id,
+        tier: Tier::Last,
+        reason: Reason::Sweep,
+    };
+    check_compaction(&skipping, &list, std::iter::empty());
 }

@@ -569,3 +569,24 @@ fn a_deposed_leader_knows_what_its_successor_ruled_out() {
         "{outcome:?}"
     );
 }
+
+#[test]
+fn a_report_from_before_a_snapshot_does_not_lower_the_applied_index() {
+    let mut core = core(5, &[OWN, OTHER]);
+    let (index, term) = (LogIndex(100), core.replica.term());
+    let staged = StagedSnapshot {
+        meta: consensus::SnapshotMeta {
+            leader: OTHER,
+            leader_term: term,
+            position: LogPosition { index, term },
+            membership: core.replica.membership().clone(),
+            content: consensus::SnapshotContent::Entries { keys_estimated: 0 },
+        },
+        directory: "2".into(),
+        guard: Box::new(()),
+    };
+    let out = step(&mut core, Event::SnapshotStaged(staged), 0);
+    assert!(out.install.is_some());
+    step(&mut core, Event::Applied(LogIndex(5)), 0);
+    assert_eq!(core.applied, index);
+}

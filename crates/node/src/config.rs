@@ -64,6 +64,8 @@ pub struct NodeConfig {
     pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None` disables archiving.
     pub archive_dir: Option<PathBuf>,
+    /// Retain the WAL until it is shipped, and offer [`crate::Node::backup_source`].
+    pub continuous_backup: bool,
     /// Retention limits of the change history, which change streams read.
     pub history: HistoryLimits,
     /// Election priority. Leadership moves to members with a higher one; 0 never becomes leader.
@@ -92,9 +94,9 @@ pub enum StartMode {
     /// An empty directory initializes a cluster, or joins the one that `--join` names.
     #[default]
     Automatic,
-    /// mongod without `--replSet`: one member, which drivers see as a standalone server.
+    /// The only member; a directory that has others is rejected.
     Standalone,
-    /// mongod with `--replSet`: a new member waits for `replSetInitiate` or `replSetReconfig`.
+    /// A new member is a cluster of one until it is configured or invited to another cluster.
     ReplicaSet,
 }
 
@@ -166,6 +168,7 @@ impl NodeConfig {
             snapshot_bytes_per_second: 96 << 20,
             peer_compression: peer_transport::Compression::default(),
             archive_dir: None,
+            continuous_backup: false,
             history: HistoryLimits::default(),
             priority: DEFAULT_PRIORITY,
             non_voting: false,

@@ -8,6 +8,7 @@ mod cluster_time;
 mod compatibility;
 #[cfg(target_os = "linux")]
 mod containers;
+mod continuous_backup;
 mod control;
 mod damage;
 mod deploy;
@@ -32,6 +33,7 @@ mod network;
 mod non_voting;
 mod old_drivers;
 mod operator;
+mod parquet;
 mod readiness;
 mod recovery;
 #[cfg(target_os = "linux")]

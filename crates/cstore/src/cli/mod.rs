@@ -13,6 +13,7 @@ mod member;
 mod migrate;
 mod password;
 mod recover;
+mod repository;
 mod restore;
 mod shell;
 mod status;
@@ -74,9 +75,9 @@ enum Command {
     /// Manage users
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Import JSON, CSV or TSV into a collection
+    /// Import JSON, CSV, TSV or Parquet into a collection
     Import(Box<transfer::TransferArgs<ImportOptions>>),
-    /// Export a collection as JSON, CSV or TSV
+    /// Export a collection as JSON, CSV, TSV or Parquet
     Export(Box<transfer::TransferArgs<ExportOptions>>),
     #[command(about = "Dump databases in mongodump format")]
     Dump(Box<transfer::DumpArgs>),
@@ -241,6 +242,12 @@ fn print(text: &str) -> Result<(), CliError> {
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
         .map_err(CliError::Output)
+}
+
+/// A number with the singular or the plural of its noun.
+fn counted(count: impl std::fmt::Display, one: &str, many: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {}", if count == "1" { one } else { many })
 }
 
 /// Formats rows as aligned columns; the first row is the header.

@@ -84,6 +84,7 @@ impl Core {
             Event::LogRemoved(position) => Input::LogCompacted(position),
             Event::Fetched { to, entries } => Input::EntriesFetched { to, entries },
             Event::Archived(index) => return self.archived(index, out),
+            Event::Shipped(index) => return self.shipped(index, out),
             Event::OlderLogIndexed(older) => return self.older_log_indexed(older, out),
             Event::LogDiskMeasured(space) => return self.log_disk_measured(space, out),
             Event::HoldLog(holds) => {
@@ -153,7 +154,8 @@ impl Core {
     }
 
     fn applied(&mut self, index: LogIndex) -> Input {
-        self.applied = index;
+        // A report that was queued before a snapshot was installed arrives after it.
+        self.applied = self.applied.max(index);
         self.backlog.applied(index);
         self.transactions.applied(index, self.replica.last().index);
         Input::Applied(index)

@@ -48,18 +48,18 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         (
             "cstore_expired_documents_total",
             "Documents deleted by TTL indexes while this member was the leader.",
-            &diagnostics.database.ttl.deleted,
+            &diagnostics.database.ttl().deleted,
         ),
         (
             "cstore_expiry_passes_total",
             "Passes of the TTL monitor.",
-            &diagnostics.database.ttl.passes,
+            &diagnostics.database.ttl().passes,
         ),
     ] {
         metric(&mut text, name, help, "counter", Counters::read(value));
     }
     commands(&mut text, counters);
-    let view = diagnostics.database.topology.view();
+    let view = diagnostics.database.view();
     let indices = diagnostics.node.indices();
     let checksums = diagnostics.node.checksum_status();
     for (name, help, value) in [
@@ -71,12 +71,12 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         (
             "cstore_cursors",
             "Open cursors.",
-            diagnostics.database.cursors.count() as u64,
+            diagnostics.database.cursors().count() as u64,
         ),
         (
             "cstore_change_streams",
             "Open change streams and tailable cursors.",
-            diagnostics.database.changes.streams() as u64,
+            diagnostics.database.changes().streams() as u64,
         ),
         (
             "cstore_is_primary",
@@ -90,7 +90,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         ),
         (
             "cstore_checksum_mismatches",
-            "Members whose checksum of the applied writes differs from this member's.",
+            "Members that have diverged: their checksum of the applied writes differs from this member's.",
             checksums.mismatches.len() as u64,
         ),
         (
@@ -137,7 +137,7 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
         "cstore_topology_changes_total",
         "Changes of role, leader or membership reported to clients.",
         "counter",
-        diagnostics.database.topology.changes(),
+        diagnostics.database.topology().changes(),
     );
     metric(
         &mut text,
@@ -149,18 +149,19 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
     // Writing to a string cannot fail.
     let _ = write!(
         text,
-        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
+        "# HELP cstore_election_timeout_seconds Minimum election timeout in effect on this member; a leader reports that of its farthest voter.\n# TYPE cstore_election_timeout_seconds gauge\ncstore_election_timeout_seconds {}\n",
         diagnostics.node.election_timeout().as_secs_f64()
     );
     if let Some(won) = diagnostics.elections.last() {
         let _ = write!(
             text,
-            "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
+            "# HELP cstore_election_seconds Duration of the last election that this member won, from vote request to first commit; absent until it wins one.\n# TYPE cstore_election_seconds gauge\ncstore_election_seconds {}\n",
             won.writable.as_secs_f64()
         );
     }
     write_transactions(&mut text, diagnostics);
     archive(&mut text, diagnostics, indices.applied);
+    super::backup_metrics::write(&mut text, diagnostics);
     certificate(&mut text, diagnostics);
     for number in space_report::files(diagnostics) {
         let name = format!("cstore_{}", number.name);

@@ -10,13 +10,12 @@ use storage_engine::{Engine, StorageFault};
 
 use super::spec::{parse_fields, reference_path};
 use super::{
-    ArrayPaths, Attachment, Catalog, CollectionEntry, CountersCell, IndexEntry, IndexKind,
-    IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow, ShadowState,
-    collation, expiry, kind, option_versions, text,
+    ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
+    IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,
+    ShadowState, collation, expiry, kind, option_versions, text,
 };
-use crate::command::{DecodeError, Input, Output};
+use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
-use crate::reader::CollectionCounts;
 
 const VERSION: u8 = 1;
 /// A collection with a partial or collated index, which version 1 readers would maintain
@@ -33,7 +32,7 @@ const VERSION_OF_WRITE_JOURNALS: u8 = 5;
 const VERSION_OF_LONG_KEYS: u8 = 6;
 /// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
 /// for a time series.
-pub(super) const VERSION_OF_LAYOUTS: u8 = 7;
+const VERSION_OF_LAYOUTS: u8 = 7;
 /// A collection with an index that has a build id, array paths, or MongoDB's stop words for all
 /// languages, with text options on an index of another type, with expiry by `_id`, or with search
 /// indexes.
@@ -414,11 +413,7 @@ pub(crate) fn encode_next_ids(catalog: &Catalog) -> Vec<u8> {
 }
 
 fn decode_next_ids(bytes: &[u8]) -> Result<(u32, u32), DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     let ids = (input.u32("collection id")?, input.u32("index id")?);
     input.finish()?;
     Ok(ids)
@@ -461,11 +456,7 @@ pub(crate) fn encode_counts(counts: CollectionCounts) -> Vec<u8> {
 }
 
 fn decode_counts(bytes: &[u8]) -> Result<CollectionCounts, DecodeError> {
-    let mut input = Input::new(bytes);
-    let version = input.u8("version")?;
-    if version != VERSION {
-        return Err(DecodeError::Version(version));
-    }
+    let mut input = Input::of_version(bytes, VERSION)?;
     Ok(CollectionCounts {
         documents: input.u64("documents")?,
         bytes: input.u64("bytes")?,

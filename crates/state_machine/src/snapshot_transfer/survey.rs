@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use md5::{Digest, Md5};
 
 use super::chunk::{self, Content, each_entry};
-use super::import::ImportError;
+use super::error::ImportError;
 use super::progress::Progress;
-use crate::catalog::{Namespace, decode_collection};
+use crate::applied_position::decode_applied;
+use crate::catalog::{CollectionCounts, Namespace, decode_collection};
 use crate::keyspace;
-use crate::machine::decode_applied;
-use crate::reader::{CollectionCounts, begin_digest};
+use crate::reader::begin_digest;
 
 /// A collection in a surveyed state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,10 +47,7 @@ impl Survey {
     /// Starts a survey of the state at `index`.
     pub fn new(index: u64) -> Survey {
         Survey {
-            progress: Progress {
-                index,
-                ..Progress::default()
-            },
+            progress: Progress::new(index),
             collections: BTreeMap::new(),
             total: CollectionCounts::default(),
             positioned: false,
@@ -69,12 +66,7 @@ impl Survey {
                 self.take(key, value, entry)
             }),
             Content::Last { entries, digest } => {
-                if entries != self.progress.entries || digest != self.progress.digest {
-                    return Err(ImportError::Content {
-                        announced: entries,
-                        received: self.progress.entries,
-                    });
-                }
+                self.progress.check_totals(entries, digest)?;
                 if !self.positioned {
                     return Err(ImportError::Position);
                 }

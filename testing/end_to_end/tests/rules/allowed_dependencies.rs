@@ -59,7 +59,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("object_storage", &["platform"]),
-    ("parquet_files", &["document"]),
+    ("parquet_files", &["document", "platform"]),
     (
         "continuous_backup",
         &[
@@ -245,7 +245,7 @@ pub const MAY_USE: &[(&str, &[&str])] = &[
     ("loopback_ports", &[]),
     ("tls", &[]),
     ("test_certificates", &[]),
-    ("test_support", &[]),
+    ("test_support", &["loopback_ports"]),
 ];
 
 /// Third-party crates of the deterministic parts; nothing else may come in.

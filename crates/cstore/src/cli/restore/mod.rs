@@ -9,19 +9,27 @@ use std::time::Instant;
 use indicatif::HumanCount;
 
 use super::import_export::{rejected, warn};
-use super::{CliError, print};
+use super::{CliError, counted, print};
 pub(crate) use arguments::RestoreArgs;
 
 pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     if let Some(data_dir) = &args.data_dir {
         return new_cluster::run(args, data_dir);
     }
+    if super::repository::is_url(args.from()) {
+        return Err(CliError::Failed(
+            "a backup repository is restored as a new cluster: set --data-dir".to_owned(),
+        ));
+    }
+    args.repository
+        .reject("without --data-dir this restores a dump")?;
     let started = Instant::now();
     let connect = || args.connection.access();
     let done = data_transfer::restore::run(args.from(), &args.dump, args.quiet, &connect, &warn)?;
     let seconds = started.elapsed().as_secs_f64();
-    let (collections, documents) = (done.collections, HumanCount(done.documents));
-    let mut text = format!("{collections} collections, {documents} documents");
+    let collections = counted(done.collections, "collection", "collections");
+    let documents = counted(HumanCount(done.documents), "document", "documents");
+    let mut text = format!("{collections}, {documents}");
     if args.dump.dry_run {
         text = format!("dry run: {text} passed validation; nothing was changed");
     } else {
@@ -29,7 +37,8 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
         text += &format!(" restored in {seconds:.1} s ({rate:.0}/s)");
     }
     if done.entries > 0 {
-        text += &format!(", {} oplog entries applied", HumanCount(done.entries));
+        let entries = counted(HumanCount(done.entries), "oplog entry", "oplog entries");
+        text += &format!(", {entries} applied");
     }
     print(&format!("{text}\n"))?;
     done.refused_indexes.iter().for_each(|why| warn(why));

@@ -13,7 +13,6 @@ use node::{Detail, Severity};
 use serde::{Deserialize, Serialize};
 
 use super::history::Sample;
-use crate::command_entry::Class;
 use crate::diagnostics::Diagnostics;
 use crate::program_log::Happening;
 
@@ -183,8 +182,8 @@ pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport
     let open = open_transactions(diagnostics, id);
     MemberReport {
         connections: diagnostics.connections_open() as u64,
-        cursors: diagnostics.database.cursors.count() as u64,
-        change_streams: diagnostics.database.changes.streams() as u64,
+        cursors: diagnostics.database.cursors().count() as u64,
+        change_streams: diagnostics.database.changes().streams() as u64,
         transactions_open: open.len() as u64,
         transactions: open.into_iter().take(ROWS_MAX).collect(),
         running: running(diagnostics, id),
@@ -208,7 +207,7 @@ pub(super) fn own(diagnostics: &Diagnostics, question: Question) -> MemberReport
 
 fn open_transactions(diagnostics: &Diagnostics, member: u64) -> Vec<OpenTransaction> {
     let under_way = diagnostics.operations.transactions_under_way();
-    let open = diagnostics.database.transactions.open().into_iter();
+    let open = diagnostics.database.transactions().open().into_iter();
     let mut open: Vec<_> = open
         .map(|transaction| {
             let progress = &transaction.progress;
@@ -235,9 +234,9 @@ fn running(diagnostics: &Diagnostics, member: u64) -> Vec<RunningCommand> {
         .into_iter()
         .filter_map(|report| {
             let command = report.command?;
-            // Awaitable cursors and `hello` are expected to block.
-            let waits = command.waits || command.class == Class::Handshake;
-            (!waits && command.running >= RUNNING_MIN).then(|| RunningCommand {
+            // Awaitable cursors are expected to block.
+            let is_listed = !command.waits && !command.class.is_polled();
+            (is_listed && command.running >= RUNNING_MIN).then(|| RunningCommand {
                 member,
                 id: command.id,
                 command: command.name.to_owned(),

@@ -6,6 +6,7 @@ use node::hex;
 use state_machine::{CollectionCounts, Snapshot};
 
 use super::{Command, CommandFuture};
+use crate::command_entry::Class;
 use crate::diagnostics::{cluster_status, layout_warnings};
 use crate::mongo_wire::invocation::Invocation;
 use crate::security::{Needs, actions};
@@ -13,18 +14,21 @@ use crate::security::{Needs, actions};
 /// Maximum number of collections listed.
 const COLLECTIONS_MAX: usize = 20;
 
-pub(super) static COMMAND: Command = Command::new(
-    "cstoreStatus",
-    "report members, roles and log positions",
-    Needs::Cluster(actions!("replSetGetStatus")),
-    run,
-);
+pub(super) static COMMAND: Command = Command {
+    class: Class::Status,
+    ..Command::new(
+        "cstoreStatus",
+        "report members, roles and log positions",
+        Needs::Cluster(actions!("replSetGetStatus")),
+        run,
+    )
+};
 
 fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let members = cluster_status::collect(&server.diagnostics).await;
-        let status = server.node.status();
+        let status = server.database.status();
         let mut fields = DocumentWriter::new();
         fields.string("cluster_id", &hex(&status.cluster_id));
         fields.i64("term", status.term.0 as i64);
@@ -45,7 +49,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.close();
         let collections = {
-            let reader = server.node.reader();
+            let reader = server.database.node().reader();
             containment::blocking(
                 &server.database,
                 "the search for the largest collections",

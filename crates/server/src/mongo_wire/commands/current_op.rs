@@ -11,7 +11,7 @@ use document::raw::DocumentWriter;
 use query_language::filter::Filter;
 
 use super::{Command, CommandFuture};
-use crate::command_entry::Threads;
+use crate::command_entry::{Class, Threads};
 use crate::diagnostics::operation::{CommandReport, Report, TransactionName};
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
@@ -24,6 +24,7 @@ use crate::security::{Login, Needs, unauthorized};
 
 pub(super) static COMMAND: Command = Command {
     admin_only: true,
+    class: Class::Status,
     threads: Threads::Exempt,
     ..Command::lenient("currentOp", "list running operations", Needs::Login, run)
 };
@@ -70,7 +71,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             }
         }
         fields.close();
-        if invocation.server.database.fsync_lock.count() > 0 {
+        if invocation.server.database.fsync_lock().count() > 0 {
             fields.bool("fsyncLock", true);
             fields.string("info", "writes are blocked until db.fsyncUnlock()");
         }
@@ -152,7 +153,7 @@ fn all(invocation: &Invocation<'_>, wanted: Wanted) -> Result<Vec<RawDocumentBuf
         return Err(unauthorized("currentOp", &invocation.request));
     }
     let mut reports = server.diagnostics.operations.reports();
-    let mut open = server.database.transactions.open();
+    let mut open = server.database.transactions().open();
     if !wanted.others {
         let own = invocation.session.login();
         reports.retain(|report| report.owner == own);
@@ -250,7 +251,7 @@ fn write_transaction(
 ) {
     let progress = &transaction.progress;
     let times = progress.times(transaction.began.elapsed(), running);
-    let lifetime = server.database.transactions.lifetime();
+    let lifetime = server.database.transactions().lifetime();
     let expiry_ms = transaction
         .began_ms
         .saturating_add(whole(lifetime.as_millis()));

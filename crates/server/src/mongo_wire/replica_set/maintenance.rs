@@ -5,17 +5,19 @@
 //! have started with an empty directory. In the last two cases the leader invites it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use database::topology::Kind;
 use node::{
-    Configured, MembershipChange, NodeId, Notice, Part, Severity, StartMode, configured_record,
+    Configured, DEFAULT_PRIORITY, MembershipChange, NodeId, Notice, Part, Severity,
+    configured_record,
 };
 
 use super::changes::{change_members, settled};
 use super::config::is_placeholder;
 use super::discovery::{discover, host_name};
+use super::has_repl_set_option;
 use super::invitation::{Candidate, Standing};
 use crate::mongo_wire::server::Server;
 
@@ -24,17 +26,36 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 const STATE_TRANSITION: i32 = 21358;
 const PRIMARY_COMPLETE: i32 = 21331;
 
+/// Warns once if a replica set configuration overrides flags that this member was started with.
+pub(crate) fn warn_of_overridden_flags(server: &Server) {
+    let node = server.database.node();
+    let flags = node.announced_record();
+    let has_flags = flags.priority != DEFAULT_PRIORITY
+        || !flags.tags.is_empty()
+        || flags.write_concern_modes.iter().next().is_some();
+    let (notices, warned) = (server.diagnostics.notices.clone(), Once::new());
+    node.on_change(Box::new(move |status| {
+        let own = || status.member(status.id);
+        if has_flags && own().is_some_and(|own| own.configured.is_some()) {
+            let sentence = "the replica set configuration overrides --priority, --hidden, --tag and \
+                            --write-concern-mode; change them with rs.reconfig()";
+            warned.call_once(|| notices.warn(Part::Replication, sentence));
+        }
+    }));
+}
+
 /// Looks for disconnected members until the task is dropped.
 pub(crate) async fn find_members(server: Arc<Server>) {
     let mut reported = BTreeMap::new();
     loop {
         tokio::time::sleep(SEARCH_PERIOD).await;
-        let (status, health) = (server.node.status(), server.node.peer_health());
+        let status = server.database.status();
+        let health = server.database.node().peer_health();
         let is_disconnected = |id: &NodeId| {
             is_placeholder(&status, *id) || health.get(id).is_some_and(|peer| !peer.connected)
         };
         reported.retain(|id, _| is_disconnected(id));
-        let is_mongod = server.node.start_mode() == StartMode::ReplicaSet;
+        let is_mongod = has_repl_set_option(&server);
         for (id, member) in status.members().filter(|(id, _)| is_disconnected(id)) {
             let has_host = member.configured.is_some_and(|it| it.host.is_some());
             if status.removed || !(is_mongod || has_host) {
@@ -60,24 +81,21 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
     let _turn = server.reconfiguring.lock().await;
     let candidate = Candidate::find(server, &found).await?;
     let status = settled(server).await;
-    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.node.status()));
+    let standing = candidate.standing(server, status.as_ref().unwrap_or(&server.database.status()));
     let status = match (standing, status) {
         (Standing::Member(member), Ok(status)) if is_placeholder(&status, id) => {
             return Err(format!("it is member {member} under another name"));
         }
         (Standing::Member(member), _) => {
-            server.node.introduce(member, candidate.peer);
+            server.database.node().introduce(member, candidate.peer);
             return Ok(());
         }
         (Standing::Refused(reason), Ok(_)) => return Err(reason),
         (Standing::Joinable, Ok(status)) => status,
         _ => return Ok(()),
     };
-    let is_connected = server
-        .node
-        .peer_health()
-        .get(&id)
-        .is_some_and(|it| it.connected);
+    let health = server.database.node().peer_health();
+    let is_connected = health.get(&id).is_some_and(|it| it.connected);
     let member = status.member(id).filter(|it| it.addresses.client == host);
     let Some(configured) = member
         .and_then(|it| it.configured)
@@ -108,12 +126,12 @@ async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), Stri
 
 /// Logs changes of the member state with mongod's ids and texts, until the task is dropped.
 pub(crate) async fn log_transitions(server: Arc<Server>) {
-    if server.node.start_mode() != StartMode::ReplicaSet {
+    if !has_repl_set_option(&server) {
         return;
     }
     let log = &server.diagnostics.log;
     let line = |text| Notice::new(Severity::Info, Part::Replication, text);
-    let mut views = server.database.topology.subscribe();
+    let mut views = server.database.topology().subscribe();
     let mut old = "STARTUP";
     loop {
         let kind = views.borrow_and_update().kind;

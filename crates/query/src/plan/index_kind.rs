@@ -1,0 +1,230 @@
+//! Planning rules for each index kind: the forms in which it can be scanned, how value bounds map
+//! to its keys, and which of its fields store derived values.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bson::RawBson;
+use document::order::{TypeClass, type_class};
+use document::{DocumentError, ErrorKind, hashing};
+use query_language::filter::{Interval, PathBounds};
+use state_machine::catalog::{CollectionEntry, IndexEntry, IndexKind};
+
+use super::bounds;
+use super::conjunction::Conjunction;
+use crate::error::QueryError;
+
+/// Maximum paths considered per wildcard index. Conditions on further paths are tested on the
+/// documents.
+const WILDCARD_PATHS_MAX: usize = 64;
+
+/// The indexes that a conjunction could use.
+pub(crate) fn usable(
+    collection: &CollectionEntry,
+    conjunction: &Conjunction<'_>,
+) -> Vec<Arc<IndexEntry>> {
+    let indexes = collection
+        .ready_indexes()
+        .filter(|index| !index.hidden && !index.is_series_order());
+    indexes
+        .flat_map(|index| forms(index, conjunction))
+        .collect()
+}
+
+/// The index itself, or a wildcard index over each path that it can be used for and then over its
+/// leading regular fields; none for a text index.
+pub(crate) fn forms(
+    index: &Arc<IndexEntry>,
+    conjunction: &Conjunction<'_>,
+) -> Vec<Arc<IndexEntry>> {
+    match index.kind {
+        IndexKind::Wildcard(_) => {}
+        // Used only for `$text`: see `text_search`.
+        IndexKind::Text(_) => return Vec::new(),
+        _ => return vec![Arc::clone(index)],
+    }
+    let mut forms: Vec<Arc<IndexEntry>> = Vec::new();
+    let suitable = conjunction
+        .bounds
+        .iter()
+        .filter(|bounds| conjunction.suits(bounds, index));
+    let prefix = index.over_prefix();
+    let first = index.fields[0].0.as_str();
+    if prefix.is_some() && !suitable.clone().any(|bounds| bounds.path == first) {
+        return forms;
+    }
+    for bounds in suitable.filter(|bounds| bounds.intervals.iter().all(is_of_one_class)) {
+        if forms.len() == WILDCARD_PATHS_MAX {
+            break;
+        }
+        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(&*bounds.path);
+        if !forms.iter().any(is_there) {
+            forms.extend(index.over_path(&bounds.path));
+        }
+    }
+    for wanted in conjunction.present.iter().take(WILDCARD_PATHS_MAX) {
+        let is_there = |form: &Arc<IndexEntry>| wildcard_path(form) == Some(wanted.path);
+        if !forms.iter().any(is_there)
+            && (wanted.holds_below_arrays || index.has_no_arrays_above(wanted.path))
+        {
+            forms.extend(index.over_subtree(wanted.path));
+        }
+    }
+    forms.extend(prefix);
+    forms
+}
+
+fn wildcard_path(index: &IndexEntry) -> Option<&str> {
+    match &index.kind {
+        IndexKind::WildcardPath { path, .. } => Some(path),
+        _ => None,
+    }
+}
+
+/// MongoDB's error for a hint that allows no plan.
+pub(crate) fn no_plan() -> QueryError {
+    DocumentError::new(
+        ErrorKind::NoQueryExecutionPlans,
+        "error processing query: planner returned error :: caused by :: hinted index can not be \
+         used: it supports no predicate of the filter",
+    )
+    .into()
+}
+
+/// Whether these bounds can be used on `index`, or on the index that it is a view of.
+pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
+    match &index.kind {
+        IndexKind::WildcardPath {
+            path,
+            with_subpaths,
+            ..
+        } if *path == bounds.path => !with_subpaths && bounds.intervals.iter().all(is_of_one_class),
+        IndexKind::WildcardPrefix { position } => {
+            let mut prefix = index.fields[..*position].iter();
+            prefix.any(|(path, _)| path.as_str() == bounds.path)
+        }
+        IndexKind::Geo(geo) => geo
+            .positions()
+            .iter()
+            .all(|position| index.fields[*position].0.as_str() != bounds.path),
+        _ => true,
+    }
+}
+
+/// The path stored in this field of every entry.
+pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
+    match &index.kind {
+        IndexKind::WildcardPath { path, position, .. } if *position == field => Some(path),
+        _ => None,
+    }
+}
+
+/// How many of the first `fields` fields have the same value in every entry of this form.
+pub(crate) fn given_fields(index: &IndexEntry, fields: usize) -> usize {
+    usize::from(matches!(index.kind, IndexKind::WildcardPath { position, .. } if position < fields))
+}
+
+/// Whether this form skips the entries of other paths, which the form over the prefix reads too.
+pub(crate) fn narrows_prefix(index: &IndexEntry) -> bool {
+    matches!(index.kind, IndexKind::WildcardPath { position, .. } if position > 0)
+}
+
+/// Whether a document may have several values in this field.
+pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
+    let is_regular =
+        matches!(index.kind, IndexKind::WildcardPath { position, .. } if field != position + 1);
+    !is_regular && index.may_hold_arrays(index.fields[field].0.as_str())
+}
+
+/// Whether different paths can have the same entry. A wildcard index has the same entry for
+/// `{"a.b": 1}` as for `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not
+/// prove a match, and a document without arrays can have several for one path.
+pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
+    matches!(
+        index.kind,
+        IndexKind::WildcardPrefix { .. } | IndexKind::WildcardPath { .. }
+    )
+}
+
+/// Converts value intervals to intervals of the values that the index stores.
+pub(crate) fn adapt(index: &IndexEntry, bounds: &mut [Vec<Interval>]) {
+    match &index.kind {
+        IndexKind::Ordered | IndexKind::Wildcard(_) | IndexKind::Text(_) | IndexKind::Geo(_) => {}
+        IndexKind::Hashed { field } => bounds[*field] = hashes(&bounds[*field]),
+        IndexKind::WildcardPrefix { .. } => {}
+        IndexKind::WildcardPath {
+            path,
+            position,
+            with_subpaths,
+        } => {
+            bounds[*position] = vec![Interval::point(RawBson::String(path.clone()))];
+            bounds[*position].extend(with_subpaths.then(|| Interval {
+                lower: Bound::Included(RawBson::String(format!("{path}."))),
+                upper: Bound::Excluded(RawBson::String(format!("{path}/"))),
+            }));
+        }
+    }
+}
+
+/// The hashes of the values if all intervals are points; otherwise unbounded.
+fn hashes(intervals: &[Interval]) -> Vec<Interval> {
+    let hashed = intervals
+        .iter()
+        .map(|interval| interval.as_point().map(hashing::hash));
+    let Some(mut hashed) = hashed.collect::<Option<Vec<i64>>>() else {
+        return bounds::everything();
+    };
+    hashed.sort_unstable();
+    hashed.dedup();
+    let point = |hash| Interval::point(RawBson::Int64(hash));
+    hashed.into_iter().map(point).collect()
+}
+
+/// Whether this field stores text terms.
+pub(crate) fn is_terms(index: &IndexEntry, position: usize) -> bool {
+    matches!(&index.kind, IndexKind::Text(text) if text.terms_at() == position)
+}
+
+/// Whether this field stores hashes.
+pub(crate) fn is_hashed(index: &IndexEntry, position: usize) -> bool {
+    index.kind == IndexKind::Hashed { field: position }
+}
+
+/// Whether this field stores hashes or cells, which preserve neither values nor their order.
+pub(crate) fn is_derived(index: &IndexEntry, position: usize) -> bool {
+    is_hashed(index, position) || is_cells(index, position)
+}
+
+/// Whether this field stores geospatial cells.
+pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
+    matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
+}
+
+/// Whether the interval stays within one class of values, and not one that a wildcard index leaves
+/// out: missing fields and embedded documents.
+fn is_of_one_class(interval: &Interval) -> bool {
+    let (Bound::Included(lower) | Bound::Excluded(lower)) = &interval.lower else {
+        return false;
+    };
+    let class = type_class(lower.as_raw_bson_ref());
+    let left_out = matches!(
+        class,
+        TypeClass::Null
+            | TypeClass::Undefined
+            | TypeClass::MinKey
+            | TypeClass::Object
+            | TypeClass::Array
+    );
+    let ends_within = match &interval.upper {
+        Bound::Unbounded => false,
+        Bound::Included(upper) => type_class(upper.as_raw_bson_ref()) == class,
+        // An exclusive upper bound may be the minimum of the next class.
+        Bound::Excluded(upper) => {
+            let next = type_class(upper.as_raw_bson_ref());
+            next == class
+                || (class == TypeClass::String && next == TypeClass::Object)
+                || (class == TypeClass::Binary && next == TypeClass::ObjectId)
+        }
+    };
+    !left_out && ends_within
+}

@@ -1,0 +1,163 @@
+//! The plan types: an access path and the work that remains after it, and the index bounds
+//! that they are made of. `planner` chooses a plan and `scan` executes it.
+
+pub(crate) mod bounds;
+pub(crate) mod conjunction;
+pub(crate) mod covering;
+pub(crate) mod geo_bounds;
+pub(crate) mod index_kind;
+pub(crate) mod index_order;
+pub(crate) mod key_check;
+pub(crate) mod series_scan;
+
+use std::sync::Arc;
+
+use bson::RawBson;
+use query_language::filter::Interval;
+use query_language::near::Near;
+use state_machine::catalog::IndexEntry;
+
+use crate::request::ScanDirection;
+use bounds::KeyRange;
+use covering::Covering;
+use key_check::KeyCheck;
+use series_scan::SeriesScan;
+
+/// An access path and the work that remains after it.
+#[derive(Debug, Clone)]
+pub(crate) struct Plan {
+    pub access: Access,
+    /// Whether rows have to be sorted after they were found.
+    pub must_sort: bool,
+    /// Whether the access finds matches only, so that counting needs no documents.
+    pub covers_filter: bool,
+    /// Set if rows are built from index entries alone, which implies `covers_filter`.
+    pub covering: Option<Covering>,
+    /// The rejected plans: each access, and whether it would need a sort.
+    pub rejected: Vec<(Access, bool)>,
+}
+
+impl Plan {
+    /// The ids of the indexes in the winning and rejected plans.
+    pub fn index_ids(&self) -> Vec<u32> {
+        let rejected = self.rejected.iter().map(|(access, _)| access);
+        let accesses = std::iter::once(&self.access).chain(rejected);
+        accesses.flat_map(Access::index_ids).collect()
+    }
+
+    /// The plan for a filter that cannot match.
+    pub fn nothing() -> Plan {
+        Plan {
+            access: Access::Nothing,
+            must_sort: false,
+            covers_filter: true,
+            covering: None,
+            rejected: Vec::new(),
+        }
+    }
+}
+
+/// An access path.
+#[derive(Debug, Clone)]
+pub(crate) enum Access {
+    /// Nothing can match.
+    Nothing,
+    /// The document with this `_id`.
+    Id(RawBson),
+    /// All documents in the order of their `_id`s.
+    Collection(ScanDirection),
+    /// Measurements of a time series collection, by their keys.
+    Series(SeriesScan),
+    /// Documents that entries of an index point to.
+    Index(IndexScan),
+    /// Documents that entries of several scans point to, each once.
+    Union(UnionScan),
+    /// Documents that entries of two scans both point to, in the order of their `_id`s.
+    Intersection(IntersectionScan),
+}
+
+impl Access {
+    /// The ids of the indexes that it scans.
+    fn index_ids(&self) -> Vec<u32> {
+        match self {
+            Access::Nothing | Access::Collection(_) | Access::Series(_) => Vec::new(),
+            Access::Id(_) => vec![0],
+            Access::Index(scan) => vec![scan.index.id],
+            Access::Union(union) => union.branches.iter().map(|scan| scan.index.id).collect(),
+            Access::Intersection(scan) => scan.sides.iter().map(|side| side.index.id).collect(),
+        }
+    }
+}
+
+/// A scan of parts of an index.
+#[derive(Debug, Clone)]
+pub(crate) struct IndexScan {
+    pub collection_id: u32,
+    pub index: Arc<IndexEntry>,
+    /// Intervals per field of the index, as far as they are known.
+    pub bounds: Vec<Vec<Interval>>,
+    /// The key ranges for `bounds`, ascending and not shortened.
+    pub ranges: Vec<KeyRange>,
+    /// The ranges come from `min` and `max`, which no filter tests again.
+    pub has_key_limits: bool,
+    /// The plan relies on the order of the entries.
+    pub gives_order: bool,
+    pub direction: ScanDirection,
+    /// The number of leading fields that the ranges constrain.
+    pub seeking_fields: usize,
+    /// Checks the bounds of the remaining fields.
+    pub check: Option<KeyCheck>,
+    /// Set if entries are visited nearest first instead of by `ranges`.
+    pub near: Option<Arc<NearScan>>,
+}
+
+impl IndexScan {
+    /// Whether each range is one value of all fields.
+    pub fn has_whole_keys(&self) -> bool {
+        // Keys of a unique text index have a suffix after the term.
+        (!self.index.unique || self.index.kind.is_ordered())
+            && self.seeking_fields == self.bounds.len()
+            && self.bounds.iter().all(|field| bounds::are_points(field))
+    }
+
+    /// Whether every document that the scan finds has one of the terms of the search. Shortened
+    /// keys and ranges that end before the terms also find other documents.
+    pub fn proves_term(&self) -> bool {
+        let is_sought = |position| index_kind::is_terms(&self.index, position);
+        (0..self.seeking_fields).any(is_sought) && !self.ranges.iter().any(KeyRange::has_long_end)
+    }
+
+    /// Whether the scan may find a document more than once.
+    pub fn may_repeat(&self) -> bool {
+        // A document has each key once.
+        let is_one_key =
+            || self.index.kind.is_ordered() && self.ranges.len() == 1 && self.has_whole_keys();
+        self.index.multikey && !is_one_key() || index_kind::has_ambiguous_paths(&self.index)
+    }
+}
+
+/// How a geospatial index is searched outward from a point.
+#[derive(Debug)]
+pub(crate) struct NearScan {
+    pub near: Arc<Near>,
+    /// The keys up to the location field: one for each combination of the values before it.
+    pub prefixes: Vec<Vec<u8>>,
+    /// Checks the bounds of the fields after the prefix.
+    pub check: Option<KeyCheck>,
+}
+
+/// The union of several index scans.
+#[derive(Debug, Clone)]
+pub(crate) struct UnionScan {
+    pub branches: Vec<IndexScan>,
+    /// For each, whether its entries lead to matches only.
+    pub are_exact: Vec<bool>,
+    /// Whether each branch is in the requested order, so that they are merge-sorted.
+    pub merge: bool,
+}
+
+/// Two scans whose entries are in the order of their `_id`s.
+#[derive(Debug, Clone)]
+pub(crate) struct IntersectionScan {
+    pub sides: [IndexScan; 2],
+}

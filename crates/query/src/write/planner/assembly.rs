@@ -1,0 +1,537 @@
+//! Batches as many open statements as possible into one command.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bson::{RawDocument, RawDocumentBuf};
+use document::{DocumentError, validate};
+use query_language::filter::Filter;
+use state_machine::catalog::time_series::Candidate;
+use state_machine::{
+    ClaimOrder, Claims, CommandError, IdKey, Operation, ReadableState, Statement, WriteCommand,
+    is_statement_recorded, keyspace,
+};
+
+use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
+use super::claims::journal_position;
+use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
+use super::{InFlight, Search, WritePlanner};
+use crate::QueryError;
+use crate::find_entry::find;
+use crate::write::outcome::StatementOutcome;
+use crate::write::pending::{Id, PendingChanges, Question};
+use crate::write::request::{Environment, WriteOptions};
+use crate::write::statement::{Change, Work, checking, prepare_insert};
+
+/// A multi-document statement is batched with others only if it has at most this many candidates.
+const FEW_CANDIDATES_MAX: usize = 100;
+/// Statements are added to a command until their documents reach this; one document may exceed it.
+const COMMAND_BYTES_MAX: usize = 4 << 20;
+/// A command is closed once its searches have examined this many index entries and documents.
+const COMMAND_EXAMINED_MAX: u64 = 50_000;
+/// The approximate size of a candidate in a command, excluding a variable-length `_id`.
+const CANDIDATE_BYTES: usize = 16;
+
+/// A command under construction.
+struct Draft {
+    /// The snapshot for its searches; `None` if no statement needs a search.
+    snapshot: Option<Arc<dyn ReadableState>>,
+    pending: PendingChanges,
+    statements: Vec<Statement>,
+    /// The positions of `statements` in the write.
+    places: Vec<usize>,
+    /// The claims among them, by position in the write.
+    claims: BTreeMap<usize, ClaimOrder>,
+    bytes: usize,
+    /// The size of the documents that are most likely to be changed.
+    rewritten_bytes: usize,
+    /// The planner's examined count when the draft was started.
+    examined: u64,
+    /// Whether no more statements may be added.
+    is_closed: bool,
+}
+
+impl Draft {
+    fn add(&mut self, place: usize, statement: Statement, bytes: usize) {
+        self.statements.push(statement);
+        self.places.push(place);
+        self.bytes += bytes;
+    }
+
+    fn is_empty(&self) -> bool {
+        self.statements.is_empty()
+    }
+}
+
+impl WritePlanner {
+    /// The next command. `None` if the statements finished without one, or if the first open
+    /// statement turned out to affect many documents.
+    pub(super) fn plan_command(
+        &mut self,
+        environment: &mut Environment<'_>,
+    ) -> Result<Option<WriteCommand>, QueryError> {
+        if let Some(previous) = &self.previous_search {
+            environment.now_ms = previous.now_ms;
+        }
+        let mut draft = self.new_draft(environment)?;
+        if let Some(snapshot) = &draft.snapshot {
+            self.bind_projection(&**snapshot, environment.now_ms);
+        }
+        let mut place = self.first_open;
+        while place < self.work.len() && !self.stopped && !self.is_full(&draft) {
+            if self.outcomes[place].is_none() && !self.add(place, &mut draft, environment)? {
+                break;
+            }
+            place += 1;
+        }
+        if draft.is_empty() {
+            return Ok(None);
+        }
+        let claims = self.claims_of(&mut draft)?;
+        let mut command = self.command(&draft.places, draft.statements, environment.now_ms);
+        command.terms.claims = claims;
+        self.in_flight = InFlight::Statements(draft.places);
+        Ok(Some(command))
+    }
+
+    fn claims_of(&self, draft: &mut Draft) -> Result<Option<Claims>, QueryError> {
+        let Some(snapshot) = draft
+            .snapshot
+            .as_deref()
+            .filter(|_| !draft.claims.is_empty())
+        else {
+            return Ok(None);
+        };
+        let last = draft.places.last().map(|place| &self.work[*place]);
+        Ok(Some(Claims {
+            planned_at: snapshot.as_of(),
+            journal: journal_position(snapshot, &self.options.namespace)?,
+            orders: draft
+                .places
+                .iter()
+                .map(|place| draft.claims.remove(place))
+                .collect(),
+            // A hinted index may be sparse or partial, and so leave out a document that matches.
+            may_pick_unnamed: matches!(last, Some(Work::Change(it)) if it.hint.is_none()),
+        }))
+    }
+
+    fn new_draft(&self, environment: &Environment<'_>) -> Result<Draft, QueryError> {
+        let snapshot = self.snapshot.clone();
+        let namespace = &self.options.namespace;
+        let is_view = |snapshot: &Arc<dyn ReadableState>| snapshot.catalog().is_view(namespace);
+        if snapshot.as_ref().is_some_and(is_view) {
+            let namespace = namespace.clone();
+            return Err(CommandError::NotOnView { namespace }.into());
+        }
+        let collection = snapshot
+            .as_ref()
+            .and_then(|it| it.catalog().collection(namespace));
+        let collation = snapshot.as_ref().and_then(|_| {
+            let own = collection.and_then(|collection| collection.collation.as_ref());
+            let change = self.first_searched()?;
+            let context = change.context(&self.options, environment.now_ms, own);
+            context.collation().cloned()
+        });
+        let rules = collection.map(|collection| &*collection.rules);
+        let pending = PendingChanges::new(&self.fixed_paths, collation, rules);
+        Ok(Draft {
+            snapshot,
+            pending,
+            statements: Vec::new(),
+            places: Vec::new(),
+            claims: BTreeMap::new(),
+            bytes: 0,
+            rewritten_bytes: 0,
+            examined: self.examined.load(Ordering::Relaxed),
+            is_closed: false,
+        })
+    }
+
+    /// The first open statement that needs a search. Its collation is used to compare the others.
+    fn first_searched(&self) -> Option<&Change> {
+        self.work[self.first_open..]
+            .iter()
+            .find_map(|work| match work {
+                Work::Change(change) if !change.is_direct() => Some(&**change),
+                _ => None,
+            })
+    }
+
+    fn is_full(&self, draft: &Draft) -> bool {
+        draft.is_closed
+            || draft.statements.len() >= self.statements_max
+            || draft.bytes >= COMMAND_BYTES_MAX
+            || draft.rewritten_bytes >= REWRITTEN_BYTES_MAX
+            || self.examined.load(Ordering::Relaxed) - draft.examined > COMMAND_EXAMINED_MAX
+    }
+
+    /// Adds a statement, or finishes it without a command; false when it has to wait for the next
+    /// one.
+    fn add(
+        &mut self,
+        place: usize,
+        draft: &mut Draft,
+        environment: &mut Environment<'_>,
+    ) -> Result<bool, QueryError> {
+        if self.suspended.contains_key(&place) {
+            return Ok(false);
+        }
+        match &mut self.work[place] {
+            Work::Refused(error) => {
+                let error = error.clone();
+                Ok(self.refuse(place, draft, error))
+            }
+            Work::Insert(_) => Ok(self.add_insert(place, draft, environment)),
+            Work::Change(change) => {
+                if let Err(error) = change.check_edition(&self.options) {
+                    return Ok(self.refuse(place, draft, error));
+                }
+                if let Err(error) = change.stamp(self.options.keeps_empty_timestamps, environment) {
+                    return Ok(self.refuse(place, draft, error.into()));
+                }
+                match (change.is_direct(), draft.snapshot.clone()) {
+                    (true, snapshot) => {
+                        self.add_direct(place, draft, snapshot.as_deref(), environment)?;
+                        Ok(true)
+                    }
+                    (false, Some(snapshot)) => {
+                        self.add_searched(place, draft, &*snapshot, environment)
+                    }
+                    (false, None) => Ok(false),
+                }
+            }
+        }
+    }
+
+    /// Fails a statement, unless an earlier one might still stop the ordered write before it.
+    fn refuse(&mut self, place: usize, draft: &Draft, error: CommandError) -> bool {
+        let is_its_turn = !self.options.ordered || draft.is_empty();
+        if is_its_turn {
+            self.finish(place, StatementOutcome::Failed(error));
+        }
+        is_its_turn
+    }
+
+    fn add_insert(
+        &mut self,
+        place: usize,
+        draft: &mut Draft,
+        environment: &mut Environment<'_>,
+    ) -> bool {
+        let Work::Insert(document) = &mut self.work[place] else {
+            unreachable!("asked for an insert");
+        };
+        let keeps = self.options.keeps_empty_timestamps;
+        let prepared = if self.inserts_measurements {
+            validate::measurement_in(document, self.options.edition).map_err(CommandError::from)
+        } else {
+            prepare_insert(document, keeps, self.options.edition, environment)
+        };
+        if let Err(error) = prepared {
+            self.work[place] = Work::Refused(error.clone());
+            return self.refuse(place, draft, error);
+        }
+        // Keep a copy: the command may end before it reaches this statement.
+        let document = document.clone();
+        if draft.snapshot.is_some() {
+            draft.is_closed |= draft.pending.insert(&document).is_err();
+        }
+        let bytes = document.as_bytes().len();
+        let statement = self.statement(place, Operation::Insert { document });
+        draft.add(place, statement, bytes);
+        true
+    }
+
+    /// Adds a statement that names the `_id`s it may touch.
+    fn add_direct(
+        &mut self,
+        place: usize,
+        draft: &mut Draft,
+        snapshot: Option<&dyn ReadableState>,
+        environment: &mut Environment<'_>,
+    ) -> Result<(), QueryError> {
+        let Work::Change(change) = &mut self.work[place] else {
+            unreachable!("asked for a change");
+        };
+        if let Some(snapshot) = snapshot {
+            note_direct(change, draft, snapshot, &self.options, environment)?;
+        }
+        let bytes = change.bytes();
+        let operation = change.operation(Vec::new(), environment);
+        let statement = self.statement(place, operation);
+        draft.add(place, statement, bytes);
+        Ok(())
+    }
+
+    fn add_searched(
+        &mut self,
+        place: usize,
+        draft: &mut Draft,
+        snapshot: &dyn ReadableState,
+        environment: &mut Environment<'_>,
+    ) -> Result<bool, QueryError> {
+        let is_last = place + 1 == self.work.len();
+        let Work::Change(change) = &mut self.work[place] else {
+            unreachable!("asked for a change");
+        };
+        let series = snapshot.catalog().time_series(&self.options.namespace);
+        if let Some(series) = series {
+            // `pending` identifies documents by `_id`, so the statement gets a command of its own.
+            if !draft.is_empty() {
+                return Ok(false);
+            }
+            if let Err(error) = change.check_on(series) {
+                return Ok(self.refuse(place, draft, error.into()));
+            }
+            draft.is_closed = true;
+        }
+        if change.multi && (is_last || series.is_some()) && draft.is_empty() {
+            self.search = Some(Search::default());
+            return Ok(false);
+        }
+        let mut request = change.search(None, &self.options, environment.now_ms);
+        request.interrupt = request.interrupt.counted_in(self.examined.clone());
+        let found = if change.is_claim() {
+            self.search_claim(place, snapshot, request, environment.now_ms)
+        } else if change.multi {
+            find(snapshot, request).and_then(|rows| collect(rows, FEW_CANDIDATES_MAX))
+        } else {
+            self.first_matches(place, snapshot, request, SINGLE_CANDIDATES_MAX)
+        };
+        let mut found = match found {
+            // A retry is answered from the session's record, even if its index has been dropped.
+            Err(QueryError::Command(_)) if self.is_recorded(place, snapshot)? => {
+                collect(std::iter::empty(), 0)?
+            }
+            Err(QueryError::Command(error)) => return Ok(self.refuse(place, draft, error)),
+            found => found?,
+        };
+        let Work::Change(change) = &self.work[place] else {
+            unreachable!("asked for a change");
+        };
+        if change.multi && found.is_cut {
+            if draft.is_empty() {
+                self.search = Some(Search::default());
+            }
+            return Ok(false);
+        }
+        // A retry must reach the session's record even when the documents no longer match.
+        let needs_no_command = found.ids.is_empty()
+            && !change.upsert
+            && self.options.session.is_none()
+            && (draft.is_empty() || !self.options.ordered);
+        let has_company = !(is_last && draft.is_empty());
+        if has_company && !self.is_settled(place, draft, snapshot, &found, environment)? {
+            return Ok(false);
+        }
+        let Work::Change(change) = &mut self.work[place] else {
+            unreachable!("asked for a change");
+        };
+        if needs_no_command {
+            let outcome = nothing_matched(change);
+            self.finish(place, outcome);
+            return Ok(true);
+        }
+        // Whether the upsert must insert is known only after the command is applied.
+        draft.is_closed |=
+            self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
+        let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES + found.id_bytes;
+        let taken = if change.multi { found.ids.len() } else { 1 };
+        let documents = found.documents.iter().take(taken);
+        draft.rewritten_bytes += documents.map(|row| row.as_bytes().len()).sum::<usize>();
+        if let Some(sort) = change.sort.clone() {
+            let order = ClaimOrder {
+                sort,
+                is_complete: !found.is_cut,
+                // An upsert inserts only when it is proposed without candidates.
+                needs_match: change.upsert && !found.ids.is_empty(),
+            };
+            draft.claims.insert(place, order);
+        }
+        if series.is_some() && found.ids.is_empty() {
+            found.ids.push(Candidate::NoMatch.encode());
+        }
+        let operation = change.operation(found.ids, environment);
+        let statement = self.statement(place, operation);
+        draft.add(place, statement, bytes);
+        Ok(true)
+    }
+
+    /// Whether the search result still holds after the earlier statements of the draft. If so,
+    /// records the statement's changes.
+    fn is_settled(
+        &mut self,
+        place: usize,
+        draft: &mut Draft,
+        snapshot: &dyn ReadableState,
+        found: &SearchResult,
+        environment: &mut Environment<'_>,
+    ) -> Result<bool, QueryError> {
+        let Work::Change(change) = &mut self.work[place] else {
+            unreachable!("asked for a change");
+        };
+        let collection = snapshot.catalog().collection(&self.options.namespace);
+        let own = collection.and_then(|collection| collection.collation.as_ref());
+        let context = change.context(&self.options, environment.now_ms, own);
+        if context.collation() != draft.pending.collation() {
+            if !draft.is_empty() {
+                return Ok(false);
+            }
+            draft.is_closed = true;
+        }
+        let filter = Filter::parse_in(&change.filter, &context).map_err(CommandError::from)?;
+        let has_several = found.keys.len() > 1 || found.is_cut;
+        let has_choice = !change.multi && has_several;
+        let mut indexes = collection.iter().flat_map(|it| it.ready_indexes());
+        let is_hinted = change.hint.is_some();
+        let is_reordered = has_choice
+            && indexes.any(|index| draft.pending.reorders(index, &change.filter, is_hinted));
+        let question = Question {
+            filter: &filter,
+            filter_document: &change.filter,
+            found: &found.keys,
+            has_several,
+            is_sorted: change.sort.is_some() || is_reordered || filter.near().is_some(),
+            takes_all: change.multi,
+        };
+        let Some(taken) = draft.pending.foresee(&question) else {
+            return Ok(false);
+        };
+        if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {
+            let inserted = change.upserted(&filter, &context, &self.options, environment);
+            if found.ids.is_empty() {
+                let noted = inserted.and_then(|document| draft.pending.insert(&document));
+                draft.is_closed |= noted.is_err();
+            } else {
+                draft.pending.may_insert(inserted.as_deref().ok());
+            }
+        }
+        if !found.ids.is_empty() {
+            note_searched(change, draft, found, taken);
+        }
+        Ok(true)
+    }
+
+    /// Whether an earlier attempt of this retryable write has executed the statement.
+    fn is_recorded(&self, place: usize, state: &dyn ReadableState) -> Result<bool, QueryError> {
+        match &self.options.session {
+            Some(stamp) => Ok(is_statement_recorded(
+                state,
+                stamp,
+                self.statement_id(place),
+            )?),
+            None => Ok(false),
+        }
+    }
+
+    pub(super) fn statement_id(&self, place: usize) -> i32 {
+        let given = self.options.statement_ids.get(place).copied();
+        given.unwrap_or_else(|| i32::try_from(place).unwrap_or(i32::MAX))
+    }
+
+    pub(super) fn statement(&self, place: usize, operation: Operation) -> Statement {
+        Statement {
+            statement_id: self.statement_id(place),
+            operation,
+        }
+    }
+
+    /// Builds the command for the statements at these positions.
+    pub(super) fn command(
+        &self,
+        places: &[usize],
+        statements: Vec<Statement>,
+        now_ms: i64,
+    ) -> WriteCommand {
+        let mut terms = self.options.terms.clone();
+        let works = || places.iter().map(|place| &self.work[*place]);
+        if works().any(|work| !work.collation().is_empty()) {
+            terms.collations = works().map(Work::collation).collect();
+        }
+        terms.collection_id = terms.collection_id.or(self.expected_collection(places));
+        if self.has_constants {
+            terms.constants = works().map(Work::constants).collect();
+        }
+        WriteCommand {
+            namespace: self.options.namespace.clone(),
+            session: self.options.session.clone(),
+            ordered: self.options.ordered,
+            now_ms,
+            terms,
+            statements,
+        }
+    }
+}
+
+/// Records a statement's changes to its candidates, of which it most likely changes `taken`.
+fn note_searched(change: &Change, draft: &mut Draft, found: &SearchResult, taken: Vec<Id>) {
+    match change.written() {
+        None => draft.pending.delete(taken),
+        Some(written) => {
+            let documents = found.documents.iter().map(|row| -> &RawDocument { row });
+            let documents = found.keys.iter().zip(documents);
+            draft.pending.update(documents, &written, &taken);
+        }
+    }
+}
+
+/// Records a statement's changes to the documents whose `_id`s it lists.
+fn note_direct(
+    change: &mut Change,
+    draft: &mut Draft,
+    snapshot: &dyn ReadableState,
+    options: &WriteOptions,
+    environment: &mut Environment<'_>,
+) -> Result<(), QueryError> {
+    let filter =
+        Filter::parse_in(&change.filter, &checking(&options.terms)).map_err(CommandError::from)?;
+    let Some(ids) = filter.exact_ids().filter(|_| change.collation.is_empty()) else {
+        draft.is_closed = true;
+        return Ok(());
+    };
+    let collection = snapshot.catalog().collection(&options.namespace);
+    if change.upsert {
+        let own = collection.and_then(|collection| collection.collation.as_ref());
+        let context = change.context(options, environment.now_ms, own);
+        let inserted = change.upserted(&filter, &context, options, environment);
+        draft.pending.may_insert(inserted.as_deref().ok());
+    }
+    let key = |id| keyspace::id_part_of(id).into();
+    let Some(written) = change.written() else {
+        draft.pending.delete(ids.into_iter().map(key).collect());
+        return Ok(());
+    };
+    for id in ids {
+        let stored = match collection {
+            Some(collection) => {
+                collection.find_by_id(&IdKey::of(id), |key| snapshot.get_key(key))?
+            }
+            None => None,
+        };
+        let key: Id = key(id);
+        match &stored {
+            Some(stored) => {
+                let document =
+                    RawDocument::from_bytes(&stored.bytes).map_err(DocumentError::from)?;
+                let documents = std::iter::once((&key, document));
+                draft
+                    .pending
+                    .update(documents, &written, std::slice::from_ref(&key));
+            }
+            None => draft.pending.update_unseen(key, &written),
+        }
+    }
+    Ok(())
+}
+
+impl Work {
+    /// Values for its pipeline; empty for none.
+    fn constants(&self) -> RawDocumentBuf {
+        match self {
+            Work::Change(change) => change.constants.clone(),
+            Work::Insert(_) | Work::Refused(_) => RawDocumentBuf::new(),
+        }
+    }
+}

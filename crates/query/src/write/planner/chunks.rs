@@ -1,0 +1,221 @@
+//! Splits a statement that affects many documents into several commands, fed by one search.
+
+use bson::{RawBson, RawDocument};
+use document::{DocumentError, Edition, ErrorKind, work};
+use state_machine::{CommandError, Slice, StatementResult, WriteCommand};
+
+use super::{InFlight, WritePlanner};
+use crate::write::moved::MovedMeasurements;
+use crate::write::outcome::StatementOutcome;
+use crate::write::request::Environment;
+use crate::write::statement::{Change, Work};
+use crate::{QueryError, Row, find};
+
+/// Maximum candidates per command.
+const CHUNK_CANDIDATES_MAX: usize = 1_000;
+/// Bytes of documents that one command may rewrite; one document may exceed it.
+pub(super) const REWRITTEN_BYTES_MAX: usize = 64 << 20;
+/// Bytes of the `_id`s that one statement names; one `_id` may exceed it.
+pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
+/// Bytes of documents that a command keeps for its evaluation. Rereading larger ones costs little
+/// compared with changing them.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// The candidates of one command.
+#[derive(Default)]
+struct Chunk {
+    ids: Vec<RawBson>,
+    /// The documents of the leading `ids`, as the search read them.
+    documents: Vec<Slice>,
+}
+
+impl WritePlanner {
+    /// The next chunk of the first open statement. `None` if it finished without a command, or
+    /// needs a new search.
+    pub(super) fn plan_chunk(
+        &mut self,
+        environment: &mut Environment<'_>,
+    ) -> Result<Option<WriteCommand>, QueryError> {
+        let first = self.first_open;
+        match self.next_chunk(environment) {
+            Ok(Some(Chunk { ids, documents })) => {
+                let Work::Change(change) = &mut self.work[first] else {
+                    unreachable!("only changes are searched for");
+                };
+                let operation = change.operation(ids, environment);
+                self.in_flight = InFlight::Chunk;
+                let statements = vec![self.statement(first, operation)];
+                let mut command = self.command(&[first], statements, environment.now_ms);
+                command.terms.searched = documents;
+                Ok(Some(command))
+            }
+            Ok(None) => {
+                if let Some(search) = &mut self.search
+                    && search
+                        .moved
+                        .as_mut()
+                        .is_some_and(MovedMeasurements::next_round)
+                {
+                    (search.rows, self.snapshot) = (None, None);
+                    return Ok(None);
+                }
+                let outcome = self.outcome_of_search();
+                self.finish_search(outcome);
+                Ok(None)
+            }
+            Err(QueryError::Command(error)) => {
+                self.finish_search(StatementOutcome::Failed(error));
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The documents of the next command; `None` when there is nothing left to do.
+    fn next_chunk(&mut self, environment: &Environment<'_>) -> Result<Option<Chunk>, QueryError> {
+        let Work::Change(change) = &self.work[self.first_open] else {
+            unreachable!("only changes are searched for");
+        };
+        let search = self.search.as_mut().expect("begun before");
+        search.collection_id = search.collection_id.or(self.collection_id);
+        if !search.remaining.is_empty() {
+            search.was_suspended = true;
+            return Ok(Some(Chunk {
+                ids: std::mem::take(&mut search.remaining),
+                documents: Vec::new(),
+            }));
+        }
+        if search.is_complete {
+            return Ok(None);
+        }
+        let rows = match &mut search.rows {
+            Some(rows) => rows,
+            none => {
+                let snapshot = self.snapshot.as_ref().expect("asked for before");
+                let request = change.search(None, &self.options, environment.now_ms);
+                // A time series is searched again for the measurements that have moved.
+                if let Some(id) = search.collection_id {
+                    snapshot.catalog().check_identity(&request.namespace, id)?;
+                }
+                if snapshot.catalog().time_series(&request.namespace).is_some() {
+                    search.moved.get_or_insert_default();
+                }
+                none.insert(find(&**snapshot, request)?)
+            }
+        };
+        let moved = search.moved.as_ref();
+        let rows = rows.filter(|row| match (row, moved) {
+            (Ok(row), Some(moved)) => moved.is_wanted(row),
+            _ => true,
+        });
+        let keeps_documents =
+            self.options.edition >= Edition::Fourth && moved.is_none() && !search.was_suspended;
+        let chunk = take_chunk(rows, keeps_documents)?;
+        let inserts = change.upsert && search.matched == 0;
+        Ok((!chunk.ids.is_empty() || inserts).then_some(chunk))
+    }
+
+    fn outcome_of_search(&self) -> StatementOutcome {
+        let search = self.search.as_ref().expect("begun before");
+        match &self.work[self.first_open] {
+            Work::Change(change) if change.is_delete() => StatementOutcome::Deleted {
+                count: search.deleted,
+            },
+            _ => StatementOutcome::Updated {
+                matched: search.matched,
+                modified: search.modified,
+                upserted: None,
+            },
+        }
+    }
+
+    pub(super) fn finish_search(&mut self, outcome: StatementOutcome) {
+        self.search = None;
+        self.finish(self.first_open, outcome);
+    }
+
+    pub(super) fn absorb_chunk(&mut self, result: StatementResult) {
+        let search = self.search.as_mut().expect("a chunk belongs to a search");
+        match result {
+            StatementResult::Updated {
+                upserted: Some(id), ..
+            } => self.finish_search(StatementOutcome::Updated {
+                matched: 0,
+                modified: 0,
+                upserted: Some(id),
+            }),
+            StatementResult::Updated { .. } => {
+                search.add(result);
+                // The candidates no longer match. Search again: the upsert may insert only if no
+                // other document matches.
+                if search.matched == 0 && self.is_upsert_of_many(self.first_open) {
+                    self.search = None;
+                }
+            }
+            StatementResult::Deleted { .. } | StatementResult::Suspended { .. } => {
+                search.add(result)
+            }
+            // The search found nothing, but a document has appeared under a listed `_id`.
+            StatementResult::Stale if search.matched == 0 => {
+                self.search = None;
+                self.note_stale(self.first_open);
+            }
+            StatementResult::Stale => {}
+            StatementResult::Inserted => unreachable!("inserts are not searched for"),
+            StatementResult::Failed(error) => self.chunk_failed(error),
+        }
+    }
+
+    fn chunk_failed(&mut self, error: CommandError) {
+        match self.is_lost_race(self.first_open, &error) {
+            true => self.search = None,
+            false => self.finish_search(StatementOutcome::Failed(error)),
+        }
+    }
+}
+
+/// The outcome of a statement without a match.
+pub(super) fn nothing_matched(change: &Change) -> StatementOutcome {
+    if change.is_delete() {
+        StatementOutcome::Deleted { count: 0 }
+    } else {
+        StatementOutcome::Updated {
+            matched: 0,
+            modified: 0,
+            upserted: None,
+        }
+    }
+}
+
+fn take_chunk(
+    mut rows: impl Iterator<Item = Result<Row, QueryError>>,
+    keeps_documents: bool,
+) -> Result<Chunk, QueryError> {
+    let (mut chunk, mut bytes, mut id_bytes) = (Chunk::default(), 0, 0);
+    while chunk.ids.len() < CHUNK_CANDIDATES_MAX
+        && bytes < REWRITTEN_BYTES_MAX
+        && id_bytes < CANDIDATE_ID_BYTES_MAX
+    {
+        let Some(row) = rows.next() else { break };
+        let row = row?;
+        bytes += row.as_bytes().len();
+        let id = document_id(&row)?;
+        id_bytes += work::value_bytes(id.as_raw_bson_ref());
+        chunk.ids.push(id);
+        if keeps_documents && bytes <= KEPT_BYTES_MAX {
+            chunk.documents.push(row.into_slice());
+        }
+    }
+    Ok(chunk)
+}
+
+/// The `_id` of a stored document.
+pub(super) fn document_id(document: &RawDocument) -> Result<RawBson, DocumentError> {
+    match document.get("_id")? {
+        Some(id) => Ok(id.into()),
+        None => Err(DocumentError::new(
+            ErrorKind::InvalidBson,
+            "a stored document has no _id",
+        )),
+    }
+}

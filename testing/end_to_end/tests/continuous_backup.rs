@@ -278,7 +278,7 @@ async fn a_backup_of_files_is_incremental_and_restores_a_cluster_of_its_own() {
     insert(&client, "orders", 0..20_000).await;
     // Leaves no compaction pending that would rewrite the table between the backups.
     let shop = client.database("shop");
-    shop.run_command(doc! { "compact": "orders" })
+    shop.run_command(doc! { "compact": "orders", "force": true })
         .await
         .expect("compacted");
     let full = data_bytes().await;

@@ -266,14 +266,26 @@ async fn a_backup_of_files_is_incremental_and_restores_a_cluster_of_its_own() {
     let repository = Repository::new(None, false);
     let cluster = repository.cluster(1, &["--backup-interval=1s"]).await;
     let client = cluster.client().await;
-    let data_bytes = async || {
+    // Waits for a backup of all writes. Returns its size, and the bytes uploaded for all so far.
+    let back_up = async || {
         let goal = applied(&cluster).await;
-        until("a backup", || repository.backups().last() >= Some(&goal)).await;
-        let data = files(Path::new(&repository.location)).into_iter();
-        let sizes = data
-            .filter(|it| it.contains("/data/"))
-            .map(std::fs::metadata);
-        sizes.flatten().map(|it| it.len()).sum::<u64>()
+        let completed = |line: &str| {
+            let (name, rest) = line.split_once("-member1 completed ")?;
+            let sizes = rest.split_once("): ")?.1.split(' ');
+            let mut sizes = sizes.filter_map(|it| it.parse::<u64>().ok());
+            let index: i64 = name.rsplit('-').next()?.parse().ok()?;
+            Some((index, sizes.next()?, sizes.next()?))
+        };
+        let all = || {
+            cluster
+                .log(0)
+                .lines()
+                .filter_map(completed)
+                .collect::<Vec<_>>()
+        };
+        until("a backup", || all().iter().any(|it| it.0 >= goal)).await;
+        let all = all();
+        (all[all.len() - 1].1, all.iter().map(|it| it.2).sum::<u64>())
     };
     insert(&client, "orders", 0..20_000).await;
     // Leaves no compaction pending that would rewrite the table between the backups.
@@ -281,15 +293,16 @@ async fn a_backup_of_files_is_incremental_and_restores_a_cluster_of_its_own() {
     shop.run_command(doc! { "compact": "orders", "force": true })
         .await
         .expect("compacted");
-    let full = data_bytes().await;
+    insert(&client, "compacted", 0..1).await;
+    let (full, before) = back_up().await;
     let (recent, change) = (
         doc! { "_id": { "$gte": 19_800 } },
         doc! { "$set": { "paid": true } },
     );
     let orders = shop.collection::<Document>("orders");
     orders.update_many(recent, change).await.expect("updated");
-    let added = data_bytes().await.saturating_sub(full);
-    assert!(added * 10 < full, "{added} after {full}");
+    let added = back_up().await.1 - before;
+    assert!(added > 0 && added * 10 < full, "{added} after {full}");
 
     // The old cluster still runs, and the new one must not take it for its members.
     let index = repository.backups().last().expect("a backup").to_string();

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::names::format_time;
+use crate::names::{BackupName, format_time};
 
 /// A failure to read or write a repository.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +49,24 @@ pub enum Error {
         url: String,
         /// A description such as "complete backup".
         wanted: String,
+    },
+    /// The location is one level too deep.
+    #[error("{url} is the directory of one cluster; use its parent, which is the repository")]
+    ClusterDirectory {
+        /// The location.
+        url: String,
+    },
+    /// A backup is from before or after a rollback that the WAL does not share.
+    #[error(
+        "backup {backup} belongs to another history of the cluster than {segment}; restore it \
+         without the WAL (--backup {backup} --to-index {}), or choose another one with --backup",
+        backup.index
+    )]
+    ForeignBackup {
+        /// The backup.
+        backup: BackupName,
+        /// The segment whose entry at the backup's index differs.
+        segment: String,
     },
     /// The recovery target is before all backups.
     #[error(

@@ -40,8 +40,10 @@ pub struct Verified {
     pub backups: Vec<BackupName>,
     /// The number of intact WAL segments.
     pub segments: u64,
-    /// Every missing or altered object, and every gap.
+    /// Every missing or altered object, and every gap that no backup follows.
     pub problems: Vec<String>,
+    /// The gaps before a later backup. They cannot be repaired, and expire with the earlier one.
+    pub past_gaps: Vec<String>,
 }
 
 /// An object to verify.
@@ -55,7 +57,7 @@ impl Repository {
     pub fn inventory(&self, only: Option<[u8; 16]>) -> Result<Vec<Inventory>, Error> {
         let mut all = Vec::new();
         for (cluster, names) in self.clusters(only)? {
-            let segments = cluster.segments_after(names[0].index)?;
+            let segments = cluster.segments_after(names[0].index.saturating_sub(1))?;
             let reader = cluster.clone();
             let read = move |name| Ok((name, reader.manifest(&name)));
             let mut backups = Vec::new();
@@ -156,15 +158,26 @@ impl Inventory {
             let objects = manifest.iter().flat_map(Manifest::objects);
             let errors = objects.filter_map(|it| bad_data.get(&data_name(name, &it.id)));
             let unreadable = manifest.as_ref().err().map(Error::to_string);
-            let errors = unreadable.iter().chain(errors);
+            let history = manifest
+                .as_ref()
+                .ok()
+                .map(|it| self.cluster.check_history(*name, it, &self.segments));
+            let foreign = match history {
+                Some(Err(error @ Error::ForeignBackup { .. })) => Some(error.to_string()),
+                Some(Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
+                // An unreadable segment is reported below.
+                _ => None,
+            };
+            let errors = unreadable.iter().chain(&foreign).chain(errors);
             let problems: Vec<_> = errors.map(|it| format!("backup {name}: {it}")).collect();
             verified.backups.extend(problems.is_empty().then_some(name));
             verified.problems.extend(problems);
         }
         let oldest = retained.first().map_or(u64::MAX, |it| it.index);
-        let bad_segments = bad_segments.iter().filter(|(name, _)| name.last > oldest);
+        let bad_segments = bad_segments.iter().filter(|(name, _)| name.last >= oldest);
         let errors = bad_segments.map(|(_, error)| error.to_string());
-        verified.problems.extend(errors.chain(self.gaps(&retained)));
+        verified.problems.extend(errors);
+        self.add_gaps(&retained, &mut verified);
         Ok(verified)
     }
 
@@ -183,16 +196,19 @@ impl Inventory {
         items
     }
 
-    fn gaps(&self, backups: &[BackupName]) -> Vec<String> {
+    fn add_gaps(&self, backups: &[BackupName], verified: &mut Verified) {
         // A manual backup may be older than continuous backup, and then has no WAL.
         let scheduled = backups.iter().find(|it| it.owner != Owner::Manual);
         let mut from = scheduled.or(backups.last()).map(|it| it.index);
-        let mut gaps = Vec::new();
         while let Some(index) = from {
             let chain = chain(&self.segments, index);
-            gaps.extend(self.cluster.gap(&chain).map(|gap| gap.to_string()));
             from = chain.beyond.map(|next| next.name.first - 1);
+            let gaps = if backups.last().map(|it| it.index) >= from {
+                &mut verified.past_gaps
+            } else {
+                &mut verified.problems
+            };
+            gaps.extend(self.cluster.gap(&chain).map(|gap| gap.to_string()));
         }
-        gaps
     }
 }

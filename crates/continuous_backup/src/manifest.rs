@@ -17,7 +17,7 @@ pub(crate) struct Manifest {
     pub content: Content,
     /// The term of the last entry. Its index is in the backup's name.
     pub term: u64,
-    /// That entry's fingerprint, if its member still had it. Manual backups have none.
+    /// That entry's fingerprint, if its member still had it.
     pub last_entry: Option<String>,
     pub replica_set: Option<String>,
     /// The part of the content that the repository did not have yet.

@@ -30,7 +30,7 @@ pub struct Repository {
 /// One cluster's directory in a repository. Names are relative to it.
 #[derive(Clone)]
 pub(crate) struct ClusterDirectory {
-    repository: Repository,
+    pub repository: Repository,
     pub id: [u8; 16],
 }
 
@@ -72,6 +72,9 @@ impl Repository {
                 let backups = cluster.backups()?;
                 clusters.extend((!backups.is_empty()).then_some((cluster, backups)));
             }
+        }
+        if clusters.is_empty() && self.store.size(KEY_CHECK).is_ok() {
+            return Err(Error::ClusterDirectory { url: self.url() });
         }
         if clusters.is_empty() {
             let of = only.map(|id| format!(" of cluster {}", hex(&id)));

@@ -45,7 +45,7 @@ impl Repository {
     pub fn plan(&self, target: Target) -> Result<RestorePlan, Error> {
         let (cluster, backup) = self.choose(target)?;
         let manifest = cluster.manifest(&backup)?;
-        let listed = cluster.segments_after(backup.index)?;
+        let listed = cluster.segments_after(backup.index.saturating_sub(1))?;
         let chain = chain(&listed, backup.index);
         let mut segments: Vec<_> = chain.segments.iter().map(|it| it.name.clone()).collect();
         let mut gap = cluster.gap(&chain);
@@ -63,6 +63,9 @@ impl Repository {
         };
         if !may_reach_target && let Some(gap) = gap.take() {
             return Err(gap);
+        }
+        if !segments.is_empty() {
+            cluster.check_history(backup, &manifest, &listed)?;
         }
         Ok(RestorePlan {
             cluster,

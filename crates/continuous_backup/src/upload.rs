@@ -28,9 +28,11 @@ pub struct BackupUpload {
 
 impl Repository {
     /// Begins a manual backup, to which the caller writes a backup file with this head.
-    pub fn upload(&self, head: &BackupHead) -> Result<BackupUpload, Error> {
+    /// `digest` is the SHA-256 of the last entry, if the member has reported it.
+    pub fn upload(&self, head: &BackupHead, digest: Option<&[u8]>) -> Result<BackupUpload, Error> {
         let cluster = self.cluster(head.cluster_id);
-        BackupUpload::begin(cluster, head, Owner::Manual, Content::File, None)
+        let last_entry = digest.map(|it| cluster.digest_fingerprint(it));
+        BackupUpload::begin(cluster, head, Owner::Manual, Content::File, last_entry)
     }
 }
 

@@ -2,9 +2,11 @@
 //! different members may overlap.
 
 use node::{ArchiveFile, ArchivedEntry};
+use ring::digest::{SHA256, digest};
 
 use crate::error::Error;
-use crate::names::SegmentName;
+use crate::manifest::Manifest;
+use crate::names::{BackupName, SegmentName};
 use crate::repository::{ClusterDirectory, WAL};
 
 /// Hexadecimal digits of [`SegmentName::last_entry`].
@@ -66,7 +68,38 @@ impl ClusterDirectory {
     }
 
     pub fn entry_fingerprint(&self, entry: &ArchivedEntry) -> String {
-        self.fingerprint(&entry.payload)[..FINGERPRINT_DIGITS].to_owned()
+        self.digest_fingerprint(digest(&SHA256, &entry.payload).as_ref())
+    }
+
+    /// The fingerprint of the entry with this SHA-256, which a member can tell a client.
+    pub fn digest_fingerprint(&self, digest: &[u8]) -> String {
+        self.fingerprint(digest)[..FINGERPRINT_DIGITS].to_owned()
+    }
+
+    /// Fails if the segments have another entry at the backup's index than the backup had. Their
+    /// later entries would then be replayed on a state that they did not follow.
+    pub fn check_history(
+        &self,
+        backup: BackupName,
+        manifest: &Manifest,
+        segments: &[Segment],
+    ) -> Result<(), Error> {
+        let mut names = segments.iter().map(|it| &it.name);
+        let holding = names.find(|it| (it.first..=it.last).contains(&backup.index));
+        let (Some(segment), Some(expected)) = (holding, &manifest.last_entry) else {
+            return Ok(());
+        };
+        let found = if segment.last == backup.index {
+            segment.last_entry.clone()
+        } else {
+            let entries = self.entries(segment)?;
+            self.entry_fingerprint(&entries[(backup.index - segment.first) as usize])
+        };
+        if found != *expected {
+            let segment = self.url(&object_name(segment));
+            return Err(Error::ForeignBackup { backup, segment });
+        }
+        Ok(())
     }
 
     /// Stores the entries from `first` on. Panics if there are none.

@@ -206,6 +206,12 @@ impl Database {
         self.node.reader().settings_since()
     }
 
+    /// The WAL payload of an applied entry, if it can still be read. Blocks on disk I/O.
+    pub fn log_entry(&self, index: u64) -> Option<Vec<u8>> {
+        let entries = self.node.backup_source().entries(index, 1, |_| 0).ok()?;
+        entries.into_iter().next().map(|entry| entry.payload)
+    }
+
     /// The extent of the change history.
     pub fn change_history(&self) -> HistorySize {
         self.node.change_history()

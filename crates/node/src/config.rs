@@ -64,7 +64,7 @@ pub struct NodeConfig {
     pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None` disables archiving.
     pub archive_dir: Option<PathBuf>,
-    /// Retain the WAL until it is shipped, and offer [`crate::Node::backup_source`].
+    /// Retain the WAL until it is shipped; see [`crate::BackupSource::retain_after`].
     pub continuous_backup: bool,
     /// Retention limits of the change history, which change streams read.
     pub history: HistoryLimits,

@@ -67,7 +67,9 @@ pub(crate) struct NodeParts {
     pub history: Arc<dyn ReadChanges>,
     /// The archiver's status, if archiving is enabled.
     pub archive: Option<Arc<Mutex<ArchiveStatus>>>,
-    pub backup: Option<Arc<backup_source::BackupParts>>,
+    pub log: write_ahead_log::WalReader,
+    /// The status of continuous backup, if that is enabled.
+    pub backup: Mutex<Option<backup_source::BackupStatus>>,
     /// Measures the disk usage of the data directory.
     pub files: Box<dyn Fn() -> Space + Send + Sync>,
     pub threads: Mutex<Vec<JoinHandle<()>>>,

@@ -318,6 +318,54 @@ async fn a_backup_of_files_is_incremental_and_restores_a_cluster_of_its_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_rolled_back_member_is_not_continued_with_the_old_wal() {
+    let repository = Repository::new(None, false);
+    let mut cluster = repository.cluster(1, &[]).await;
+    until("the first backup", || !repository.backups().is_empty()).await;
+    assert!(cluster.stop(0));
+    let (data, image) = (
+        cluster.data_dir(0).to_owned(),
+        repository.scratch.path().join("image"),
+    );
+    let copy = |from: &Path, to: &Path| {
+        let copied = std::process::Command::new("cp")
+            .arg("-R")
+            .args([from, to])
+            .status();
+        assert!(copied.expect("cp runs").success());
+    };
+    copy(&data, &image);
+    cluster.start_member(0);
+    let client = cluster.client().await;
+    for id in 0..20 {
+        insert(&client, "old", id..id + 1).await;
+    }
+    assert!(cluster.stop(0));
+    std::fs::remove_dir_all(&data).expect("removable");
+    copy(&image, &data);
+    cluster.start_member(0);
+    insert(&cluster.client().await, "new", 0..1).await;
+    until("the rollback is reported", || {
+        cluster.log(0).contains("another history")
+    })
+    .await;
+
+    cluster
+        .cstore(&repository.arguments(&["backup", "--out"], &[]))
+        .await;
+    let error = repository.restore_error(&[]);
+    assert!(error.contains("belongs to another history"), "{error}");
+    assert!(
+        !run(&repository.arguments(&["backup", "--verify"], &[]))
+            .status
+            .success()
+    );
+    let index = repository.backups().last().expect("a backup").to_string();
+    let new = repository.restored(1, &["--to-index", &index]).await;
+    assert_eq!((count(&new, "old").await, count(&new, "new").await), (0, 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manual_backup_and_one_below_feature_level_9_share_a_bucket() {
     let Some(minio) = Minio::start() else {
         return;

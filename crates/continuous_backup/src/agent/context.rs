@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::member::Member;
 use super::timeline::{Sample, Timeline};
 use crate::error::Error;
+use crate::names::BackupName;
 use crate::repository::ClusterDirectory;
 
 /// The schedule of continuous backup.
@@ -55,7 +56,7 @@ pub(crate) struct Progress {
     pub is_own_history: bool,
     /// When entries were found to have left the WAL unshipped.
     pub gap_at: Option<Duration>,
-    pub backup_ms: Option<i64>,
+    pub newest_backup: Option<BackupName>,
     /// By [`Task`].
     errors: [Option<String>; 4],
 }
@@ -91,9 +92,11 @@ impl Context {
     /// Extends the timeline, and returns the status.
     pub fn sample(&self) -> BackupStatus {
         let view = self.member.view();
+        // The time marks before a backup are shipped too, so that they do not look like a gap.
+        let backed_up = self.progress.lock().newest_backup.map_or(0, |it| it.index);
         let sample = Sample {
             applied: view.applied,
-            last_write: view.last_write,
+            last_write: view.last_write.max(backed_up.min(view.applied)),
             at: self.member.now(),
             wall_ms: self.member.wall_ms(),
         };
@@ -103,10 +106,10 @@ impl Context {
         }
         let unshipped = progress.timeline.first_write_after(progress.shipped);
         BackupStatus {
-            location: self.cluster.url(""),
+            location: self.cluster.repository.url(),
             interval: self.settings.interval,
             started_ms: self.started_ms,
-            backup_ms: progress.backup_ms,
+            backup_ms: progress.newest_backup.map(|it| it.taken_ms),
             shipped: progress.newest_segment,
             unshipped_since_ms: unshipped.map(|it| it.wall_ms),
             error: progress.errors.iter().flatten().next().cloned(),

@@ -75,7 +75,7 @@ impl Retention {
             context.notices.say(Part::Storage, text);
         }
         let segments = cluster.segments_after(0)?;
-        let obsolete = segments.iter().filter(|it| it.name.last <= oldest.index);
+        let obsolete = segments.iter().filter(|it| it.name.last < oldest.index);
         cluster.delete(obsolete.map(|it| wal::object_name(&it.name)))?;
         claim::delete_fulfilled(context, *newest)?;
 

@@ -112,7 +112,7 @@ impl Scheduler {
             return Ok(());
         };
         let turn = since + context.periods(RANK_WAIT * rank(view, &backups));
-        if context.member.now() < turn.max(self.backoff.1) {
+        if view.leader.is_none() || context.member.now() < turn.max(self.backoff.1) {
             return Ok(());
         }
         let Some(claim) = self.claims.acquire(&context, view.id, self.newest)? else {
@@ -148,7 +148,7 @@ impl Scheduler {
     }
 
     fn note_newest(&mut self, newest: Option<BackupName>) {
-        self.context.progress.lock().backup_ms = newest.map(|it| it.taken_ms);
+        self.context.progress.lock().newest_backup = newest;
         if newest != std::mem::replace(&mut self.newest, newest) {
             // A backup that took long may already be followed by a gap.
             (self.due, self.checked_period) = (None, None);

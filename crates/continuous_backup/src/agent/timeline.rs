@@ -25,12 +25,15 @@ pub(crate) struct Timeline {
 
 impl Timeline {
     pub fn record(&mut self, mut sample: Sample) {
-        if self.latest.is_some_and(|it| it.applied >= sample.applied) {
+        let is_new = |it: Sample| it.applied < sample.applied || it.last_write < sample.last_write;
+        if !self.latest.is_none_or(is_new) {
             return;
         }
         // Any entry from before the start may be a write.
         let known = self.latest.map_or(sample.applied, |it| it.last_write);
         sample.last_write = sample.last_write.max(known);
+        // Two threads take samples.
+        sample.applied = sample.applied.max(self.latest.map_or(0, |it| it.applied));
         if self.samples.len() == SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();
         }

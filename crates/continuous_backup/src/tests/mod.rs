@@ -8,7 +8,7 @@ use node::{ArchivedEntry, Until};
 
 use crate::names::SegmentName;
 use crate::repository::data_name;
-use crate::{BackupName, Error, Owner, Target};
+use crate::{BackupName, Error, Owner, Target, Verified};
 use world::{CLUSTER, MEMBERS, START_MS, World};
 
 fn target(until: Until) -> Target {
@@ -27,9 +27,15 @@ fn backups(world: &Arc<World>) -> Vec<BackupName> {
         .expect("listed")
 }
 
-fn problems(world: &Arc<World>) -> Vec<String> {
+fn verify(world: &Arc<World>) -> Verified {
     let inventory = world.repository().inventory(None).expect("listed");
-    inventory[0].verify(|_, _| {}).expect("read").problems
+    inventory[0].verify(|_, _| {}).expect("read")
+}
+
+/// All findings, also past gaps.
+fn problems(world: &Arc<World>) -> Vec<String> {
+    let verified = verify(world);
+    [verified.problems, verified.past_gaps].concat()
 }
 
 /// Checks the content that a restore would get, and returns its last index.
@@ -120,7 +126,7 @@ fn every_listed_backup_is_whole_under_faults_and_the_present_is_restorable_after
         let (cluster, kept) = (world.repository().cluster(CLUSTER), backups(&world));
         assert!((4..=5).contains(&kept.len()), "{kept:?}");
         let segments = cluster.segments_after(0).expect("listed");
-        assert!(segments[0].name.last > kept[0].index, "old WAL is deleted");
+        assert!(segments[0].name.last >= kept[0].index, "old WAL is deleted");
         assert!(world.keys("/claims/").len() <= 2);
         let tables = world.state.lock().tables(1, kept[0].index).len();
         assert!(
@@ -197,12 +203,14 @@ fn a_gap_after_an_outage_is_reported_and_starts_a_backup() {
     world.run(4, "write");
     let error = restored_index(&world, target(Until::End)).expect_err("a gap");
     assert!(matches!(error, Error::Gap { to: 53, .. }), "{error}");
+    assert_eq!(verify(&world).problems, [error.to_string()]);
     world.run(30, "write");
     (0..10).for_each(|_| world.tick());
     assert_eq!(backups(&world).len(), 2);
     let restored = restored_index(&world, target(Until::End));
     assert_eq!(restored.expect("restorable"), end(&world));
-    assert_eq!(problems(&world), [error.to_string()]);
+    assert_eq!(verify(&world).past_gaps, [error.to_string()]);
+    assert_eq!(verify(&world).problems, [""; 0]);
     let at = |seconds: i64| restored_index(&world, target(Until::Time(START_MS + 1_000 * seconds)));
     assert_eq!(at(5).expect("before the gap"), 12);
     assert!(matches!(at(20), Err(Error::Gap { .. })));

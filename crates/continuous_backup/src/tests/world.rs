@@ -282,8 +282,8 @@ impl Store for Port {
         unreachable!("repositories read whole objects")
     }
 
-    fn size(&self, _: &str) -> Answer<u64> {
-        unreachable!("listings have the sizes")
+    fn size(&self, key: &str) -> Answer<u64> {
+        self.get(key).map(|content| content.len() as u64)
     }
 
     fn upload(&self, _: &str) -> Answer<Box<dyn Upload>> {

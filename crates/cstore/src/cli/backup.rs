@@ -71,7 +71,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
         (Some(place), ..) => match access.open_unless_file(place)? {
             Some(repository) => into_repository(args, &repository)?,
             None if place == Path::new("-") => {
-                let (_, text) = take(args, |_| Ok(io::stdout().lock()))?;
+                let (_, text) = take(args, |_, _| Ok(io::stdout().lock()))?;
                 eprint!("{text}");
             }
             None => into_file(args, place)?,
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
 }
 
 fn into_repository(args: &BackupArgs, repository: &Repository) -> Result<(), CliError> {
-    let (upload, text) = take(args, |head| Ok(repository.upload(head)?))?;
+    let (upload, text) = take(args, |head, digest| Ok(repository.upload(head, digest)?))?;
     let name = upload.finish()?;
     super::print(&format!("{}, backup {name}: {text}", repository.url()))
 }
@@ -102,7 +102,7 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
         file: File::create(&part).map_err(failed)?,
         unsynced_bytes: 0,
     };
-    let taken = take(args, |_| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {
+    let taken = take(args, |_, _| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {
         file.sync_all().map_err(failed)?;
         std::fs::rename(&part, out).map_err(failed)?;
         let directory = match out.parent() {
@@ -157,10 +157,11 @@ fn file_error(path: &Path, reason: String) -> CliError {
     }
 }
 
-/// Writes a backup to what `open` returns. Returns the flushed writer and a summary for the operator.
+/// Writes a backup to what `open` returns for its head and the digest of its last entry. Returns the
+/// flushed writer and a summary for the operator.
 fn take<W: Write>(
     args: &BackupArgs,
-    open: impl FnOnce(&BackupHead) -> Result<W, CliError>,
+    open: impl FnOnce(&BackupHead, Option<&[u8]>) -> Result<W, CliError>,
 ) -> Result<(W, String), CliError> {
     let started = Instant::now();
     let access = args.cluster.access()?;
@@ -171,7 +172,8 @@ fn take<W: Write>(
     let mut connection = access.enter(&member, CONNECT_TIMEOUT, REPLY_TIMEOUT)?;
     let begun = connection.run("admin", rawdoc! { "cstoreBackup": 1 })?;
     let (id, head) = begin(&member, &begun)?;
-    let written = open(&head).and_then(|output| {
+    let digest = begun.get_binary("last_entry_sha256").ok();
+    let written = open(&head, digest.map(|it| it.bytes)).and_then(|output| {
         let writer = BackupWriter::new(output, &head).map_err(failed)?;
         let expected = integer(&begun, "bytes").and_then(|bytes| u64::try_from(bytes).ok());
         copy(args, &mut connection, id, writer, expected)

@@ -130,6 +130,7 @@ pub(super) fn verify(
             text.push_str(&windows(&inventory));
         }
         print(&text)?;
+        verified.past_gaps.iter().for_each(|gap| warn(gap));
         problems.extend(verified.problems);
     }
     conclude(repository, &problems)

@@ -302,16 +302,21 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
     for view in members.filter_map(|member| member.backup.as_ref()) {
         by_location.entry(&view.location).or_default().push(view);
     }
-    let age = |seconds: Option<u64>| match seconds {
+    let age = |seconds: Option<u64>, is_failing: bool| match seconds {
+        None if is_failing => "unknown".to_owned(),
         None => "none yet".to_owned(),
         Some(seconds @ ..120) => format!("{seconds} s old"),
         Some(seconds @ ..7_200) => format!("{} min old", seconds / 60),
         Some(seconds) => format!("{} h old", seconds / 3_600),
     };
     let line = |(location, views): (&str, Vec<&BackupStatus>)| {
-        let backup = age(views.iter().filter_map(|it| it.backup_age_s).min());
+        let is_failing = views.iter().all(|it| it.error.is_some());
+        let backup = age(
+            views.iter().filter_map(|it| it.backup_age_s).min(),
+            is_failing,
+        );
         let furthest = views.iter().max_by_key(|it| it.shipped_index);
-        let entry = age(furthest.and_then(|it| it.shipped_age_s));
+        let entry = age(furthest.and_then(|it| it.shipped_age_s), is_failing);
         format!("backup to {location}: last backup {backup}, last shipped entry {entry}")
     };
     by_location.into_iter().map(line).collect()

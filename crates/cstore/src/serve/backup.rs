@@ -72,10 +72,10 @@ pub(super) fn resolve(
     if let (Location::Directory(directory), Some(data_dir)) = (&location, &options.data_dir)
         && let (Ok(directory), Ok(data_dir)) = (absolute(directory), absolute(data_dir))
     {
-        if directory.starts_with(data_dir) {
+        if directory.starts_with(&data_dir) {
             return Err(BackupOptionError::InsideDataDir);
         }
-        create_directory(&directory);
+        create_directory(&directory, &data_dir);
     }
     let settings = AgentSettings {
         interval: options.backup_interval.0,
@@ -89,9 +89,15 @@ pub(super) fn resolve(
 
 /// Creates the directory that `--backup-to` names, unless its parent is missing or empty, as a mount
 /// point is while nothing is mounted. The agent then reports the directory until it exists.
-fn create_directory(directory: &Path) {
+fn create_directory(directory: &Path, data_dir: &Path) {
     let parent = directory.parent().and_then(|it| std::fs::read_dir(it).ok());
-    if parent.is_some_and(|mut entries| entries.next().is_some()) {
+    let has_entries = parent.is_some_and(|mut entries| entries.next().is_some());
+    // At a first start, the data directory is not there yet.
+    if has_entries
+        || directory
+            .parent()
+            .is_some_and(|it| data_dir.starts_with(it))
+    {
         std::fs::create_dir(directory).ok();
     }
 }
@@ -114,11 +120,12 @@ mod tests {
     fn nothing_is_created_below_what_may_be_a_mount_point() {
         let parent = tempfile::tempdir().expect("a directory");
         let directory = parent.path().join("backups");
-        create_directory(&directory);
+        create_directory(&directory, Path::new("/data"));
         assert!(!directory.exists());
-        std::fs::write(parent.path().join("other"), "").expect("writable");
-        create_directory(&directory);
-        assert!(directory.is_dir());
+        create_directory(&directory, &parent.path().join("data"));
+        let second = parent.path().join("second");
+        create_directory(&second, Path::new("/data"));
+        assert!(directory.is_dir() && second.is_dir());
     }
 
     #[test]

@@ -111,10 +111,10 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
 }
 
 fn start_backup(settings: &Settings, node: &Node) -> Result<Option<Agent>, ServeError> {
-    let (Some((repository, schedule)), Some(source)) = (&settings.backup, node.backup_source())
-    else {
+    let Some((repository, schedule)) = &settings.backup else {
         return Ok(None);
     };
+    let source = node.backup_source();
     let agent = Agent::start(source, repository, schedule.clone(), settings.log.notices());
     agent.map(Some).map_err(ServeError::Runtime)
 }

@@ -6,10 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use consensus::LogIndex;
-use parking_lot::Mutex;
 use state_machine::{AppliedPosition, Export, StorageFault};
 use storage_engine::{Checkpoint, Engine};
-use write_ahead_log::{WalError, WalReader};
+use write_ahead_log::WalError;
 
 use crate::archive::ArchivedEntry;
 use crate::config::GROUP;
@@ -39,12 +38,6 @@ pub struct BackupStatus {
     pub error: Option<String>,
 }
 
-/// Exists while [`crate::NodeConfig::continuous_backup`] is set.
-pub(crate) struct BackupParts {
-    pub log: WalReader,
-    pub status: Mutex<Option<BackupStatus>>,
-}
-
 /// A member's state as of one log index.
 pub enum BackupContent {
     /// The engine's files. The engine is kept because its directory must outlive them.
@@ -71,21 +64,17 @@ pub enum BackupSourceError {
 #[derive(Clone)]
 pub struct BackupSource {
     node: Node,
-    parts: Arc<BackupParts>,
 }
 
 impl Node {
-    /// `None` unless the node was started with [`crate::NodeConfig::continuous_backup`].
-    pub fn backup_source(&self) -> Option<BackupSource> {
-        Some(BackupSource {
-            parts: self.parts().backup.clone()?,
-            node: self.clone(),
-        })
+    /// Entries are retained for it only if [`crate::NodeConfig::continuous_backup`] is set.
+    pub fn backup_source(&self) -> BackupSource {
+        BackupSource { node: self.clone() }
     }
 
     /// The status that was last passed to [`BackupSource::publish`].
     pub fn backup_status(&self) -> Option<BackupStatus> {
-        self.parts().backup.as_ref()?.status.lock().clone()
+        self.parts().backup.lock().clone()
     }
 }
 
@@ -97,7 +86,7 @@ impl BackupSource {
 
     /// The index before the WAL's first entry.
     pub fn log_start(&self) -> u64 {
-        self.parts.log.start(GROUP.0).index
+        self.node.parts().log.start(GROUP.0).index
     }
 
     /// The last command that this process has applied, apart from the time marks of an idle cluster.
@@ -114,8 +103,13 @@ impl BackupSource {
         fallback_ms: impl Fn(u64) -> i64,
     ) -> Result<Vec<ArchivedEntry>, WalError> {
         // Read first: an entry that is not applied yet may still be replaced.
-        let applied = self.node.indices().applied;
-        let records = self.parts.log.read(GROUP.0, first, bytes_max)?.into_iter();
+        let applied = self.node.reader().applied_index();
+        let records = self
+            .node
+            .parts()
+            .log
+            .read(GROUP.0, first, bytes_max)?
+            .into_iter();
         let applied = records.take_while(|record| record.index <= applied);
         let stamped = applied.map(|it| ArchivedEntry::of(it.payload, fallback_ms(it.index)));
         Ok(stamped.collect())
@@ -129,7 +123,7 @@ impl BackupSource {
 
     /// Sets the status that diagnostics show.
     pub fn publish(&self, status: BackupStatus) {
-        *self.parts.status.lock() = Some(status);
+        *self.node.parts().backup.lock() = Some(status);
     }
 
     /// A state with every write that was acknowledged before the call. Blocks for a flush.

@@ -33,7 +33,6 @@ use crate::exit::Exit;
 use crate::flow_control::memory::APPEND_BYTES_MAX;
 use crate::flow_control::throttle::Throttle;
 use crate::handle::announce::seeds;
-use crate::handle::backup_source::BackupParts;
 use crate::handle::{Node, NodeParts};
 use crate::log_sizes::LogSizes;
 use crate::membership::member_context::{MemberContext, feature_level_of};
@@ -156,19 +155,15 @@ pub(crate) fn build<D: Disk, C: Clock>(
         requires_initiation,
     };
     let log_reader = log.reader();
-    let backup = config.continuous_backup.then(|| BackupParts {
-        log: log_reader.clone(),
-        status: Mutex::default(),
-    });
     let workers = Workers {
         archiver: wiring.archiver(log_reader.clone()),
         log: wiring.log_worker(log),
-        background: wiring.background_worker(log_reader, staging.clone(), pins),
+        background: wiring.background_worker(log_reader.clone(), staging.clone(), pins),
         apply: wiring.apply_side(state, history.clone(), replay),
         core: wiring.core_worker(core, first_effects),
     };
     let archiver = workers.archiver.as_ref();
-    let node = wiring.node(requests, staging, archiver, backup, history, lock);
+    let node = wiring.node(requests, staging, archiver, log_reader, history, lock);
     Ok((node, workers))
 }
 
@@ -370,7 +365,7 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         requests: Arc<RwLock<Option<RequestHandler>>>,
         staging: Arc<Staging<D>>,
         archiver: Option<&Archiver<D, C>>,
-        backup: Option<BackupParts>,
+        log: WalReader,
         history: Arc<ChangeHistory<D>>,
         lock: D::Lock,
     ) -> Node {
@@ -394,7 +389,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
             throttle: Throttle::default(),
             history,
             archive: archiver.map(Archiver::status),
-            backup: backup.map(Arc::new),
+            log,
+            backup: Mutex::default(),
             files: Box::new(move || Space::of_directory(&disk, &data_dir)),
             threads: Mutex::default(),
             lock: Mutex::new(Some(Box::new(lock))),

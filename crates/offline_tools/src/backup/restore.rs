@@ -79,6 +79,9 @@ pub enum RestoreError {
         /// One of its entries.
         found: String,
     },
+    /// An earlier restore was killed, or is still running.
+    #[error("{0} holds an unfinished restore; unless that is still running, delete its contents")]
+    Unfinished(PathBuf),
     /// A restored collection's hash differs from the backup's.
     #[error(
         "the hash of {namespace} after the restore differs from the backup: this machine's disk \
@@ -225,6 +228,9 @@ fn refuse_used<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
         return Ok(());
     }
     let entries = disk.list(data_dir).map_err(fail)?;
+    if entries.iter().any(|entry| entry.name == RESTORING) {
+        return Err(RestoreError::Unfinished(data_dir.to_owned()));
+    }
     match entries
         .iter()
         .find(|entry| !platform::is_system_file(&entry.name))

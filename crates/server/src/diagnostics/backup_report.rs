@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct BackupReport {
-    /// The cluster's directory in the repository.
+    /// The repository.
     pub location: String,
     /// The age of the newest backup.
     #[serde(skip_serializing_if = "Option::is_none")]

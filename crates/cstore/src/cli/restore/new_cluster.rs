@@ -161,8 +161,8 @@ fn conclusion(
     }
     if restored.ends_before_time {
         text.push_str(
-            "NOTE: the archive ends before the requested time; writes after its last entry \
-             were not restored\n",
+            "NOTE: the archived WAL ends before the requested time; any later writes were not \
+             restored\n",
         );
     }
     if let Some(users) = users(restored) {

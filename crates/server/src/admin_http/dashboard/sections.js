@@ -108,7 +108,7 @@ export function events({ events: all, members: { length }, now_ms: now }) {
 }
 
 export function backups({ members: all }) {
-  const age = (seconds) => (seconds === undefined ? 'none yet' : `${duration(seconds)} old`);
+  const age = (seconds) => (seconds === undefined ? 'none known' : `${duration(seconds)} old`);
   return table([
     ['member', ({ id }) => String(id)],
     ['repository', ({ backup }) => backup.location, 'long'],

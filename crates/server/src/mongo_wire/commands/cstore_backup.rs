@@ -2,9 +2,11 @@
 //! chunks that the client pulls. Any member serves them, and the backup contains every write that
 //! was acknowledged before it began.
 
+use database::containment::blocking;
 use database::{values, wall_ms};
 use document::raw::DocumentWriter;
 use node::hex;
+use sha2::{Digest, Sha256};
 use state_machine::{Export, Snapshot};
 
 use super::{Command, CommandFuture};
@@ -57,6 +59,10 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             )
         })?;
         let (index, term) = (export.applied().index, export.applied().term);
+        // By this, a restore recognizes whether shipped WAL continues the backup.
+        let database = server.database.clone();
+        let digest = move || database.log_entry(index).map(Sha256::digest);
+        let digest = blocking(&server.database, "the start of a backup", digest).await?;
         let id = server
             .database
             .backups()
@@ -71,6 +77,9 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         fields.i64("index", number(index));
         fields.i64("term", number(term));
+        if let Some(digest) = digest {
+            fields.binary("last_entry_sha256", &digest);
+        }
         fields.date("taken", taken_ms);
         fields.i64("documents", number(documents));
         fields.i64("bytes", number(bytes));

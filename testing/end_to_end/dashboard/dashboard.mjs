@@ -76,6 +76,7 @@ async function terminal(uri, leader) {
 
 async function failOver(browser) {
   const cluster = new Cluster(executable, 3);
+  cluster.flags = ['--backup-to', path.join(cluster.directory, 'backups'), '--backup-wal-interval', '1s'];
   let passed = false;
   let stop = async () => {};
   const client = new MongoClient(cluster.uri, { appName: APPLICATION, serverSelectionTimeoutMS: 2_000 });
@@ -108,6 +109,7 @@ async function failOver(browser) {
     for (const [place, span] of [['#members-title', 'last 5 s'], ['#operations h2', 'last second'], ['#collections-title', 'last 5-10 s']]) {
       await shows(page, place, span);
     }
+    await shows(page, '#backups tbody tr', /backups.* old.* old/);
     await checkLegends(page);
     await picture(page, 'working');
 
@@ -169,6 +171,7 @@ async function token(browser) {
     assert.equal(await page.locator('#members tr').count(), 0);
     await answer('open sesame');
     await shows(page, '#state', 'leader 1,');
+    assert.ok(await page.locator('#backups-card').isHidden());
     passed = true;
   } finally {
     await cluster.end(passed);

@@ -11,7 +11,7 @@ const FORMS: &str = "use s3://BUCKET/PREFIX, file:///PATH or a path";
 /// A directory, or a prefix in an S3 bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// A directory of a local or network file system. The first write creates it.
+    /// A directory of a local or network file system. It must exist.
     Directory(PathBuf),
     /// A prefix in an existing bucket.
     S3 {
@@ -26,21 +26,27 @@ impl Location {
     /// Parses `s3://bucket[/prefix]`, `file:///path` or a path.
     ///
     /// # Errors
-    /// For another `scheme://`, an empty text, or an invalid bucket or prefix.
+    /// For another URL (see [`Location::is_url`]), an empty text, or an invalid bucket or prefix.
     pub fn parse(text: &str) -> Result<Location, Error> {
-        match split_scheme(text) {
+        match Url::of(text) {
             None if text.is_empty() => Err(invalid(format!("it is empty; {FORMS}"))),
             None => Ok(Location::Directory(text.into())),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => parse_s3(rest),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("file") => parse_file(rest),
-            Some((scheme, _)) => Err(invalid(format!("{scheme}:// is not supported; {FORMS}"))),
+            Some(Url::S3(rest)) => parse_s3(rest),
+            Some(Url::File(rest)) => parse_file(rest),
+            Some(Url::OneSlash(scheme)) => Err(invalid(format!(
+                "{scheme}: must be followed by two slashes; {FORMS}"
+            ))),
+            Some(Url::Unknown(scheme)) => {
+                Err(invalid(format!("{scheme}:// is not supported; {FORMS}")))
+            }
         }
     }
 
-    /// Whether the text starts with `scheme://`, as opposed to being a plain path.
+    /// Whether the text is meant as a URL: it starts with `scheme://`, `s3:/` or `file:/`. What is
+    /// not a supported URL is a path if its first component, such as `a:`, is a directory.
     #[must_use]
     pub fn is_url(text: &str) -> bool {
-        split_scheme(text).is_some()
+        Url::of(text).is_some()
     }
 
     /// For a location that names one object: its parent, and its name.
@@ -84,11 +90,29 @@ impl fmt::Display for Location {
     }
 }
 
-fn split_scheme(text: &str) -> Option<(&str, &str)> {
-    text.split_once("://").filter(|(scheme, _)| {
-        scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-            && (scheme.chars()).all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
-    })
+/// Supported URLs hold the text after `://`, and the others their scheme.
+enum Url<'a> {
+    S3(&'a str),
+    File(&'a str),
+    OneSlash(&'a str),
+    Unknown(&'a str),
+}
+
+impl Url<'_> {
+    fn of(text: &str) -> Option<Url<'_>> {
+        let (scheme, rest) = text.split_once(":/").filter(|(scheme, _)| {
+            scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+                && (scheme.chars()).all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
+        })?;
+        match (scheme.to_ascii_lowercase().as_str(), rest.strip_prefix('/')) {
+            ("s3", Some(rest)) => Some(Url::S3(rest)),
+            ("file", Some(rest)) => Some(Url::File(rest)),
+            _ if Path::new(&format!("{scheme}:")).is_dir() => None,
+            ("s3" | "file", None) => Some(Url::OneSlash(scheme)),
+            (_, Some(_)) => Some(Url::Unknown(scheme)),
+            (_, None) => None,
+        }
+    }
 }
 
 fn parse_s3(rest: &str) -> Result<Location, Error> {

@@ -23,7 +23,11 @@ const CHECKS: &[(&str, Check)] = &[
 #[test]
 fn a_directory_conforms() {
     let directory = tempfile::tempdir().expect("a directory");
-    run_checks(|name| open(&format!("{}/new/{name}", directory.path().display()), &[]));
+    run_checks(|name| {
+        let root = directory.path().join(name);
+        std::fs::create_dir(&root).expect("created");
+        open(root.to_str().expect("UTF-8"), &[])
+    });
 }
 
 #[test]

@@ -19,8 +19,23 @@ fn the_root_must_exist_and_all_that_is_written_is_private() {
     let directory = tempfile::tempdir().expect("a directory");
     let root = directory.path().join("root");
     let store = store_in(&root);
-    for result in [store.list("", None).map(drop), store.put("d/a", vec![1])] {
-        assert!(matches!(result, Err(Error::Failed { .. })), "{result:?}");
+    fs::create_dir(&root).expect("created");
+    let upload = store.upload("d/a").expect("started");
+    fs::remove_dir_all(&root).expect("removed");
+    let expected = format!("the directory {} does not exist; create it", root.display());
+    for result in [
+        upload.finish(),
+        store.list("", None).map(drop),
+        store.list_directories("d").map(drop),
+        store.get("d/a").map(drop),
+        store.put("d/a", vec![1]),
+        store.upload("d/a").map(drop),
+        store.delete(&["d/a".to_owned()]),
+    ] {
+        let Err(Error::Failed { cause, .. }) = result else {
+            panic!("{result:?}")
+        };
+        assert!(cause.starts_with(&expected), "{cause}");
     }
     fs::create_dir(&root).expect("it was not created");
     store.put("d/a", vec![1]).expect("written");

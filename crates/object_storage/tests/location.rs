@@ -15,6 +15,7 @@ fn locations_print_in_a_form_that_parses_again() {
         ("file:///a%20b", "/a b", true),
         ("file://localhost/a", "/a", true),
         ("a%20b", "a%20b", false),
+        ("a:/b", "a:/b", false),
         ("./s3://b", "./s3://b", false),
     ] {
         assert_eq!(parse(text).to_string(), printed);
@@ -29,6 +30,8 @@ fn invalid_locations_are_rejected_without_repeating_a_password() {
         ("", "empty"),
         ("gs://user:hidden@b", "gs:// is not supported"),
         ("s3://user:hidden/x@b", "cannot contain credentials"),
+        ("s3:/b/x", "two slashes; use s3://BUCKET/PREFIX"),
+        ("file:/a", "two slashes"),
         ("s3://", "bucket name"),
         ("s3://../a", "bucket name"),
         ("s3://b/a//c", "empty segment"),

@@ -159,3 +159,26 @@ async fn every_format_is_exported_to_a_bucket_and_imported_from_it() {
         .await;
     assert!(error.contains("failed.parquet does not exist"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_path_that_resembles_a_url_is_a_path_if_its_directory_exists() {
+    let cluster = Cluster::start(1).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    for (directory, path, expected) in [
+        ("a:", "a://x.json", "a:// is not supported"),
+        ("s3:", "s3:/x.json", "use s3://BUCKET/PREFIX"),
+    ] {
+        let import = || {
+            let mut command = Command::new(cstore());
+            command.args(["import", path, "-d=shop", "--uri", &cluster.uri()]);
+            command.current_dir(&scratch).output().expect("cstore runs")
+        };
+        let error = String::from_utf8(import().stderr).expect("UTF-8");
+        assert!(error.contains(expected), "{error}");
+        std::fs::create_dir(scratch.path().join(directory)).expect("created");
+        std::fs::write(scratch.path().join(path), "{}").expect("written");
+        assert!(import().status.success(), "{path}");
+    }
+    let shop = cluster.client().await.database("shop");
+    assert_eq!(contents(&shop, "x").await.len(), 2);
+}

@@ -34,6 +34,10 @@ impl DirectoryStore {
         Ok(self.root.path.join(key))
     }
 
+    fn failed(&self, action: &'static str, key: &str, error: io::Error) -> Error {
+        Error::failed(action, self.url(key), self.root.explain(error))
+    }
+
     /// Whether the error means that there is no such object, and not that the root is unusable.
     fn is_missing(&self, error: &io::Error) -> bool {
         match error.kind() {
@@ -57,11 +61,10 @@ impl DirectoryStore {
             read(file, metadata.len())
         });
         result.map_err(|error| {
-            let url = self.url(key);
             if self.is_missing(&error) {
-                Error::NotFound { url }
+                Error::NotFound { url: self.url(key) }
             } else {
-                Error::failed("read", url, error)
+                self.failed("read", key, error)
             }
         })
     }
@@ -72,7 +75,7 @@ impl DirectoryStore {
             file.as_file_mut().write_all(content)?;
             self.root.publish(file, &path, if_exists)
         });
-        result.map_err(|error| Error::failed("write", self.url(key), error))
+        result.map_err(|error| self.failed("write", key, error))
     }
 
     /// Calls `list` with the path of a directory and the prefix of its keys.
@@ -85,7 +88,7 @@ impl DirectoryStore {
             .map_err(|reason| Error::failed("list", self.url(directory), reason))?;
         match list(self.root.path.join(&prefix), &prefix) {
             Err(error) if self.is_missing(&error) => Ok(Vec::new()),
-            result => result.map_err(|error| Error::failed("list", self.url(directory), error)),
+            result => result.map_err(|error| self.failed("list", directory, error)),
         }
     }
 }
@@ -141,18 +144,18 @@ impl Store for DirectoryStore {
                 && !self.is_missing(&error)
                 && !path.is_dir()
             {
-                return Err(Error::failed("delete", self.url(key), error));
+                return Err(self.failed("delete", key, error));
             }
         }
         let pruned = self.root.prune_and_sync(&paths);
-        pruned.map_err(|error| Error::failed("delete from", self.url(""), error))
+        pruned.map_err(|error| self.failed("delete from", "", error))
     }
 
     fn upload(&self, key: &str) -> Result<Box<dyn Upload>, Error> {
         let path = self.path("write", key)?;
         let url = self.url(key);
         let file = self.root.temporary_file();
-        let file = Ok(file.map_err(|error| Error::failed("write", url.clone(), error))?);
+        let file = Ok(file.map_err(|error| self.failed("write", key, error))?);
         let root = Arc::clone(&self.root);
         Ok(Box::new(FileUpload {
             root,
@@ -194,7 +197,7 @@ impl Upload for FileUpload {
     fn finish(self: Box<Self>) -> Result<(), Error> {
         match self.root.publish(self.file?, &self.path, IfExists::Replace) {
             Ok(_) => Ok(()),
-            Err(error) => Err(Error::failed("write", self.url, error)),
+            Err(error) => Err(Error::failed("write", self.url, self.root.explain(error))),
         }
     }
 }

@@ -40,6 +40,17 @@ impl Root {
         Root { path, prepared }
     }
 
+    /// Replaces an error that a missing root caused with one that says so.
+    pub(super) fn explain(&self, error: io::Error) -> io::Error {
+        if error.kind() != ErrorKind::NotFound || self.path.exists() {
+            return error;
+        }
+        let root = self.path.display();
+        let message =
+            format!("the directory {root} does not exist; create it, or mount its file system");
+        io::Error::new(ErrorKind::NotFound, message)
+    }
+
     pub(super) fn temporary_file(&self) -> io::Result<NamedTempFile> {
         self.prepare()?;
         let prefix = temporary_prefix();
@@ -67,6 +78,8 @@ impl Root {
         let parent = path.parent().expect("an object is below the root");
         let mut attempts = 1;
         let is_written = loop {
+            // A root that vanished during the write must not be created again.
+            fs::metadata(&self.path)?;
             let result = match create_directories(parent) {
                 Ok(()) => self.rename(file, path, if_exists),
                 Err(error) => Err((error, file)),

@@ -51,6 +51,7 @@ pub(super) fn build(
             (Key::WebIdentityTokenFile, Some(token_file)),
             (Key::RoleArn, Some(role_arn)),
             (Key::RoleSessionName, session_name),
+            (Key::StsEndpoint, settings.sts_endpoint.map(String::from)),
         ],
         Credentials::EcsTask { relative_uri } => {
             vec![(Key::ContainerCredentialsRelativeUri, Some(relative_uri))]

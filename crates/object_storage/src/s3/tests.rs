@@ -15,6 +15,7 @@ fn frozen_store() -> (S3Store, TcpListener) {
         },
         region: "us-east-1".into(),
         endpoint: Some(endpoint.parse().expect("a URL")),
+        sts_endpoint: None,
         ca_bundle: None,
     };
     let store = S3Store::with_stall_timeout("bucket", "", settings, Duration::from_millis(50));
@@ -45,4 +46,29 @@ fn a_store_can_be_used_and_dropped_inside_another_runtime() {
             Err(Error::Failed { .. })
         ));
     });
+}
+
+/// Only classifies the addresses; it makes no request.
+#[test]
+fn loopback_and_link_local_hosts_bypass_the_proxy() {
+    let is_local = |host| transport::is_local(&format!("http://{host}/").parse().expect("a URL"));
+    for host in [
+        "localhost",
+        "127.0.0.2:80",
+        "[::1]",
+        "[::ffff:127.0.0.1]",
+        "169.254.0.1",
+        "[fe80::1]",
+        "[fd00:ec2::1]",
+    ] {
+        assert!(is_local(host), "{host}");
+    }
+    for host in [
+        "store.example",
+        "localhost.example",
+        "10.0.0.1",
+        "[fd00::1]",
+    ] {
+        assert!(!is_local(host), "{host}");
+    }
 }

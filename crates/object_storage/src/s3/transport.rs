@@ -2,6 +2,7 @@
 //! time as long as bytes move. (`reqwest`'s read timeout keeps running during an upload.)
 
 use std::error::Error;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +25,14 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The HTTP library buffers up to 16 chunks, so small ones keep the observed progress accurate.
 const CHUNK_BYTES: usize = 16 << 10;
+/// AWS serves role credentials over IPv6 in `fd00:ec2::/32` instead of the link-local range.
+const AWS_LOCAL_PREFIX: [u16; 2] = [0xfd00, 0xec2];
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    client: reqwest::Client,
+    /// Honors `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
+    proxied: reqwest::Client,
+    direct: reqwest::Client,
     stall_timeout: Duration,
 }
 
@@ -45,36 +50,9 @@ impl Transport {
         rustls::crypto::ring::default_provider()
             .install_default()
             .ok();
-        let mut builder = reqwest::Client::builder()
-            .user_agent("cstore")
-            .http1_only()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_TIMEOUT)
-            .pool_idle_timeout(IDLE_TIMEOUT);
-        let endpoint = settings.endpoint.as_ref();
-        if endpoint.is_some_and(is_loopback) {
-            builder = builder.no_proxy();
-        }
-        if let Some(path) = &settings.ca_bundle {
-            let name = format!("the CA bundle {}", path.display());
-            let pem = std::fs::read(path).map_err(|it| format!("cannot read {name}: {it}"))?;
-            let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
-            if certificates.is_empty() {
-                return Err(format!("{name} contains no PEM certificate"));
-            }
-            builder = builder.tls_certs_only(certificates);
-        } else if endpoint.is_some_and(|url| url.scheme() == "http")
-            && matches!(settings.credentials, Credentials::Static { .. })
-        {
-            // Plain HTTP must work in a container that has no system certificates.
-            builder = builder.tls_certs_only([]);
-        }
-        let client = builder.build().map_err(|error| {
-            let cause = root_cause(&error);
-            format!("cannot set up TLS: {cause}; set AWS_CA_BUNDLE to a file of CA certificates")
-        })?;
         Ok(Transport {
-            client,
+            proxied: http_client(reqwest::Client::builder(), settings)?,
+            direct: http_client(reqwest::Client::builder().no_proxy(), settings)?,
             stall_timeout,
         })
     }
@@ -125,10 +103,12 @@ impl HttpService for Transport {
         if !content.is_empty() {
             parts.headers.insert(CONTENT_LENGTH, content.len().into());
         }
-        let request = self
-            .client
-            .request(parts.method, url)
-            .headers(parts.headers);
+        let client = if is_local(&url) {
+            &self.direct
+        } else {
+            &self.proxied
+        };
+        let request = client.request(parts.method, url).headers(parts.headers);
         let progress = Arc::new(Notify::new());
         let stall = async {
             let next_chunk = || tokio::time::timeout(self.stall_timeout, progress.notified());
@@ -169,10 +149,48 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
 
-fn is_loopback(url: &Url) -> bool {
+/// Whether the host is a loopback or link-local address. A proxy would reach its own such address,
+/// and so return the role credentials of another machine, or see ours.
+pub(super) fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or("").trim_matches(['[', ']']);
-    host == "localhost"
-        || host
-            .parse()
-            .is_ok_and(|it: std::net::IpAddr| it.is_loopback())
+    match host.parse().map(|address: IpAddr| address.to_canonical()) {
+        Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+        Ok(IpAddr::V6(address)) => {
+            address.is_loopback()
+                || address.is_unicast_link_local()
+                || address.segments().starts_with(&AWS_LOCAL_PREFIX)
+        }
+        Err(_) => host == "localhost",
+    }
+}
+
+fn http_client(
+    builder: reqwest::ClientBuilder,
+    settings: &Settings,
+) -> Result<reqwest::Client, String> {
+    let mut builder = builder
+        .user_agent("cstore")
+        .http1_only()
+        .redirect(reqwest::redirect::Policy::none())
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT);
+    let endpoint = settings.endpoint.as_ref();
+    if let Some(path) = &settings.ca_bundle {
+        let name = format!("the CA bundle {}", path.display());
+        let pem = std::fs::read(path).map_err(|it| format!("cannot read {name}: {it}"))?;
+        let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+        if certificates.is_empty() {
+            return Err(format!("{name} contains no PEM certificate"));
+        }
+        builder = builder.tls_certs_only(certificates);
+    } else if endpoint.is_some_and(|url| url.scheme() == "http")
+        && matches!(settings.credentials, Credentials::Static { .. })
+    {
+        // Plain HTTP must work in a container that has no system certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    builder.build().map_err(|error| {
+        let cause = root_cause(&error);
+        format!("cannot set up TLS: {cause}; set AWS_CA_BUNDLE to a file of CA certificates")
+    })
 }

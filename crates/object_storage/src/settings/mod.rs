@@ -30,6 +30,7 @@ const VARIABLES: &[&str] = &[
     "AWS_REGION",
     "AWS_DEFAULT_REGION",
     "AWS_ENDPOINT_URL_S3",
+    "AWS_ENDPOINT_URL_STS",
     "AWS_ENDPOINT_URL",
     "AWS_ENDPOINT",
     "AWS_CA_BUNDLE",
@@ -43,9 +44,15 @@ const ROLE_VARIABLES: &[&str] = &[
     "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
     "CSTORE_AWS_CREDENTIAL_SOURCE",
 ];
-const ENDPOINT: &[&str] = &[
+const S3_ENDPOINT: &[&str] = &[
     "endpoint_url_s3",
     "s3.endpoint_url",
+    "endpoint_url",
+    "endpoint",
+];
+const STS_ENDPOINT: &[&str] = &[
+    "endpoint_url_sts",
+    "sts.endpoint_url",
     "endpoint_url",
     "endpoint",
 ];
@@ -66,6 +73,8 @@ pub(crate) struct Settings {
     pub(crate) region: String,
     /// `None` is Amazon's endpoint for the region.
     pub(crate) endpoint: Option<Url>,
+    /// Where a web identity token is exchanged for keys. `None` is Amazon's STS.
+    pub(crate) sts_endpoint: Option<Url>,
     /// CA certificates that replace the system's.
     pub(crate) ca_bundle: Option<PathBuf>,
 }
@@ -116,10 +125,16 @@ pub(crate) fn resolve(
     if !(region.chars()).all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) {
         return Err("the region may contain only letters, digits, '-' and '_'".into());
     }
+    let credentials = (owner.credentials()).map_err(|it| format!("{} {it}", owner.name))?;
+    let sts_endpoint = match credentials {
+        Credentials::WebIdentity { .. } => endpoint(&sources, owner, STS_ENDPOINT)?,
+        _ => None,
+    };
     Ok(Settings {
-        credentials: (owner.credentials()).map_err(|it| format!("{} {it}", owner.name))?,
+        credentials,
         region: region.to_owned(),
-        endpoint: endpoint(&sources, owner)?,
+        endpoint: endpoint(&sources, owner, S3_ENDPOINT)?,
+        sts_endpoint,
         ca_bundle: first(&["ca_bundle"]).map(PathBuf::from),
     })
 }
@@ -151,14 +166,20 @@ impl Source {
         }
     }
 
-    fn from_profile(name: String, profile: &str, sections: &BTreeMap<String, Section>) -> Source {
+    fn from_profile(
+        name: String,
+        profile: &str,
+        sections: &BTreeMap<String, Section>,
+    ) -> Result<Source, String> {
         let mut settings = sections.get(profile).cloned().unwrap_or_default();
-        if let Some(services) = settings.get("services")
-            && let Some(services) = sections.get(&format!("services {services}"))
-        {
-            settings.extend(services.clone());
+        if let Some(services) = settings.get("services") {
+            // Without the section's endpoints, requests would go to Amazon.
+            let header = format!("services {services}");
+            let missing =
+                || format!("{name} refers to the section [{header}], which does not exist");
+            settings.extend(sections.get(&header).ok_or_else(missing)?.clone());
         }
-        Source { name, settings }
+        Ok(Source { name, settings })
     }
 
     fn first(&self, names: &[&str]) -> Option<&str> {
@@ -234,9 +255,9 @@ impl Source {
     }
 }
 
-/// The endpoint for the credentials of `owner`.
-fn endpoint(sources: &[Source], owner: &Source) -> Result<Option<Url>, String> {
-    let mut endpoints = (sources.iter()).filter_map(|it| Some((it, it.first(ENDPOINT)?)));
+/// The endpoint that one of the settings `names` gives for the credentials of `owner`.
+fn endpoint(sources: &[Source], owner: &Source, names: &[&str]) -> Result<Option<Url>, String> {
+    let mut endpoints = (sources.iter()).filter_map(|it| Some((it, it.first(names)?)));
     let Some((source, text)) = endpoints.next() else {
         return Ok(None);
     };
@@ -260,7 +281,7 @@ fn endpoint(sources: &[Source], owner: &Source) -> Result<Option<Url>, String> {
     url.map(Some).ok_or_else(invalid)
 }
 
-/// Takes the profile `AWS_PROFILE`, or else the default one, or else the only one.
+/// Takes the only profile, or among several `AWS_PROFILE` or else the default one.
 fn read_credentials_file(
     path: &Path,
     environment: &Environment,
@@ -271,17 +292,23 @@ fn read_credentials_file(
     let sections = ini::parse(&text).map_err(|error| format!("{name}: {error}"))?;
     let profiles = (sections.keys().map(String::as_str)).filter(|it| !it.starts_with("services "));
     let profiles: Vec<&str> = profiles.collect();
-    let mut preferred = (variable(environment, "AWS_PROFILE").into_iter()).chain([DEFAULT_PROFILE]);
-    let profile = match (preferred.find(|it| profiles.contains(it)), &profiles[..]) {
-        (Some(profile), _) | (None, &[profile]) => profile,
-        (None, []) => DEFAULT_PROFILE,
+    let profile = match (variable(environment, "AWS_PROFILE"), &profiles[..]) {
+        (_, []) => DEFAULT_PROFILE,
+        (_, &[only]) => only,
+        (Some(profile), _) if profiles.contains(&profile) => profile,
+        (Some(profile), _) => {
+            return Err(format!(
+                "the profile '{profile}' (AWS_PROFILE) is not in {name}"
+            ));
+        }
+        (None, _) if profiles.contains(&DEFAULT_PROFILE) => DEFAULT_PROFILE,
         (None, _) => {
             return Err(format!(
                 "{name} has several profiles; set AWS_PROFILE to one"
             ));
         }
     };
-    let source = Source::from_profile(name, profile, &sections);
+    let source = Source::from_profile(name, profile, &sections)?;
     if !source.has_credentials() {
         let name = source.name;
         return Err(format!(
@@ -330,7 +357,7 @@ fn read_profile(
         ));
     }
     let name = format!("the AWS profile '{profile}'");
-    Ok(Source::from_profile(name, profile, &sections))
+    Source::from_profile(name, profile, &sections)
 }
 
 /// Trims the value, because secrets that were made from files often end in a newline.

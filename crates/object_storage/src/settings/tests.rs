@@ -48,6 +48,7 @@ fn resolved(variables: &str, files: &[(&str, &str)]) -> String {
         Credentials::Ec2Instance => vec![Some("ec2".into())],
     };
     words.extend([Some(settings.region), settings.endpoint.map(String::from)]);
+    words.push(settings.sts_endpoint.map(|url| format!("sts={url}")));
     words.push(settings.ca_bundle.map(|it| it.display().to_string()));
     words.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
@@ -245,5 +246,54 @@ fn invalid_settings_are_named_without_their_values() {
             &[],
             "must have the form",
         );
+    }
+}
+
+#[test]
+fn a_web_identity_token_goes_to_the_configured_endpoint() {
+    let role = "AWS_WEB_IDENTITY_TOKEN_FILE=t AWS_ROLE_ARN=arn";
+    for (endpoints, expected) in [
+        ("AWS_ENDPOINT_URL=http://a", "http://a/ sts=http://a/"),
+        (
+            "AWS_ENDPOINT_URL=http://a AWS_ENDPOINT_URL_STS=http://b",
+            "http://a/ sts=http://b/",
+        ),
+        ("AWS_ENDPOINT_URL_S3=http://a", "http://a/"),
+    ] {
+        let settings = resolved(&format!("{role} {endpoints}"), &[]);
+        assert_eq!(settings, format!("web t arn us-east-1 {expected}"));
+    }
+    let file = "web_identity_token_file = t\nrole_arn = arn\nservices = s\n\
+                [services s]\nsts =\n  endpoint_url = http://b";
+    assert_eq!(
+        resolved("", &[("given", file)]),
+        "web t arn us-east-1 sts=http://b/"
+    );
+    assert_rejected(
+        &format!("{role} AWS_ENDPOINT_URL_STS=b"),
+        &[],
+        "must have the form",
+    );
+    assert_eq!(
+        resolved(&format!("{KEYS} AWS_ENDPOINT_URL_STS=b"), &[]),
+        "env hidden us-east-1"
+    );
+}
+
+#[test]
+fn a_missing_profile_or_services_section_is_an_error() {
+    let several = format!("[default]\n{FILE_KEYS}[other]\n");
+    assert_eq!(
+        resolved("", &[("given", &several)]),
+        "file hidden us-east-1"
+    );
+    assert_rejected(
+        "AWS_PROFILE=typo",
+        &[("given", &several)],
+        "'typo' (AWS_PROFILE) is not in the credentials file",
+    );
+    let dangling = format!("{FILE_KEYS}services = typo\n[services local]");
+    for path in ["given", "/home/.aws/config"] {
+        assert_rejected("", &[(path, &dangling)], "[services typo]");
     }
 }

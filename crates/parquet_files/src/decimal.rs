@@ -17,6 +17,11 @@ pub(crate) struct Finite {
 }
 
 impl Finite {
+    /// Whether it is written like `1E+3`, which a column stores as `1000`.
+    pub fn has_positive_exponent(self) -> bool {
+        self.exponent > 0
+    }
+
     /// `None` for NaN, the infinities, negative zero and non-canonical encodings.
     pub fn of(decimal: Decimal128) -> Option<Finite> {
         let bits = u128::from_le_bytes(decimal.bytes());

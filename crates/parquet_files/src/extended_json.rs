@@ -101,19 +101,40 @@ pub(crate) fn parse(text: &str) -> serde_json::Result<Bson> {
     serde_json::from_str(text).map(|Parsed(value)| value)
 }
 
+/// Whether [`parse`] rounds an integer of the text to a double, which the parser does not report.
+pub(crate) fn has_integer_beyond_64_bits(text: &str) -> bool {
+    let mut is_syntax = outside_strings();
+    let mut numbers =
+        text.split(|c| !(is_syntax(c) && matches!(c, '0'..='9' | '-' | '+' | '.' | 'e' | 'E')));
+    numbers.any(|number| {
+        // The shortest such integer has 20 characters.
+        number.len() >= 20
+            && !number.contains(['.', 'e', 'E'])
+            && number.parse::<i64>().is_err()
+            && number.parse::<u64>().is_err()
+    })
+}
+
 /// Counts the commas and opening brackets outside strings.
 fn count_values(text: &str) -> usize {
-    let (mut count, mut in_string, mut is_escaped) = (0, false, false);
-    for byte in text.bytes() {
-        match byte {
+    let mut is_syntax = outside_strings();
+    text.chars()
+        .filter(|&c| is_syntax(c) && matches!(c, ',' | '[' | '{'))
+        .count()
+}
+
+/// A predicate that must be called for each character of a JSON text, in order.
+fn outside_strings() -> impl FnMut(char) -> bool {
+    let (mut in_string, mut is_escaped) = (false, false);
+    move |character| {
+        match character {
             _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => in_string = !in_string,
-            b',' | b'[' | b'{' if !in_string => count += 1,
-            _ => {}
+            '\\' => is_escaped = true,
+            '"' => in_string = !in_string,
+            _ => return !in_string,
         }
+        false
     }
-    count
 }
 
 fn write_document(document: &RawDocument, out: &mut Vec<u8>) -> bson::error::Result<()> {

@@ -7,7 +7,7 @@
 //!
 //! A round trip does not keep the order of fields, the type of a number that shares its column
 //! with a wider type, the trailing zeros of a decimal, or a null in a field that other documents
-//! lack.
+//! lack. A document that is used as `_id` is kept exactly.
 #![forbid(unsafe_code)]
 
 mod decimal;

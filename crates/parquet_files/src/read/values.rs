@@ -174,8 +174,15 @@ impl Conversion {
                 let text = text()?;
                 ObjectId::parse_str(text).map_or_else(|_| text.into(), Bson::ObjectId)
             }
-            (Meaning::Json, _) => extended_json::parse(text()?)
-                .map_err(|error| format!("cannot convert its JSON: {error}"))?,
+            (Meaning::Json, _) => {
+                let text = text()?;
+                if self.notice.is_none() && extended_json::has_integer_beyond_64_bits(text) {
+                    self.notice =
+                        Some("integers beyond 64 bits become doubles with about 16 digits");
+                }
+                extended_json::parse(text)
+                    .map_err(|error| format!("cannot convert its JSON: {error}"))?
+            }
             (Meaning::Bson, _) => embedded(bytes)?.into(),
             (Meaning::Decimal { .. }, _) if bytes.len() > DECIMAL_BYTES_MAX => {
                 return Err(format!("a decimal exceeds {DECIMAL_BYTES_MAX} bytes"));

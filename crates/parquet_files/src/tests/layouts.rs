@@ -183,6 +183,24 @@ fn logical_types_are_converted_exactly_or_with_a_notice() {
 }
 
 #[test]
+fn json_integers_that_are_rounded_leave_a_notice() {
+    for (text, is_rounded) in [
+        ("18446744073709551616", true),
+        (r#"{"a\"": [1, -9223372036854775809]}"#, true),
+        ("[18446744073709551615, -9223372036854775808]", false),
+        ("[18446744073709551616.0, 18446744073709551616e0]", false),
+        (r#""\" 18446744073709551616""#, false),
+    ] {
+        let file = file(
+            "optional binary v (JSON);",
+            &[(&[1], &[0], &[], &[text.as_bytes()])],
+        );
+        let (_, notices) = read_with(&file, Nulls::Keep).expect(text);
+        assert_eq!(notices.concat().contains("64 bits"), is_rounded, "{text}");
+    }
+}
+
+#[test]
 fn invalid_values_are_reported_with_their_row_and_column() {
     for (annotation, value, cause) in [("UTF8", &b"\xff"[..], "UTF-8"), ("JSON", b"{", "JSON")] {
         let schema = format!("optional binary v ({annotation});");

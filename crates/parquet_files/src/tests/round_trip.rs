@@ -178,6 +178,13 @@ proptest! {
     }
 
     #[test]
+    fn document_ids_are_read_back_exactly(ids in collection()) {
+        let documents: Vec<Document> = ids.into_iter().map(|id| doc! { "_id": id }).collect();
+        let read = read(&write(&documents, usize::MAX).0).expect("readable");
+        prop_assert!(bytes(&documents.into()) == bytes(&read.clone().into()), "{:?}", read);
+    }
+
+    #[test]
     fn json_text_keeps_every_type(documents in collection()) {
         let value = Bson::from(documents);
         let raw = RawDocumentBuf::try_from(&doc! { "v": &value }).expect("valid BSON");

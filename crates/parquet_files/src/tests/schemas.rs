@@ -106,6 +106,30 @@ fn a_notice_names_each_json_field_and_the_reason() {
 }
 
 #[test]
+fn a_document_id_is_json_only_if_a_struct_would_change_it() {
+    for (first, second, is_json) in [
+        (doc! { "a": 1, "b": 2 }, doc! { "b": 2, "a": 1 }, true),
+        (doc! { "a": 1, "b": null }, doc! { "a": 1 }, true),
+        (doc! { "a": [{ "b": null }] }, doc! { "a": [{}] }, true),
+        (doc! { "a": 1 }, doc! { "a": 2.5 }, true),
+        (
+            doc! { "a": decimal("1E+3") },
+            doc! { "a": decimal("1") },
+            true,
+        ),
+        (doc! { "a": 1, "b": 2 }, doc! { "b": 2 }, false),
+        (doc! { "a": 1, "b": null }, doc! { "a": 1, "b": 2 }, false),
+    ] {
+        let (_, notices) = exact(&[doc! { "_id": &first }, doc! { "_id": second }]);
+        assert_eq!(
+            notices.concat().starts_with("field \"_id\" is"),
+            is_json,
+            "{first}"
+        );
+    }
+}
+
+#[test]
 fn top_level_fields_without_a_column_share_one() {
     let (columns, notices) = exact(&[numbered(1500, 1)]);
     assert_eq!(columns, 1000);

@@ -47,6 +47,10 @@ struct Fields {
     by_name: HashMap<String, usize>,
     /// DuckDB ignores ASCII case in names, and renames columns that collide.
     by_lowercase_name: HashMap<String, usize>,
+    /// The document and the index of the latest field.
+    last_visit: (u64, usize),
+    /// Whether a document has its fields in another order than `fields`.
+    is_reordered: bool,
 }
 
 struct Observed {
@@ -56,6 +60,7 @@ struct Observed {
     documents: u64,
     /// The value of [`Fields::documents`] at the latest of them.
     last_document: u64,
+    has_null: bool,
 }
 
 /// The elements of all arrays at one path.
@@ -84,7 +89,7 @@ impl Inference {
             let (name, value) = field?;
             let is_full = self.root.fields.len() >= TOP_LEVEL_FIELDS_MAX;
             let limit = is_full.then_some(Reason::Columns);
-            match self.root.visit(name.as_str(), limit) {
+            match self.root.visit(name.as_str(), value, limit) {
                 Ok(shape) => shape.observe(value, 0, &mut walk)?,
                 Err(reason) => self.other_fields = self.other_fields.take().or(Some(reason)),
             }
@@ -94,6 +99,7 @@ impl Inference {
 
     /// Returns the schema, and a notice for each JSON column.
     pub fn finish(mut self) -> (Schema, Vec<String>) {
+        self.preserve_ids();
         self.limit_columns();
         let mut builder = Builder::default();
         let other_fields = self.other_fields.map(|reason| {
@@ -126,6 +132,17 @@ impl Inference {
         (schema, builder.notices)
     }
 
+    /// Turns a document `_id` into JSON if a round trip would change it, since distinct keys could
+    /// become equal. A scalar `_id` keeps its value when it is widened.
+    fn preserve_ids(&mut self) {
+        if let Some(index) = self.root.by_name.get("_id")
+            && let shape @ Shape::Document(_) = &mut self.root.fields[*index].shape
+            && !shape.is_exact()
+        {
+            *shape = Shape::Json(Reason::InexactId);
+        }
+    }
+
     /// Turns the widest nested documents into JSON until the columns fit.
     fn limit_columns(&mut self) {
         let available = COLUMNS_MAX - usize::from(self.other_fields.is_some());
@@ -146,6 +163,7 @@ impl Fields {
     fn visit(
         &mut self,
         name: &str,
+        value: RawBsonRef<'_>,
         limit: Option<Reason>,
     ) -> std::result::Result<&mut Shape, Reason> {
         let index = match (self.by_name.get(name), limit) {
@@ -159,6 +177,9 @@ impl Fields {
         }
         field.last_document = self.documents;
         field.documents += 1;
+        field.has_null |= matches!(value, RawBsonRef::Null);
+        self.is_reordered |= (self.documents, index) < self.last_visit;
+        self.last_visit = (self.documents, index);
         Ok(&mut field.shape)
     }
 
@@ -179,6 +200,7 @@ impl Fields {
             shape: Shape::Unknown,
             documents: 0,
             last_document: 0,
+            has_null: false,
         });
         Ok(index)
     }
@@ -199,7 +221,7 @@ impl Fields {
                 (*walk.tracked >= TRACKED_FIELDS_MAX).then_some(Reason::Columns)
             };
             let known = self.fields.len();
-            match self.visit(name.as_str(), limit) {
+            match self.visit(name.as_str(), value, limit) {
                 Ok(shape) => shape.observe(value, depth, walk)?,
                 Err(reason) => return Ok(Some(reason)),
             }
@@ -265,6 +287,21 @@ impl Shape {
         match inner {
             Some(inner) => inner.narrow(),
             None => *self = Shape::Json(Reason::Columns),
+        }
+    }
+
+    /// Whether every observed value is read back unchanged.
+    fn is_exact(&self) -> bool {
+        match self {
+            Shape::Document(it) => {
+                let loses_null =
+                    |field: &Observed| field.has_null && field.documents < it.documents;
+                let mut fields = it.fields.iter();
+                !it.is_reordered && fields.all(|field| !loses_null(field) && field.shape.is_exact())
+            }
+            Shape::Array(elements) => elements.shape.is_exact(),
+            Shape::Scalars(scalars) => !scalars.is_widened,
+            Shape::Unknown | Shape::Json(_) => true,
         }
     }
 

@@ -52,4 +52,6 @@ pub(super) enum Reason {
     Case(String, String),
     #[error("a document has the field {0:?} twice")]
     Duplicate(String),
+    #[error("its documents differ in field order, null fields or numeric types")]
+    InexactId,
 }

@@ -23,6 +23,8 @@ pub(super) struct Scalars {
     whole_digits: u32,
     /// Whether a double might round one of the integers.
     has_large_integer: bool,
+    /// Whether a number is read back with another type or scale.
+    pub is_widened: bool,
 }
 
 impl Scalars {
@@ -32,11 +34,13 @@ impl Scalars {
             leaf,
             whole_digits: 0,
             has_large_integer: false,
+            is_widened: false,
         };
         let integer = |leaf, integer: i64| Scalars {
             leaf,
             whole_digits: Finite::of_integer(integer).whole_digits(),
             has_large_integer: integer.unsigned_abs() > DOUBLE_INTEGER_MAX,
+            is_widened: false,
         };
         let scalars = match value {
             RawBsonRef::Boolean(_) => plain(Leaf::Boolean),
@@ -50,6 +54,7 @@ impl Scalars {
                 let scale = number.scale();
                 Scalars {
                     whole_digits: number.whole_digits(),
+                    is_widened: number.has_positive_exponent(),
                     ..plain(Leaf::Decimal { scale })
                 }
             }
@@ -85,10 +90,13 @@ impl Scalars {
             (Binary { .. }, Binary { .. }) => return Err(Reason::Subtypes),
             _ => return Err(Reason::Mixed(self.type_name(), other.type_name())),
         };
+        let is_same_type = self.leaf == other.leaf
+            || matches!((self.leaf, other.leaf), (Double { .. }, Double { .. }));
         let merged = Scalars {
             leaf,
             whole_digits: self.whole_digits.max(other.whole_digits),
             has_large_integer: self.has_large_integer || other.has_large_integer,
+            is_widened: self.is_widened || other.is_widened || !is_same_type,
         };
         merged.checked()
     }

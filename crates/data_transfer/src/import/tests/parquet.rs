@@ -15,7 +15,7 @@ fn file(rows: &[RawDocumentBuf]) -> Vec<u8> {
 }
 
 #[test]
-fn parquet_is_detected_by_flag_extension_or_magic_number() {
+fn parquet_is_detected_by_flag_or_magic_number() {
     let file = file(&[rawdoc! { "a": 1, "b": null }]);
     let named: [(&str, &[&str]); 3] = [
         ("x.csv", &["--type=parquet"]),
@@ -37,11 +37,24 @@ fn parquet_is_detected_by_flag_extension_or_magic_number() {
 }
 
 #[test]
+fn text_may_be_named_like_a_parquet_file() {
+    let expected = [doc! { "a": 1 }];
+    assert_eq!(documents("x.parquet", b"{\"a\": 1}", &[]), expected);
+    assert_eq!(
+        documents("x.parquet", b"a\n1\n", &["--headerline"]),
+        expected
+    );
+    assert!(documents("x.parquet", b"", &[]).is_empty());
+    refused("x.parquet", b"", &["--drop"], &["the input is empty"]);
+    refused("x.parquet", b"a\n1\n", &[], &["cannot detect"]);
+}
+
+#[test]
 fn errors_name_the_flag_or_the_row() {
     let file = file(&[rawdoc! { "_id": 1 }, rawdoc! { "_id": [2] }]);
     refused("x", &file, &[], &["row 2: invalid document", "_id"]);
     refused("x", &file[..file.len() - 1], &[], &["truncated"]);
-    refused("x.parquet", b"", &["--drop"], &["not a Parquet file"]);
+    refused("x", b"", &["--type=parquet"], &["not a Parquet file"]);
     refused(
         "x",
         &file,

@@ -173,6 +173,9 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
 
     fn try_step(&mut self) -> Result<bool, String> {
         let applied = self.parts.gauges.read().applied;
+        if !self.parts.gauges.matches_log(&self.parts.log) {
+            return Ok(false);
+        }
         let Some((start, _)) = self.parts.log.bounds(GROUP.0) else {
             return Ok(false);
         };

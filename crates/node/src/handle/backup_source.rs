@@ -104,12 +104,11 @@ impl BackupSource {
     ) -> Result<Vec<ArchivedEntry>, WalError> {
         // Read first: an entry that is not applied yet may still be replaced.
         let applied = self.node.reader().applied_index();
-        let records = self
-            .node
-            .parts()
-            .log
-            .read(GROUP.0, first, bytes_max)?
-            .into_iter();
+        let parts = self.node.parts();
+        if !parts.gauges.matches_log(&parts.log) {
+            return Ok(Vec::new());
+        }
+        let records = parts.log.read(GROUP.0, first, bytes_max)?.into_iter();
         let applied = records.take_while(|record| record.index <= applied);
         let stamped = applied.map(|it| ArchivedEntry::of(it.payload, fallback_ms(it.index)));
         Ok(stamped.collect())
@@ -138,9 +137,8 @@ impl BackupSource {
         // Files have the current table format, which releases below feature level 9 cannot open.
         if export.applied().checksum.is_some() {
             drop(export);
-            if let Some((checkpoint, engine)) = self.flushed_files()? {
-                let position = AppliedPosition::of_checkpoint(&checkpoint)?;
-                return Ok((position, BackupContent::Files(checkpoint, engine)));
+            if let Some(files) = self.flushed_files()? {
+                return Ok(files);
             }
         }
         let export = self.export();
@@ -157,7 +155,7 @@ impl BackupSource {
     }
 
     /// `None` if the files are locked or the disk is full.
-    fn flushed_files(&self) -> Result<Option<(Checkpoint, Arc<dyn Engine>)>, BackupSourceError> {
+    fn flushed_files(&self) -> Result<Option<(AppliedPosition, BackupContent)>, BackupSourceError> {
         let (sender, sealed) = crossbeam_channel::bounded(1);
         self.node.flush(Box::new(move |it| _ = sender.send(it)));
         let sealed = sealed.recv_timeout(WAIT_MAX);
@@ -165,7 +163,10 @@ impl BackupSource {
         for _ in 0..WAIT_MAX.div_duration_f64(FLUSH_POLL) as u32 {
             let engine = self.node.reader().engine().clone();
             match engine.checkpoint() {
-                Some(files) if files.version() >= sealed => return Ok(Some((files, engine))),
+                Some(files) if files.version() >= sealed => {
+                    let position = AppliedPosition::of_checkpoint(&files)?;
+                    return Ok(Some((position, BackupContent::Files(files, engine))));
+                }
                 Some(files) if files.is_flush_blocked() => return Ok(None),
                 _ if self.node.parts().exit.wait_at_most(FLUSH_POLL) => break,
                 _ => {}

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use consensus::{LogIndex, Membership, MembershipChange, NodeId, RoleName, Term};
 use parking_lot::{Mutex, RwLock};
+use write_ahead_log::WalReader;
 
+use crate::config::GROUP;
 use crate::config::tags::WriteConcernModes;
 use crate::membership::member_context::{MemberContext, is_non_voting, with_non_voting};
 use crate::monitoring::divergence::Comparison;
@@ -132,6 +134,8 @@ pub(crate) struct Gauges {
     pub written_ms: AtomicI64,
     /// The index of the last applied command that is not a time mark.
     pub worked: AtomicU64,
+    /// The index of the last snapshot that was installed, set before it counts as applied.
+    pub installed: AtomicU64,
     /// The shortest election timeout in effect.
     pub election_timeout_ms: AtomicU64,
     /// Reads wait for the next round of proposals.
@@ -148,6 +152,13 @@ impl Gauges {
             applied: self.applied.load(Ordering::Acquire),
             durable: self.durable.load(Ordering::Acquire),
         }
+    }
+
+    /// Whether the entries of `log`, up to an applied index that was read before this call, are the
+    /// applied ones. Between a snapshot's installation and the WAL's reset, they can be a former
+    /// leader's uncommitted entries.
+    pub fn matches_log(&self, log: &WalReader) -> bool {
+        self.installed.load(Ordering::Acquire) <= log.start(GROUP.0).index
     }
 
     /// Records the planning time of an applied command, if it has one.

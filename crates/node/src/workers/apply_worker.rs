@@ -155,6 +155,7 @@ impl<D: Disk> ApplyWorker<D> {
                     // The snapshot contains later writes, whose times are unknown.
                     last_command = None;
                     self.gauges.written_ms.store(0, Ordering::Release);
+                    Gauges::set(&self.gauges.installed, staged.meta.position.index);
                     last = Some(self.install(staged)?);
                     // The core thread waits for this answer, or has exited.
                     done.try_send(()).ok();

@@ -88,17 +88,17 @@ pub(super) fn resolve(
 }
 
 /// Creates the directory that `--backup-to` names, unless its parent is missing or empty, as a mount
-/// point is while nothing is mounted. The agent then reports the directory until it exists.
+/// point is while nothing is mounted. A parent that will hold the data directory is no such mount
+/// point. The agent reports a missing directory until it exists.
 fn create_directory(directory: &Path, data_dir: &Path) {
     let parent = directory.parent().and_then(|it| std::fs::read_dir(it).ok());
     let has_entries = parent.is_some_and(|mut entries| entries.next().is_some());
-    // At a first start, the data directory is not there yet.
     if has_entries
         || directory
             .parent()
             .is_some_and(|it| data_dir.starts_with(it))
     {
-        std::fs::create_dir(directory).ok();
+        std::fs::create_dir_all(directory).ok();
     }
 }
 

@@ -50,12 +50,8 @@ const S3_ENDPOINT: &[&str] = &[
     "endpoint_url",
     "endpoint",
 ];
-const STS_ENDPOINT: &[&str] = &[
-    "endpoint_url_sts",
-    "sts.endpoint_url",
-    "endpoint_url",
-    "endpoint",
-];
+const STS_ENDPOINT: &[&str] = &["endpoint_url_sts", "sts.endpoint_url"];
+const ANY_ENDPOINT: &[&str] = &["endpoint_url", "endpoint"];
 /// Ways to obtain credentials that AWS's own tools support, and this crate does not.
 const UNSUPPORTED: &[&str] = &[
     "source_profile",
@@ -127,7 +123,10 @@ pub(crate) fn resolve(
     }
     let credentials = (owner.credentials()).map_err(|it| format!("{} {it}", owner.name))?;
     let sts_endpoint = match credentials {
-        Credentials::WebIdentity { .. } => endpoint(&sources, owner, STS_ENDPOINT)?,
+        Credentials::WebIdentity { .. } => match endpoint(&sources, owner, STS_ENDPOINT)? {
+            None => endpoint(&sources, owner, ANY_ENDPOINT)?,
+            specific => specific,
+        },
         _ => None,
     };
     Ok(Settings {

@@ -24,7 +24,7 @@ pub enum CostlyStep {
 }
 
 impl CostlyStep {
-    /// The length of an array that is indexed by step.
+    /// The number of variants.
     pub const COUNT: usize = CostlyStep::BlockingSort as usize + 1;
 }
 

@@ -9,7 +9,7 @@ use crate::vectors::{Encoded, Kind, Probe, Vectors};
 use crate::{DIMENSIONS_MAX, Options, Vector};
 use std::sync::Mutex;
 
-/// How many of its nearest nodes are examined for a new vector's anchor or original.
+/// The nearest neighbors that are examined to choose a new vector's anchor or to detect a duplicate.
 const NEAREST_EXAMINED: usize = 8;
 
 /// An HNSW graph of vectors, all of the type of the first one.
@@ -20,14 +20,15 @@ pub struct Graph {
     pub(crate) options: Options,
     pub(crate) vectors: Vectors,
     pub(crate) links: Links,
-    /// Cleared sets that finished searches left for later ones.
+    /// A pool of cleared visited sets, which searches reuse.
     pub(crate) visited_pool: Mutex<Vec<Visited>>,
 }
 
-/// A vector with its place in a graph, from [`Graph::prepare`].
+/// A vector with its planned insertion into a graph, from [`Graph::prepare`].
 pub struct Insertion {
     vector: Vector,
-    /// The length of the graph, the encoding and the place; `None` for an empty graph.
+    /// The node count at preparation, the encoded vector and where to link it; `None` for an empty
+    /// graph.
     plan: Option<(u32, Encoded, Place)>,
 }
 

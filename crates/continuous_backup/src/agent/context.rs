@@ -52,12 +52,12 @@ pub(crate) struct Progress {
     pub shipped: u64,
     /// The last index and time of the newest known segment.
     pub newest_segment: Option<(u64, i64)>,
-    /// The repository is known to hold this member's history, under this member's key.
+    /// The repository's WAL matches this member's, and so does its encryption key.
     pub is_own_history: bool,
     /// When entries were found to have left the WAL unshipped.
     pub gap_at: Option<Duration>,
     pub newest_backup: Option<BackupName>,
-    /// By [`Task`].
+    /// The current error of each task, indexed by [`Task`].
     errors: [Option<String>; 4],
 }
 
@@ -92,7 +92,8 @@ impl Context {
     /// Extends the timeline, and returns the status.
     pub fn sample(&self) -> BackupStatus {
         let view = self.member.view();
-        // The time marks before a backup are shipped too, so that they do not look like a gap.
+        // Also ship an idle cluster's periodic no-op entries up to the newest backup; otherwise they
+        // would look like a gap in the WAL.
         let backed_up = self.progress.lock().newest_backup.map_or(0, |it| it.index);
         let sample = Sample {
             applied: view.applied,

@@ -13,7 +13,7 @@ use state_machine::Snapshot;
 
 use crate::{Database, Error, ErrorKind, read_point};
 
-/// The term that has to be confirmed before a snapshot has any effect; the default needs nothing.
+/// The term whose leadership must be confirmed before a result from the snapshot is used, if any.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed(Option<Term>);
 

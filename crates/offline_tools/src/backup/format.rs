@@ -22,9 +22,9 @@ const NAME_CHECKSUM_AT: usize = NAME_LENGTH_AT + 2;
 pub(super) const TRAILER_MAGIC: &[u8; 8] = b"CSTOREBE";
 /// Magic, length of the body, checksum.
 pub(super) const TRAILER_HEAD_BYTES: usize = 16;
-/// Far more than the names of all collections need.
+/// A sanity limit on the trailer's size.
 pub(super) const TRAILER_BYTES_MAX: u32 = 256 << 20;
-/// Chunks, their bytes, collections.
+/// Chunk count (u64), chunk bytes (u64), collection count (u32).
 const TRAILER_FIXED_BYTES: usize = 8 + 8 + 4;
 
 /// The header of a backup: its cluster and log position.

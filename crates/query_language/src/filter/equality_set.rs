@@ -6,7 +6,7 @@ use document::value_order::ValueOrder;
 
 use super::node::Node;
 
-/// Fewer equalities are tested one by one.
+/// The minimum number of values for which a set is used instead of a linear search.
 const MANY: usize = 8;
 
 /// Equalities on one path that must all hold.

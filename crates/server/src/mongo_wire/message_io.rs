@@ -122,7 +122,7 @@ impl<'s> MessageIo<'s> {
                 Memory::default(),
             )
         } else {
-            // Boxed to keep the state of every other connection small.
+            // Boxed so that this rare path does not enlarge every connection's future.
             Box::pin(self.receive_large(header.length, peak_bytes)).await?
         };
         Counters::add(&self.server.diagnostics.counters.requests, 1);
@@ -252,7 +252,7 @@ impl<'s> MessageIo<'s> {
                     .await
                     .map_err(|_| Ending::Io)??;
             }
-            // A fast sender never makes the read wait.
+            // With a fast sender the read never blocks, and would starve other tasks.
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
@@ -355,7 +355,7 @@ impl<'s> MessageIo<'s> {
         drop((output, copying));
         while let Some(chunk) = spooled.next_chunk()? {
             self.write_all(&chunk).await?;
-            // A fast reader never makes the write wait.
+            // With a fast reader the write never blocks, and would starve other tasks.
             tokio::task::coop::consume_budget().await;
         }
         Ok(())

@@ -25,7 +25,7 @@ impl IndexEntry {
         self.keys_with(document, self.stemming(document))
     }
 
-    /// [`IndexEntry::keys`] with a given rule for long words.
+    /// [`IndexEntry::keys`] with a given stemming mode.
     pub(crate) fn keys_with(&self, document: &RawDocument, stemming: Stemming) -> Keys {
         let long_keys = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);
         self.keys_within(
@@ -37,7 +37,7 @@ impl IndexEntry {
         )
     }
 
-    /// The rule for long words by which command format 7 indexes `document`.
+    /// The stemming mode in which command format 7 indexes `document`.
     pub(crate) fn stemming(&self, document: &RawDocument) -> Stemming {
         match &self.kind {
             IndexKind::Text(text) => text.rules().stemming(document),
@@ -45,8 +45,8 @@ impl IndexEntry {
         }
     }
 
-    /// The rule by which the stored `document` was indexed. Earlier formats stemmed every word,
-    /// whatever the cost, so the rule must be inferred from the entries. `id` is the document's key
+    /// The mode in which the stored `document` was indexed. Earlier formats stemmed every word,
+    /// whatever the cost, so the mode must be inferred from the entries. `id` is the document's key
     /// without its prefix, and `get` reads an entry.
     pub(crate) fn stored_stemming(
         &self,
@@ -55,7 +55,7 @@ impl IndexEntry {
         get: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
     ) -> Result<Stemming, StorageFault> {
         let stemming = self.stemming(document);
-        // A build with an id began in format 7, and may not have reached the document.
+        // Only format 7 gives index builds an id, and this one may not have indexed the document yet.
         if stemming == Stemming::AllWords || !self.is_ready() && self.build.is_some() {
             return Ok(stemming);
         }
@@ -69,9 +69,9 @@ impl IndexEntry {
         Ok(stemming)
     }
 
-    /// The keys by the rules of a frozen `edition`, and in bounded memory: if the keys exceed `bytes_max`, the
-    /// result may be any subset of them that does so too. Without a budget for long keys, the first
-    /// long one stands for all.
+    /// The keys by the rules of a frozen `edition`, in bounded memory: if they exceed `bytes_max`,
+    /// the result may be any subset that also exceeds it. Without a budget for long keys, the
+    /// first oversized key stops key generation.
     pub(crate) fn keys_within(
         &self,
         document: &RawDocument,

@@ -277,7 +277,7 @@ impl Lookup {
         let mut written = raw::members(&self.pipeline).peekable();
         let mut stages = RawArrayBuf::new();
         if let Some(source) = written.next_if(is_source_stage) {
-            // It takes the place of the collection, so the join condition follows it.
+            // A source stage replaces the collection scan, so it must precede the join's `$match`.
             stages.push(source);
         }
         if let Some((_, foreign)) = &self.fields {
@@ -289,8 +289,8 @@ impl Lookup {
         stages
     }
 
-    /// Matches are cached only if this did not change while they were computed: `$rand` and
-    /// `$sample`, even inside a view, give every input document a result of its own.
+    /// The number of random values drawn. Matches are cached only if computing them did not change
+    /// it, because `$rand` and `$sample`, even inside a view, are nondeterministic.
     fn drawn(&self) -> Option<u64> {
         self.context.random_numbers().map(|numbers| numbers.drawn())
     }

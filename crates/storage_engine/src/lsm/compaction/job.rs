@@ -21,7 +21,8 @@ use crate::lsm::version_filter::VersionFilter;
 
 /// The output between two manifest updates, in multiples of the table size.
 const CHECKPOINT_TABLES: u64 = 8;
-/// Format 3 partitions the indexes and filters of a last level with this many tables' worth of bytes.
+/// Table format 3 partitions its index and filter blocks once the last level reaches this multiple of
+/// the table size.
 const LEGACY_PARTITIONED_TABLES: u64 = 120;
 /// The fixed cost charged per entry against a step's byte budget.
 const ENTRY_OVERHEAD_BYTES: u64 = 8;
@@ -63,7 +64,7 @@ pub(super) struct Outcome {
 /// The inputs from one run.
 struct Source {
     run: RunId,
-    /// The cursor is in the first, after `passed` of its entries.
+    /// The remaining SSTables. The cursor is in the first, and has consumed `passed` entries.
     tables: VecDeque<Table>,
     passed: u64,
     cursor: TableCursor,

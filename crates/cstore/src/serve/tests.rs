@@ -24,6 +24,36 @@ const OPTIONS: &[(&str, &str, &str, &str)] = &[
         r#"data_dir: "a""#,
     ),
     (
+        "--backup-to=FILES/one",
+        r#"backup_to = "FILES/one""#,
+        r#"backup_to = "FILES/two""#,
+        r#"backup to Some(("FILES/one""#,
+    ),
+    (
+        "--backup-interval=2m",
+        r#"backup_interval = "120s""#,
+        r#"backup_interval = "1h""#,
+        "{ interval: 120s",
+    ),
+    (
+        "--backup-retention=1h",
+        r#"backup_retention = "60m""#,
+        r#"backup_retention = "1d""#,
+        "retention: 3600s",
+    ),
+    (
+        "--backup-wal-interval=3s",
+        r#"backup_wal_interval = "3s""#,
+        r#"backup_wal_interval = "4s""#,
+        "wal_interval: 3s",
+    ),
+    (
+        "--backup-mib-per-second=3",
+        "backup_mib_per_second = 3",
+        "backup_mib_per_second = 0",
+        "bytes_per_second: 3145728",
+    ),
+    (
         "--log-dir=a",
         r#"log_dir = "a""#,
         r#"log_dir = "b""#,
@@ -354,13 +384,16 @@ fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
         .and_then(|options| Settings::resolve(&options))
         .map_err(|error| error.to_string())?;
     Ok(format!(
-        "{:?} {:?} admin on {} {} threads log in {:?} write-ahead log in {:?}",
+        "{:?} {:?} admin on {} {} threads log in {:?} write-ahead log in {:?} backup to {:?}",
         settings.node,
         settings.server,
         settings.admin_listen.expect("`serve` has an admin port"),
         settings.worker_threads,
         settings.log,
-        settings.log_dir
+        settings.log_dir,
+        settings
+            .backup
+            .map(|(repository, schedule)| (repository.url(), schedule))
     ))
 }
 
@@ -370,6 +403,10 @@ fn each_option_is_a_flag_and_a_key_and_the_flag_wins() {
         // The other flags that this one requires.
         let base: &[&str] = match *flag {
             "--data-dir=a" => &[],
+            "--backup-interval=2m"
+            | "--backup-retention=1h"
+            | "--backup-wal-interval=3s"
+            | "--backup-mib-per-second=3" => &["--data-dir=d", "--backup-to=FILES/one"],
             "--log-rotate=reopen" => &["--data-dir=d", "--log-file=FILES/a.log"],
             "--tls-mode=require" => &[
                 "--data-dir=d",
@@ -429,6 +466,8 @@ fn the_list_of_options_is_whole() {
         })
         // An open file's debug output differs on each start.
         .chain(["config", "insecure", "audit-log"])
+        // Secrets have no debug output; see the next test.
+        .chain(["backup-key-file", "s3-credentials-file"])
         .collect();
     let command = CommandLine::command();
     let flags: BTreeSet<&str> = command
@@ -440,6 +479,19 @@ fn the_list_of_options_is_whole() {
         differing.is_empty(),
         "not both a flag and in OPTIONS: {differing:?}"
     );
+}
+
+#[test]
+fn the_secrets_of_a_backup_are_read_from_the_file_that_the_flag_or_else_the_key_names() {
+    let base = ["--data-dir=d", "--backup-to=s3://bucket"];
+    for key in ["backup_key_file", "s3_credentials_file"] {
+        let flag = format!("--{}=FILES/by_flag", key.replace('_', "-"));
+        let line = format!(r#"{key} = "FILES/by_key""#);
+        let error = started_with(&base, &line).expect_err("no such file");
+        assert!(error.contains("by_key"), "{error}");
+        let error = started_with(&[base[0], base[1], &flag], &line).expect_err("no such file");
+        assert!(error.contains("by_flag"), "{error}");
+    }
 }
 
 #[test]

@@ -244,7 +244,6 @@ fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
         Some("csv") => Some(Format::Csv),
         Some("tsv" | "tab") => Some(Format::Tsv),
         Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
-        Some("parquet") => input.looks_like_parquet().then_some(Format::Parquet),
         // Text may be named `*.parquet`, and a header line may start with the magic number.
         _ => (input.looks_like_parquet() && !args.means_table()).then_some(Format::Parquet),
     }

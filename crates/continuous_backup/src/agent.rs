@@ -11,6 +11,7 @@ pub(crate) mod scheduler;
 pub(crate) mod shipper;
 mod timeline;
 
+use std::convert::Infallible;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{io, thread};
@@ -36,8 +37,8 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 pub struct Agent {
     member: Arc<NodeMember>,
     context: Arc<Context>,
-    /// Disconnected when the shipper has ended.
-    shipping: mpsc::Receiver<()>,
+    /// Carries no messages; it is disconnected when the shipper has ended.
+    shipping: mpsc::Receiver<Infallible>,
 }
 
 impl Agent {
@@ -66,7 +67,7 @@ impl Agent {
             }
         })?;
         let (mut shipper, paced) = (Shipper::new(context.clone()), member.clone());
-        let (running, shipping) = mpsc::channel();
+        let (running, shipping) = mpsc::sync_channel(0);
         spawn("backup-wal", &context, Task::Shipping, move || {
             let _running = running;
             while shipper.step(false) || paced.pause(TICK).is_ok() {}

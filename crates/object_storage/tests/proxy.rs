@@ -58,6 +58,7 @@ fn forward(mut from: TcpStream, mut to: TcpStream, fault: Fault) -> io::Result<(
     while let bytes @ 1.. = from.read(&mut buffer)? {
         to.write_all(&buffer[..bytes])?;
         if let Fault::Slow = fault {
+            // Simulates a link of 250 kB/s; the test waits for no event here.
             std::thread::sleep(Duration::from_micros(4 * bytes as u64));
         }
     }

@@ -140,7 +140,6 @@ fn https_trusts_the_ca_bundle_only() {
 }
 
 #[test]
-#[ignore = "waits for the real timeout of 20 s"]
 fn calls_to_a_frozen_store_time_out() {
     let Some(minio) = Minio::start() else { return };
     let store = open(&minio.url(""), &minio.environment());
@@ -151,7 +150,6 @@ fn calls_to_a_frozen_store_time_out() {
 }
 
 #[test]
-#[ignore = "takes over a minute"]
 fn a_transfer_may_take_longer_than_the_timeout() {
     let Some(minio) = Minio::start() else { return };
     let store = open(

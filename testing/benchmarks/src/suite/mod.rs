@@ -170,10 +170,11 @@ fn measure(
             footprints: BTreeMap::new(),
             rows: workloads.iter().map(Row::new).collect(),
         });
-        let directories = [
-            create_directory(&args.work_dir)?,
-            create_directory(&args.work_dir)?,
-        ];
+        // Separate directories, because each system's disk usage is measured from its own.
+        let directories = ["mongodb", "cstore"].map(|name| directory.join(name));
+        for directory in &directories {
+            fs::create_dir_all(directory).map_err(file(directory))?;
+        }
         let mongodb = args.start(System::Mongodb, &directories[0])?;
         report.current().mongodb = mongodb_build(mongodb.clients()[0])?;
         let mongodb = Runner::new(mongodb, &directories[0], scale, args)?;
@@ -186,7 +187,7 @@ fn measure(
         // The next run must not pay for writing back this one's pages.
         rustix::fs::sync();
     }
-    Ok(())
+    fs::remove_dir_all(&directory).map_err(file(&directory))
 }
 
 /// The version for the report. A debug build is labelled, because its checks make some queries

@@ -69,8 +69,19 @@ pub(crate) fn run(args: &CatchUpArgs) -> Result<bool, ScenarioError> {
     let away = (0..MEMBERS).rfind(|member| cluster.clients()[*member] != leader);
     let away = away.expect("of several members one does not lead");
     let connections = Connections::inserting(leader, Ids::fresh(), 1, 7);
+    // The measured writes start after this load. They would fall behind their schedule during it,
+    // and carry that backlog into the baseline.
+    cluster.kill(away);
+    eprintln!(
+        "stopped one member; running {} writes without it",
+        args.writes
+    );
+    let mut missed = 0;
+    while missed < args.writes {
+        missed += load::burst(&connections, LOAD_CLIENTS, 2, LOAD_STEP)?.handled;
+    }
     let (phases, timed) = paced::during(&connections, args.rate, args.clients, || {
-        measure(args, &mut cluster, leader, away, &directory, &connections)
+        measure(args, &mut cluster, leader, away, &directory, missed)
     })?;
     drop(cluster);
     std::fs::remove_dir_all(&directory).map_err(file(&directory))?;
@@ -92,20 +103,11 @@ fn measure(
     leader: SocketAddr,
     away: usize,
     directory: &Path,
-    connections: &Connections,
+    missed: u64,
 ) -> Result<Phases, ScenarioError> {
     let current = directory.join(format!("cstore-{away}/engine/CURRENT"));
     let generation = || std::fs::read_to_string(&current).unwrap_or_default();
     let first = generation();
-    cluster.kill(away);
-    eprintln!(
-        "stopped one member; running {} writes without it",
-        args.writes
-    );
-    let mut missed = 0;
-    while missed < args.writes {
-        missed += load::burst(connections, LOAD_CLIENTS, 2, LOAD_STEP)?.handled;
-    }
     eprintln!(
         "{missed} written; measuring the baseline for {} s",
         args.seconds

@@ -191,6 +191,10 @@ class Cluster:
             self.members.append(member)
         if program.name == "mongod":
             hosts = [{"_id": number, "host": f"127.0.0.1:{own}"} for number, own in enumerate(self.ports)]
+            # replSetInitiate fails unless every member is listening; the driver waits for that.
+            for own in self.ports:
+                with self.connect(own) as client:
+                    client.admin.command("ping")
             with self.connect(port) as client:
                 client.admin.command("replSetInitiate", {"_id": "rs", "members": hosts})
         self.leader()

@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
-"""Runs the benchmarks of the manual several times, and prints each one's report with the median of every number.
+"""Runs the benchmarks of the manual, and prints each one's report with the median of every number over at least three runs.
 
-The output of each run is kept under the commit's name, so an interrupted measurement continues where it stopped. Run it on an idle
-machine, with a Python that has pymongo. MONGOD names a MongoDB 7.0, MINIO a MinIO, TPCC a checkout of py-tpcc, and WAL_DIR the soak
-test's WAL disk; a benchmark that lacks one of them is reported and skipped.
+The output of each run is kept under the server's checksum, so an interrupted measurement continues where it stopped. Run it on an idle
+machine, with a Python that has pymongo. MONGOD names a MongoDB 7.0, MINIO a MinIO, and TPCC a checkout of py-tpcc; a benchmark that
+lacks one of them is reported and skipped.
 """
 
 import argparse
+import hashlib
+import json
 import os
 import re
 import shlex
@@ -15,26 +17,28 @@ import subprocess
 import sys
 from collections import defaultdict
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 BENCHMARKS = {
-    "mongodb": "{bin}/compare mongodb --mongod {MONGOD} --scale 1",
-    "mongodb-large": "{bin}/compare mongodb --mongod {MONGOD} --scale 10 --only Queries: --only Loading --only 'point read'",
+    "mongodb": "{bin}/compare mongodb --mongod {MONGOD} --output {output} --scale 1",
+    "mongodb-large": "{bin}/compare mongodb --mongod {MONGOD} --output {output} --scale 10 --only Loading --only 'point read'",
     "tpcc": "{python} {here}/tpcc.py {TPCC} --mongod {MONGOD} --seconds 20",
-    "search": "bash {here}/search/run.sh",
-    "etcd": "bash {here}/compare.sh --rounds 2 --seconds 2 --etcd-connections 2",
+    "vector-search": "env CSTORE={bin}/cstore bash {here}/search/run.sh --only vectors",
+    "text-search": "env CSTORE={bin}/cstore bash {here}/search/run.sh --only text",
+    "etcd": "bash {here}/compare.sh --rounds 3 --seconds 2 --etcd-connections 2",
     "failover": "{bin}/failover --kills 100",
     "regions": "{bin}/regions {bin}/cstore --round-trip-ms 80 --layout three",
     "restart": "{bin}/compare restart --documents 1000000",
-    "soak": "{bin}/compare soak --logs-dir {WAL_DIR} --gib 2 --capacity-seconds 120 --seconds 300",
     "snapshot": "{bin}/compare catch-up --seconds 5",
-    "catch-up": "{bin}/compare catch-up --seconds 5 --from-wal --writes 300000",
     "backup": "{bin}/compare backup",
     "continuous-backup": "env MINIO={MINIO} {python} {here}/continuous_backup.py --rounds 1",
-    "large": "{python} {here}/large.py --gb 20 --minutes 30 --mongod {MONGOD}",
-    "layouts": "{bin}/compare layouts",
     "sqlite": "{bin}/compare_sqlite",
 }
+# These repeat each measurement at least three times themselves, and report its median.
+RUN_ONCE = {"etcd", "failover", "regions", "restart", "sqlite"}
+# The failover benchmark exits with this code if a latency misses its target. That is a result to publish.
+TARGET_MISSED = 2
 NUMBER = re.compile(r"\d+(?:,\d{3})*(?:\.\d+)?")
 
 
@@ -43,7 +47,8 @@ def medians(reports: list[str]) -> str:
     versions: dict[tuple[str, int], list[str]] = defaultdict(list)
     for report in reports:
         seen: dict[str, int] = defaultdict(int)
-        for line in report.splitlines():
+        # Indented lines are details of one run, such as a server's log.
+        for line in (it for it in report.splitlines() if not it.startswith("    ")):
             shape = " ".join(NUMBER.sub("#", line).split())
             seen[shape] += 1
             versions[shape, seen[shape]].append(line)
@@ -56,6 +61,23 @@ def medians(reports: list[str]) -> str:
     return "\n".join(merged)
 
 
+def median_comparison(files: list[Path], compare: Path, output: Path) -> str:
+    """Merges runs of `compare mongodb`, and draws their chart. A row comes whole from one run, so that its ratio matches its times."""
+    runs = [json.loads(file.with_suffix(".json").read_text())[0] for file in files]
+
+    def ratio(row: dict[str, Any]) -> float:
+        return float(row["cstore"]["measured"]["time_ms"] / row["mongodb"]["measured"]["time_ms"])
+
+    rows = [sorted(versions, key=ratio)[len(runs) // 2] for versions in zip(*(run["rows"] for run in runs), strict=True)]
+    footprints = {
+        system: {key: statistics.median_low(run["footprints"][system][key] for run in runs) for key in sizes}
+        for system, sizes in runs[0]["footprints"].items()
+    }
+    merged = output.with_suffix(".json")
+    merged.write_text(json.dumps([{**runs[0], "rows": rows, "footprints": footprints}]))
+    return subprocess.check_output([compare, "mongodb", "--from", merged, "--output", output], text=True)
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"default: all of {', '.join(BENCHMARKS)}")
@@ -66,18 +88,24 @@ def main() -> int:
     subprocess.run(shlex.split("cargo build --release -p cstore -p benchmarks -F benchmarks/bench"), cwd=ROOT, check=True)
     target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
     commit = subprocess.check_output(["git", "describe", "--always", "--dirty"], cwd=ROOT, text=True).strip()
-    results = target / "published" / commit
+    results = target / "published" / hashlib.sha256((target / "release/cstore").read_bytes()).hexdigest()[:12]
     results.mkdir(parents=True, exist_ok=True)
     values = {**os.environ, "bin": target / "release", "here": ROOT / "testing/benchmarks", "python": sys.executable}
     is_complete = True
     for name in arguments.names or BENCHMARKS:
-        files = [results / f"{name}-{run}.txt" for run in range(arguments.runs)]
+        files = [results / f"{name}-{run}.txt" for run in range(1 if name in RUN_ONCE else arguments.runs)]
         try:
-            command = [word.format_map(values) for word in shlex.split(BENCHMARKS[name])]
             for file in files:
                 if not file.exists():
-                    file.write_text(subprocess.check_output(command, cwd=ROOT, text=True))
-            report = medians([file.read_text() for file in files])
+                    command = [word.format_map({**values, "output": file.with_suffix("")}) for word in shlex.split(BENCHMARKS[name])]
+                    done = subprocess.run(command, cwd=ROOT, text=True, stdout=subprocess.PIPE, check=False)
+                    if (name, done.returncode) != ("failover", TARGET_MISSED):
+                        done.check_returncode()
+                    file.write_text(done.stdout)
+            if name.startswith("mongodb"):
+                report = median_comparison(files, target / "release/compare", results / name)
+            else:
+                report = medians([file.read_text() for file in files])
         except KeyError as variable:
             report, is_complete = f"skipped: set {variable}", False
         except subprocess.CalledProcessError as error:

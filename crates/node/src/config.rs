@@ -25,15 +25,15 @@ pub struct NodeConfig {
     pub security: Security,
     /// Peer addresses of an existing cluster to join; empty starts a cluster of one.
     pub join: Vec<String>,
-    /// How the node comes to belong to a replica set.
+    /// How the node creates or joins a replica set.
     pub start_mode: StartMode,
     /// Length of a consensus tick.
     pub tick: Duration,
-    /// Ticks without a leader before an election, lower bound.
+    /// The lower bound of the election timeout, in ticks.
     pub election_ticks_min: u32,
-    /// Ticks without a leader before an election, upper bound.
+    /// The upper bound of the election timeout, in ticks.
     pub election_ticks_max: u32,
-    /// Disables the adjustment of these bounds to the measured round-trip time.
+    /// Disables the adjustment of the election timeout to the measured round-trip time.
     pub fixed_election_timeout: bool,
     /// Ticks between heartbeats.
     pub heartbeat_ticks: u32,
@@ -42,21 +42,24 @@ pub struct NodeConfig {
     pub memtable_bytes: u64,
     /// Size of a WAL segment file, in bytes.
     pub log_segment_bytes: u64,
-    /// Upper bound of the engine's block cache, bytes.
+    /// The maximum size of the engine's block cache, in bytes.
     pub cache_bytes: u64,
     /// Bounds of the queues between the node's threads.
     pub queues: QueueLimits,
-    /// Flushed entries that the WAL keeps, and the most that it keeps for an unreachable member.
-    /// `None`: a short tail, and what such a member needs within a share of the disk.
+    /// The number of already flushed entries that the WAL retains, which is also the most that it
+    /// retains for an unreachable member. With `None` it retains a short tail, plus the entries
+    /// that an unreachable member needs, up to a share of the disk.
     pub log_retained_entries: Option<u64>,
-    /// The same limit in bytes; the lower one applies.
+    /// Like `log_retained_entries`, but in bytes. The stricter of the two limits applies.
     pub log_retained_bytes: Option<u64>,
-    /// The most entries that the WAL holds for a member or the archive; each takes memory.
+    /// The maximum number of entries that the WAL retains for a lagging member or the archiver.
+    /// Each retained entry takes memory in the WAL's index.
     pub log_held_entries_max: u64,
-    /// The most segments that it holds for a member; each takes a file descriptor.
+    /// The maximum number of segments that the WAL retains for a lagging member. Each takes a file
+    /// descriptor.
     pub log_held_segments_max: u64,
-    /// Bytes at the end of the WAL that a start reads, or more if they are not flushed. The rest is
-    /// indexed in the background.
+    /// How many bytes at the end of the WAL are read at startup. More is read if needed to cover
+    /// all unflushed entries. The rest of the WAL is indexed in the background.
     pub log_bytes_read_at_start: u64,
     /// Bytes per second at which a snapshot is streamed to a member.
     pub snapshot_bytes_per_second: u64,
@@ -64,13 +67,15 @@ pub struct NodeConfig {
     pub peer_compression: peer_transport::Compression,
     /// Where the committed log is archived; `None` disables archiving.
     pub archive_dir: Option<PathBuf>,
-    /// Retain the WAL until it is shipped; see [`crate::BackupSource::retain_after`].
+    /// Retain WAL entries until continuous backup has uploaded them; see
+    /// [`crate::BackupSource::retain_after`].
     pub continuous_backup: bool,
     /// Retention limits of the change history, which change streams read.
     pub history: HistoryLimits,
     /// Election priority. Leadership moves to members with a higher one; 0 never becomes leader.
     pub priority: u32,
-    /// Join as a permanent non-voting member. Has no effect on a directory that is a member.
+    /// Join as a permanent non-voting member. Ignored if the data directory already belongs to a
+    /// cluster.
     pub non_voting: bool,
     /// Do not list this member to drivers.
     pub hidden: bool,
@@ -81,27 +86,28 @@ pub struct NodeConfig {
     /// Enables lease reads, which skip the ReadIndex round and rely on bounded clock drift. Must be
     /// the same on all members.
     pub leases: bool,
-    /// The feature level that this node advertises: [`FEATURE_LEVEL`], unless the operator holds an
-    /// older level to keep a rollback possible.
+    /// The feature level that this node advertises: [`FEATURE_LEVEL`], unless the operator pins an
+    /// older level (`--hold-feature-level`) to keep a rollback possible.
     pub feature_level: u32,
     /// The server log, for errors that the node recovered from and for startup progress.
     pub notices: Notices,
 }
 
-/// How a node comes to belong to a replica set.
+/// How a node creates or joins a replica set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum StartMode {
     /// An empty directory initializes a cluster, or joins the one that `--join` names.
     #[default]
     Automatic,
-    /// The only member; a directory that has others is rejected.
+    /// The node runs as the only member. A data directory whose cluster has other members is
+    /// rejected.
     Standalone,
     /// A new member is a cluster of one until it is configured or invited to another cluster.
     ReplicaSet,
 }
 
-/// The highest feature level that this release supports. A cluster runs at the lowest level of its
-/// members.
+/// The highest feature level that this release supports. Feature levels gate new formats and
+/// behavior during a rolling upgrade: a cluster runs at the lowest level of its members.
 pub const FEATURE_LEVEL: u32 = 9;
 /// From this level on, the storage engine writes table format 4.
 pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
@@ -112,18 +118,18 @@ pub const FEATURE_LEVEL_BACKUP_SET_NAME: u32 = 9;
 pub const FEATURE_LEVEL_NON_VOTING: u32 = 8;
 /// From this level on, leaders keep a replica set configuration in the members' records.
 pub const FEATURE_LEVEL_CONFIGURATION: u32 = 8;
-/// The lowest level at which operators can hold a cluster: that of release 43f6688.
+/// The lowest level that `--hold-feature-level` accepts: that of release 43f6688.
 pub const FEATURE_LEVEL_HOLD_MIN: u32 = 6;
 /// From this level on, a data directory records the level that its cluster has reached.
 pub const FEATURE_LEVEL_FLOOR: u32 = 7;
-/// From this level on there are joint memberships, election priorities and replacements.
+/// From this level on, joint consensus, election priorities and member replacement are available.
 pub const FEATURE_LEVEL_MEMBERSHIP: u32 = 2;
 
 /// The largest log index or term that a backup or archive may contain. Clients receive both as
 /// signed numbers, and the bound leaves room to keep incrementing them.
 pub const POSITION_MAX: u64 = i64::MAX as u64;
 
-// `state_machine` defines the feature level that each command requires.
+// This release must support the feature level that `state_machine`'s commands require.
 const _: () = assert!(FEATURE_LEVEL >= state_machine::COMMAND_FEATURE_LEVEL);
 // The largest commit must fit one frame, together with the entries that are batched before it.
 const _: () = assert!(
@@ -193,19 +199,19 @@ impl NodeConfig {
 /// A member's advertised addresses. Stored in the opaque context of its membership record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Addresses {
-    /// For drivers, `HOST:PORT`.
+    /// The `HOST:PORT` for drivers.
     pub client: String,
-    /// For other members, `HOST:PORT`.
+    /// The `HOST:PORT` for other members.
     pub peer: String,
-    /// Health and metrics, `HOST:PORT`.
+    /// The `HOST:PORT` for health checks and metrics.
     pub admin: String,
 }
 
-/// The only Raft group there is so far. Every frame and log record carries it, so that more groups
-/// can come without a new format.
+/// The id of the only Raft group. Every frame and log record carries it, so that more groups can be
+/// added without a format change.
 pub const GROUP: GroupId = GroupId(1);
 
-/// The retention limits.
+/// The retention limits of the change history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryLimits {
     /// The maximum total size in bytes. The newest segment is always kept, so 0 keeps very little.

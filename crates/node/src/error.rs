@@ -42,12 +42,12 @@ pub enum StartError {
     BelowFeatureFloor {
         /// The data directory.
         path: PathBuf,
-        /// The level that it records.
+        /// The feature level recorded in the directory.
         floor: u32,
-        /// The level of this program, or the held one.
+        /// The level that this node would run at: its release's, or `--hold-feature-level`.
         level: u32,
     },
-    /// The directory holds something that is not a data directory.
+    /// The directory is neither empty nor a data directory.
     #[error(
         "{path} is not empty and has no identity file: it is not a Collection Store directory; \
          choose another --data-dir"
@@ -67,7 +67,7 @@ pub enum StartError {
         /// The data directory.
         path: PathBuf,
     },
-    /// The log or the engine is a link to a disk that is probably not mounted.
+    /// The WAL or engine directory is a symbolic link to a disk that is probably not mounted.
     #[error(
         "{path} is a symbolic link whose target {what}: is that disk mounted? Nothing was \
          changed; mount it and restart. If the disk is permanently lost, remove the link and this \
@@ -109,12 +109,12 @@ pub enum StartError {
         /// The unsupported format.
         what: String,
     },
-    /// A new cluster needs a voter.
+    /// A non-voting member tried to initialize a cluster, which needs a voter.
     #[error(
         "a non-voting member (--learner) cannot initialize a cluster; pass --join HOST:PEERPORT"
     )]
     NonVotingFounder,
-    /// A standalone server would diverge from the other members.
+    /// A member of a replica set was started standalone, and would diverge from the other members.
     #[error(
         "{} belongs to a replica set with other members and cannot run standalone; start it with \
          --replSet. If the others are permanently lost, run `cstore recover` first",
@@ -144,7 +144,7 @@ pub enum StartError {
         cause: String,
         /// The members that were contacted.
         asked: String,
-        /// The last answer.
+        /// The reason why the last attempt to rejoin failed.
         last: String,
     },
     /// The directory is corrupt and cannot be repaired from other members.
@@ -183,7 +183,7 @@ pub enum StartError {
     NotReady {
         /// The data directory.
         path: PathBuf,
-        /// The obstacle.
+        /// Why the node cannot accept writes.
         what: String,
     },
     /// An embedded node exited before it was ready, for example during replay.
@@ -211,7 +211,8 @@ impl StartError {
         matches!(self, StartError::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
     }
 
-    /// An I/O error with its operation and path. A locked directory has its own variant.
+    /// Builds an I/O error with its operation and path. For a directory that another process has
+    /// locked, use `Locked` instead.
     pub fn io(action: &'static str, path: &Path, source: std::io::Error) -> Self {
         StartError::Io {
             action,
@@ -274,10 +275,11 @@ pub enum ExitReason {
     StorageFault(String),
     /// The cluster uses a format that this release cannot read; the text names it.
     NewerFormat(String),
-    /// This member's data is corrupt. The directory is marked, and the next start repairs it.
+    /// This member's data is corrupt. A marker file in the directory makes the next start repair
+    /// it.
     Damaged(String),
-    /// A majority of the voters has another checksum of the applied writes. The directory is
-    /// marked, and the next start resyncs it.
+    /// This member's checksum of the applied writes differs from that of a majority of the voters.
+    /// A marker file in the directory makes the next start resync from the others.
     Diverged(String),
     /// The thread of this name panicked. A server aborts the process instead.
     Panicked(String),

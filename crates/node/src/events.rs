@@ -25,7 +25,7 @@ pub(crate) mod waiter;
 pub enum ProposeOutcome {
     /// Committed, durable and applied at this index.
     Applied {
-        /// Its log index.
+        /// The entry's log index.
         index: u64,
         /// The state machine's answer.
         reply: Reply,
@@ -35,15 +35,16 @@ pub enum ProposeOutcome {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Leadership was lost after the proposal was made, and the new leader's log did not decide it
-    /// in time: it may or may not take effect.
+    /// Leadership was lost after the proposal was made, and the new leader's log did not arrive in
+    /// time to show the outcome. The proposal may or may not take effect.
     Unknown,
-    /// An open transaction holds a conflicting lock; nothing was proposed. Retry when it has ended.
+    /// The given transaction holds a conflicting lock; nothing was proposed. Retry after that
+    /// transaction has ended.
     HeldBy(TransactionId),
-    /// For a commit: other writes, at most up to this index, may affect what the transaction has
-    /// read. Nothing was proposed, and it is still open and must validate again.
+    /// For a commit: concurrent writes up to `log_end` may affect what the transaction has read.
+    /// Nothing was proposed. The transaction is still open, and must validate its reads again.
     CheckAgain {
-        /// The end of the log, which holds every write admitted before.
+        /// The last log index. Every write that was admitted so far is at or before it.
         log_end: u64,
     },
     /// For a commit: the transaction is no longer open, or a concurrent change has invalidated it;
@@ -51,9 +52,10 @@ pub enum ProposeOutcome {
     TransactionOvertaken,
     /// The queues are full; nothing was proposed. Retry after a pause.
     Overloaded,
-    /// The disk is full on this member, or on too many for a majority; nothing was proposed.
+    /// The disk is full on this member, or on so many members that no majority can write; nothing
+    /// was proposed.
     DiskFull {
-        /// The location and the remedy.
+        /// A message that says which disk is full and what to do.
         what: String,
     },
     /// The node is stopping; nothing was proposed.
@@ -77,15 +79,15 @@ pub enum MembershipOutcome {
     Refused(MembershipRefusal),
     /// A member's feature level is too low for the change; nothing was proposed.
     TooOld {
-        /// That member.
+        /// The member whose level is too low.
         member: NodeId,
         /// Its feature level.
         level: u32,
         /// The required feature level.
         needed: u32,
     },
-    /// Leadership was lost after the proposal was made, and the new leader's log did not decide it
-    /// in time: it may or may not take effect.
+    /// Leadership was lost after the change was proposed, and the new leader's log did not arrive
+    /// in time to show the outcome. The change may or may not take effect.
     Unknown,
     /// The node is stopping; nothing was proposed.
     Stopping,
@@ -94,7 +96,7 @@ pub enum MembershipOutcome {
 /// Called once with the outcome of a change, on a thread of the node: it must be quick.
 pub type MembershipDone = Box<dyn FnOnce(MembershipOutcome) + Send>;
 
-/// Why a read cannot be served here and now.
+/// Why this member cannot serve a read at the moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadError {
     /// No leader confirmed the read.
@@ -110,7 +112,7 @@ pub type ProposeDone = Box<dyn FnOnce(ProposeOutcome) + Send>;
 /// Called once with the index that is safe to read at, on a thread of the node: it must be quick.
 pub type ReadDone = Box<dyn FnOnce(Result<u64, ReadError>) + Send>;
 
-/// Receives the other members that have applied an entry.
+/// A callback that receives the ids of the other members that have applied an entry.
 pub type AppliedByDone = Box<dyn FnOnce(BTreeSet<NodeId>) + Send>;
 
 /// Identifies an open transaction on the leader. Never reused.
@@ -120,13 +122,14 @@ pub struct TransactionId(pub u64);
 /// A transaction's read index and term.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransactionStart {
-    /// A snapshot at this index or later is linearizable, and all writes after it are recorded.
+    /// A snapshot at this index or later is linearizable. The leader tracks all later writes for
+    /// conflict detection.
     pub read_index: u64,
     /// The term in which the transaction must commit.
     pub term: u64,
 }
 
-/// The precondition of a strict transaction's commit.
+/// The precondition for committing a strictly serializable transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReadCondition {
     /// The read set. Its documents must be unchanged since [`ReadCondition::read_index`].
@@ -142,38 +145,40 @@ pub struct ReadCondition {
 pub enum HoldOutcome {
     /// The documents are locked until the transaction ends.
     Held {
-        /// A snapshot at this log index or later includes all earlier writes to them.
+        /// A snapshot at this log index or later includes all earlier writes to the documents.
         log_end: u64,
     },
-    /// They are locked, but an earlier write that names one of them is not applied yet and may or
-    /// may not change it. Ask again.
+    /// The documents are locked, but an earlier write to one of them is not applied yet and may or
+    /// may not change it. The caller must repeat the request.
     Pending {
-        /// The end of the log, which is applied when [`crate::Node::hold_documents`] answers.
+        /// The last log index. [`crate::Node::hold_documents`] answers only after this index is
+        /// applied.
         log_end: u64,
     },
-    /// Another open transaction has locked one of them.
+    /// Another open transaction has locked one of the documents.
     HeldBy(TransactionId),
-    /// One of them was written after the transaction's snapshot, or the record of writes no longer
-    /// reaches back that far.
+    /// One of the documents was written after the transaction's snapshot, or the leader's list of
+    /// recent writes no longer reaches back to that snapshot.
     Changed,
     /// The transaction is not open: this member's leadership ended.
     Ended,
 }
 
-/// A write that was answered with [`ProposeOutcome::HeldBy`] before.
+/// A write that is retried after it was rejected with [`ProposeOutcome::HeldBy`].
 #[derive(Debug)]
 pub struct BlockedWrite {
-    /// Its write set.
+    /// The command's write set.
     pub written: WriteSet,
-    /// Lets it pass the lock, if the proof is still valid.
+    /// Proof that the write changes nothing. While the proof is valid, the write need not wait for
+    /// the lock.
     pub no_op: Option<NoOp>,
-    /// How long it waits for the lock.
+    /// How long the write waits for the lock.
     pub timeout: std::time::Duration,
 }
 
 /// Called once with a transaction's start, on a thread of the node: it must be quick.
 pub type BeginDone = Box<dyn FnOnce(Result<TransactionStart, ReadError>) + Send>;
-/// Called once with the answer, on a thread of the node: it must be quick.
+/// Called once with the outcome of a lock request, on a thread of the node: it must be quick.
 pub type HoldDone = Box<dyn FnOnce(HoldOutcome) + Send>;
 
 /// Inputs of the core thread.
@@ -200,8 +205,8 @@ pub(crate) enum Event {
         write: Box<BlockedWrite>,
         done: ProposeDone,
     },
-    /// What applied entries wrote. Sent while transactions are open, before anything that waits
-    /// for those entries is released.
+    /// The write sets of applied entries. The apply thread sends this while transactions are open,
+    /// before it wakes any request that waits for those entries.
     Written(Vec<(LogIndex, WriteSet)>),
     BeginTransaction {
         id: TransactionId,
@@ -234,7 +239,7 @@ pub(crate) enum Event {
         done: AppliedByDone,
     },
     Received(Vec<Envelope>),
-    /// A large message from this peer is being received.
+    /// A large message from this peer is still arriving, which shows that the peer is alive.
     Heard(NodeId),
     /// A peer answered a ping after this many whole ticks.
     RoundTrip {
@@ -263,7 +268,8 @@ pub(crate) enum Event {
         delivered: bool,
     },
     SnapshotStaged(StagedSnapshot),
-    /// A member is sent a snapshot as of this index, so the WAL after it is held until it is unpinned.
+    /// A snapshot as of `index` is being sent to member `to`. The WAL after that index is retained
+    /// until `SnapshotUnpinned`.
     SnapshotPinned {
         to: NodeId,
         index: LogIndex,
@@ -271,7 +277,7 @@ pub(crate) enum Event {
     SnapshotUnpinned {
         to: NodeId,
     },
-    /// A memtable is full and waits to be flushed; it ends with this index.
+    /// A memtable whose last entry has this index is full and waits to be flushed.
     Sealed(LogIndex),
     Flushed(LogIndex),
     LogRemoved(LogPosition),
@@ -281,7 +287,7 @@ pub(crate) enum Event {
     LogDiskMeasured(Option<platform::FileSystemSpace>),
     /// Suspends (`true`) or resumes WAL truncation.
     HoldLog(bool),
-    /// Everything up to here is archived, or will never be.
+    /// Every entry up to this index is archived, or is in a gap that will never be archived.
     Archived(LogIndex),
     /// Continuous backup needs only the entries after this one.
     Shipped(LogIndex),
@@ -334,9 +340,9 @@ pub(crate) enum StoragePart {
 /// The older part of the WAL, which startup did not read.
 pub(crate) struct OlderLog {
     pub start: LogPosition,
-    /// Where each term begins.
+    /// The first index of each term.
     pub terms: Vec<(LogIndex, consensus::Term)>,
-    /// The sizes of the whole WAL.
+    /// The size estimates for the whole WAL, including its newer part.
     pub sizes: crate::log_sizes::LogSizes,
 }
 
@@ -344,19 +350,19 @@ pub(crate) struct OlderLog {
 pub(crate) struct StagedSnapshot {
     pub meta: SnapshotMeta,
     pub directory: PathBuf,
-    /// Keeps another snapshot from being staged over this one until it is installed or refused.
+    /// Prevents another snapshot from overwriting this one until it is installed or rejected.
     #[allow(dead_code, reason = "held for its drop")]
     pub guard: Box<dyn Send>,
 }
 
 /// Work of the log thread.
 pub(crate) enum LogWork {
-    /// Write, sync, then send.
+    /// Write and sync `persist`, and only then send `then_send`.
     Persist {
         persist: Option<Persist>,
         then_send: Vec<Envelope>,
     },
-    /// Entries up to here are no longer needed.
+    /// Truncate the WAL up to this position.
     RemovePrefix(LogPosition),
     /// The disk was full: release the spare segments, and retry.
     LookForSpace,
@@ -377,7 +383,7 @@ pub(crate) enum ApplyWork {
     },
     /// Rotate the memtable if the engine still requests it.
     SealIfWanted,
-    /// Replace the whole state; answer when done.
+    /// Replace the whole state with a received snapshot, and then signal `done`.
     Install {
         staged: StagedSnapshot,
         done: Sender<()>,
@@ -394,15 +400,15 @@ pub(crate) enum BackgroundWork {
     },
     /// Log why an outgoing snapshot has failed.
     ReportFailure(Box<crate::monitoring::transfers::Transfer>),
-    /// Report the member's snapshot as not sent.
+    /// Tell the core that no snapshot was sent to this member, so that consensus asks again later.
     PostponeSnapshot {
         to: NodeId,
     },
-    /// Index the entries of the WAL up to this one, one segment at a time.
+    /// Index the WAL's entries up to this log index, one segment at a time.
     IndexOlderLog(LogIndex),
     /// Report the free space on the WAL's file system.
     MeasureLogDisk,
-    /// The member no longer needs its snapshot.
+    /// Release the snapshot that was kept for this member, which no longer needs it.
     Unpin {
         to: NodeId,
     },
@@ -412,7 +418,7 @@ pub(crate) enum BackgroundWork {
     Tidy {
         now: Duration,
     },
-    /// Nothing was applied for a while: old versions need not be kept.
+    /// The node has been idle for a while: release the old MVCC versions that no reader uses.
     ReleaseVersions,
     /// Write the peers file, which a repair uses to find the other members.
     RecordPeers(String),
@@ -420,7 +426,7 @@ pub(crate) enum BackgroundWork {
     RaiseFeatureFloor(u32),
 }
 
-/// A generation of the engine that a snapshot has replaced.
+/// A generation (directory) of the storage engine that an installed snapshot has replaced.
 pub(crate) struct RetiredEngine {
     pub engine: Weak<dyn Engine>,
     pub directory: PathBuf,
@@ -428,7 +434,7 @@ pub(crate) struct RetiredEngine {
 }
 
 impl Drop for RetiredEngine {
-    /// A reader may still hold the engine when the node stops.
+    /// Closes the engine explicitly, because a reader may still hold it when the node stops.
     fn drop(&mut self) {
         if let Some(engine) = self.engine.upgrade() {
             engine.close();

@@ -14,7 +14,7 @@ pub(crate) struct Exit {
 }
 
 impl Exit {
-    /// Only the first reason is kept.
+    /// Sets the exit reason, unless one is already set, and wakes all waiting threads.
     pub fn set(&self, reason: ExitReason) {
         self.reason.lock().get_or_insert(reason);
         self.known.notify_all();

@@ -51,7 +51,7 @@ pub(crate) struct NodeParts {
     pub exit: Arc<Exit>,
     pub peers: Arc<dyn Peers>,
     pub requests: Arc<RwLock<Option<RequestHandler>>>,
-    /// The context that this node's membership record should have.
+    /// The desired contents of this node's membership record.
     pub context: MemberContext,
     pub start_mode: StartMode,
     /// See [`Node::requires_initiation`].
@@ -60,7 +60,7 @@ pub(crate) struct NodeParts {
     pub security: Security,
     /// Additional peer addresses, from `--join`.
     pub seeds: Arc<[PeerAddress]>,
-    /// Bytes received of an incoming snapshot.
+    /// Returns the bytes received so far of an incoming snapshot, if there is one.
     pub incoming_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub transfers: Arc<Transfers>,
     pub throttle: Throttle,
@@ -77,7 +77,7 @@ pub(crate) struct NodeParts {
     pub lock: Mutex<Option<Box<dyn Send>>>,
 }
 
-/// How the core admits a proposal of [`Node::enqueue`].
+/// The kind of proposal passed to [`Node::enqueue`], which determines the core's admission checks.
 pub enum ProposalKind {
     /// A command outside transactions.
     Write {
@@ -90,12 +90,12 @@ pub enum ProposalKind {
     Commit {
         /// The transaction.
         id: TransactionId,
-        /// What a strict transaction has read.
+        /// The reads that must still be valid, if the transaction is strictly serializable.
         condition: Option<ReadCondition>,
     },
 }
 
-/// A running replica. Clones are the same node.
+/// A handle to a running replica. All clones refer to the same node.
 #[derive(Clone)]
 pub struct Node {
     parts: Arc<NodeParts>,
@@ -130,19 +130,20 @@ impl Node {
         self.process_enqueued();
     }
 
-    /// The term and commit index of a member that believes it is the leader. This is not confirmed,
-    /// so it may have been deposed. But if a later [`Node::propose_in_term`] is applied, or a later
-    /// [`Node::read_index`] succeeds within the term, the index covered every entry that any member
-    /// had applied before this call.
+    /// The term and commit index, if this member believes that it is the leader. The leadership is
+    /// not confirmed, so the member may already be deposed. A later [`Node::propose_in_term`] that
+    /// is applied, or a later [`Node::read_index`] that succeeds in the same term, confirms it: the
+    /// returned index then covered every entry that any member had applied before this call.
     pub fn leader_position(&self) -> Option<(Term, u64)> {
         let status = self.status();
-        // Read second: the gauge is set before the status is published.
+        // Read the commit index after the status. The core sets the gauge before it publishes the
+        // status, so the index is at least as new as the status.
         let commit = self.parts.gauges.commit.load(Ordering::Acquire);
         status.writable.then_some((status.term, commit))
     }
 
-    /// [`Node::propose`], or [`Node::propose_named`], of an entry that must belong to `term`. In any
-    /// other term the answer is [`ProposeOutcome::NotLeader`].
+    /// Like [`Node::propose`] or [`Node::propose_named`], but the entry is appended only in `term`.
+    /// In any other term the outcome is [`ProposeOutcome::NotLeader`].
     pub fn propose_in_term(
         &self,
         term: Term,
@@ -154,9 +155,9 @@ impl Node {
         self.propose_as(command, ProposalKind::Write { term, written }, done);
     }
 
-    /// Queues a proposal without processing it, so that a caller can order proposals under a lock of
-    /// its own: they get their log positions in the order of these calls. It may call `done`, but no
-    /// other callback. Must be followed by [`Node::process_enqueued`].
+    /// Queues a proposal without processing it, so that a caller can order proposals while holding
+    /// its own lock: they get their log positions in the order of these calls. This may call
+    /// `done`, but no other callback. The caller must then call [`Node::process_enqueued`].
     pub fn enqueue(&self, payload: Arc<[u8]>, kind: ProposalKind, done: ProposeDone) {
         let event = match kind {
             ProposalKind::Write {
@@ -195,14 +196,15 @@ impl Node {
         }
     }
 
-    /// The core may run on this thread, and call the callbacks of any request.
+    /// Processes the queued proposals. This may run the core on the calling thread, and so may call
+    /// the callbacks of any request.
     pub fn process_enqueued(&self) {
         self.parts.inboxes.core.process_enqueued();
     }
 
-    /// [`Node::propose`] of a write that a lock has blocked. It is admitted when the lock is
-    /// released, before any transaction; after its timeout the answer is
-    /// [`ProposeOutcome::HeldBy`].
+    /// Like [`Node::propose`], for a write that a transaction's lock has blocked. When the lock is
+    /// released, the write is admitted ahead of any transaction. If its timeout expires first, the
+    /// outcome is [`ProposeOutcome::HeldBy`].
     pub fn propose_blocked(&self, command: Vec<u8>, write: BlockedWrite, done: ProposeDone) {
         let event = Event::ProposeBlocked {
             payload: Payload::from(command),
@@ -242,8 +244,8 @@ impl Node {
     }
 
     /// Locks documents until the transaction ends, unless they were written after `read_index`, the
-    /// index of its snapshot. If it has no snapshot yet (`None`), the answer waits until earlier
-    /// writes are applied. `done` is called exactly once.
+    /// index of the transaction's snapshot. If the transaction has no snapshot yet (`None`), the
+    /// outcome is delayed until earlier writes are applied. `done` is called exactly once.
     pub fn hold_documents(
         &self,
         id: TransactionId,
@@ -295,7 +297,8 @@ impl Node {
         self.parts.inboxes.core.push(Event::EndTransaction { id });
     }
 
-    /// How long to wait before proposing a command of `bytes` bytes, because compaction is behind.
+    /// How long to wait before proposing a command of `bytes` bytes; nonzero only while compaction
+    /// is behind.
     pub fn write_delay(&self, bytes: usize, now: Instant) -> Duration {
         let runs = self.parts.reader.read().runs_waiting();
         self.parts.throttle.delay(bytes, runs, now)
@@ -322,21 +325,22 @@ impl Node {
         }
     }
 
-    /// The result of [`Node::read_index`] if it is known at once: the applied index, when no other
-    /// member can commit and every committed entry is applied. A sole voter thus need not wake its
-    /// core for every read.
+    /// The fast path of [`Node::read_index`]: returns the applied index if this member is the
+    /// leader and the only voter, and has applied every committed entry. A sole voter thus need not
+    /// wake its core for every read.
     pub fn read_index_alone(&self) -> Option<u64> {
         if !self.parts.board.latest().decides_alone() {
             return None;
         }
         let indices = self.parts.gauges.read();
-        // The published index, not the gauge: that one follows a little after writes have been
-        // acknowledged.
+        // Return the reader's applied index. The gauge is updated shortly after writes are
+        // acknowledged, so it could miss an acknowledged write.
         let applied = || self.parts.reader.read().applied_index();
         (indices.applied >= indices.commit).then(applied)
     }
 
-    /// The core may run on this thread, and call the callbacks of this and other requests.
+    /// Queues an event. This may run the core on the calling thread, and so may call the callbacks
+    /// of this and other requests.
     #[expect(
         clippy::result_large_err,
         reason = "a refused event returns its callback"
@@ -358,13 +362,14 @@ impl Node {
         self.parts.waiters.wait(index, done);
     }
 
-    /// On the leader: calls `done` with the other members that have applied `index`, as soon as
-    /// there are more than `known`, and otherwise after a short time or when leadership is lost.
-    /// Members below [`crate::FEATURE_LEVEL_NON_VOTING`] may not report their applied index.
+    /// On the leader, calls `done` with the other members that have applied `index`: as soon as
+    /// there are more than `known` of them, or else after a short timeout or when leadership is
+    /// lost. Members below [`crate::FEATURE_LEVEL_NON_VOTING`] may not report their applied index.
     pub fn applied_by(&self, index: u64, known: usize, done: AppliedByDone) {
         let index = LogIndex(index);
         let event = Event::AppliedBy { index, known, done };
-        // Not offered: a full inbox must not make the caller spin. Each client has at most one.
+        // Use `push`, which ignores the capacity: a rejection would make the caller retry in a busy
+        // loop. The queue stays bounded, because each client has at most one such request.
         self.parts.inboxes.core.push(event);
     }
 
@@ -386,7 +391,7 @@ impl Node {
         self.parts.history.before(time_ms)
     }
 
-    /// How far back [`Node::changes_after`] goes.
+    /// The extent of the change history that [`Node::changes_after`] can read.
     pub fn change_history(&self) -> HistorySize {
         self.parts.history.size()
     }
@@ -405,9 +410,10 @@ impl Node {
         self.parts.history.part(at, bytes_max)
     }
 
-    /// Stores a part that another member read at `at`; returns whether it was accepted. It must
-    /// continue the parts stored so far, or start at `donor_since`, the start of that member's
-    /// history, in which case it replaces them. Blocks on disk I/O.
+    /// Stores a part of older change history, which another member (the donor) read at `at`, and
+    /// returns whether it was accepted. The part must either continue the parts stored so far, or
+    /// start at `donor_since`, the start of the donor's history, in which case it replaces them.
+    /// Blocks on disk I/O.
     pub fn add_earlier_changes(
         &self,
         donor_since: u64,
@@ -417,7 +423,8 @@ impl Node {
         self.parts.history.add_earlier(donor_since, at, part)
     }
 
-    /// Gives up fetching the history before `since`, unless a newer snapshot has moved its start.
+    /// Stops fetching the change history before `since`. Does nothing if the history no longer
+    /// starts there, as after a newer snapshot.
     pub fn abandon_earlier_changes(&self, since: u64) {
         self.parts.history.abandon_backfill(since);
     }
@@ -427,7 +434,8 @@ impl Node {
         self.parts.history.listen(listener);
     }
 
-    /// Sets whether any reader is waiting for changes.
+    /// Enables or disables the `on_applied` listener, which is needed only while a reader is
+    /// waiting for changes.
     pub fn wake_listener(&self, wanted: bool) {
         self.parts.history.wake_listener(wanted);
     }
@@ -442,16 +450,17 @@ impl Node {
         self.parts.gauges.read()
     }
 
-    /// The shortest election timeout in effect: the configured one, extended for the round trip to
-    /// the leader, a lower priority and recent stalls. The leader assumes its farthest voter.
+    /// The lower bound of the election timeout in effect: the configured one, extended for the
+    /// round-trip time to the leader, for a lower priority and for recent stalls. The leader itself
+    /// uses the round-trip time to its farthest voter.
     pub fn election_timeout(&self) -> Duration {
         let gauge = &self.parts.gauges.election_timeout_ms;
         Duration::from_millis(gauge.load(Ordering::Relaxed))
     }
 
-    /// The planning time of the newest applied write, in milliseconds since the epoch; `None` until
-    /// one is known. With several members, it is at most about ten seconds old on one that has
-    /// caught up.
+    /// The time at which the leader planned the newest applied write, in milliseconds since the
+    /// epoch; `None` if unknown. In a cluster of several members the leader also writes while idle,
+    /// so on a member that has caught up this time is at most about ten seconds old.
     pub fn written_ms(&self) -> Option<i64> {
         self.parts.gauges.written_ms()
     }
@@ -473,7 +482,7 @@ impl Node {
         (self.parts.incoming_bytes)()
     }
 
-    /// The snapshots that this member sends and receives.
+    /// Metrics of the snapshot transfers to and from this member.
     pub fn transfers(&self) -> TransferMetrics {
         self.parts.transfers.metrics()
     }
@@ -499,8 +508,8 @@ impl Node {
         self.parts.peers.health()
     }
 
-    /// Committed entries that each other member has not acknowledged to this leader; empty on a
-    /// follower.
+    /// For each other member, the number of committed entries that it has not acknowledged. Empty
+    /// unless this member is the leader.
     pub fn peer_lag(&self) -> Vec<(NodeId, u64)> {
         self.parts.gauges.peer_lag.read().clone()
     }
@@ -539,7 +548,8 @@ impl Node {
         self.transfer_leadership_to(None);
     }
 
-    /// Transfers leadership to this voter, or to the best one, if this member leads.
+    /// If this member is the leader, transfers leadership to the voter `to`, or with `None` to a
+    /// voter that consensus chooses.
     pub fn transfer_leadership_to(&self, to: Option<NodeId>) {
         self.parts
             .inboxes
@@ -583,10 +593,11 @@ impl Node {
     pub fn wait(&self) -> ExitReason {
         let reason = self.parts.exit.wait();
         self.parts.peers.stop();
-        // Held to the end, so that a second caller cannot unlock the directory under the threads.
+        // Hold this mutex until the end, so that a concurrent caller cannot release the directory
+        // lock while threads are still running.
         let mut threads = self.parts.threads.lock();
         for thread in threads.drain(..) {
-            // A panicked thread has printed its reason.
+            // Ignore a panic: the thread has already printed its message.
             thread.join().ok();
         }
         self.parts.lock.lock().take();
@@ -613,7 +624,7 @@ impl Node {
         self.parts.exit.known()
     }
 
-    /// The threads that run this node; [`Node::wait`] waits for them.
+    /// Registers the threads that run this node, so that [`Node::wait`] can join them.
     pub(crate) fn run_by(&self, threads: Vec<JoinHandle<()>>) {
         *self.parts.threads.lock() = threads;
     }

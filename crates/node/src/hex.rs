@@ -1,6 +1,6 @@
 //! Hexadecimal text for cluster and directory ids.
 
-/// Lower-case hexadecimal digits of an identity.
+/// Formats an id as lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

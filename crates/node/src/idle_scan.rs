@@ -6,10 +6,11 @@ use platform::IdleCores;
 use state_machine::FullScan;
 use state_machine::limits::STACK_BYTES;
 
-/// Shared, so that concurrent scans together start no more workers than one.
+/// Shared by all scans, so that concurrent scans together start no more workers than a single scan
+/// would.
 static CORES: LazyLock<IdleCores> = LazyLock::new(|| IdleCores::of_machine(STACK_BYTES));
 
-/// See [`FullScan::new`].
+/// Creates a full scan whose workers run on idle cores; see [`FullScan::new`] for the arguments.
 pub fn scan_on_idle_cores(total_bytes: u64, report: &(dyn Fn(u64, u64) + Sync)) -> FullScan<'_> {
     FullScan::new(&|step| CORES.repeat(step), total_bytes, report)
 }

@@ -39,7 +39,7 @@ mod startup;
 mod stepped;
 mod workers;
 
-// `offline_tools` shares the test helpers, so they name this crate as it does.
+// The test helpers are shared with `offline_tools`, so they refer to this crate as `node`.
 #[cfg(test)]
 extern crate self as node;
 #[cfg(test)]

@@ -7,16 +7,17 @@ use write_ahead_log::WalReader;
 
 use crate::config::GROUP;
 
-/// Bytes between two marks.
+/// The approximate distance between two marks, in bytes; see `LogSizes::marks`.
 const MARK_BYTES: u64 = 1 << 20;
 
 /// The WAL's overhead per entry.
 const ENTRY_OVERHEAD_BYTES: u64 = 48;
 
-/// Estimates the bytes of the log after an index, from marks a megabyte apart.
+/// Estimates the size of the log after an index, from running totals (*marks*) that are recorded
+/// about every megabyte.
 #[derive(Debug, Default)]
 pub(crate) struct LogSizes {
-    /// Index, and the bytes of all entries up to it since the counting began.
+    /// Each mark is a log index and the running total of bytes up to and including that entry.
     marks: VecDeque<(LogIndex, u64)>,
     last: LogIndex,
     total: u64,
@@ -56,7 +57,8 @@ impl LogSizes {
         }
     }
 
-    /// Adds what `all` has counted before this count began.
+    /// Prepends the marks of `all`, which covers the whole WAL, for the entries that precede the
+    /// first mark of `self`.
     pub fn prepend(&mut self, all: LogSizes) {
         let joint = self.marks.front().map_or(self.last, |(index, _)| *index);
         let mut marks = all.marks;
@@ -71,7 +73,7 @@ impl LogSizes {
         self.total += bytes;
     }
 
-    /// The log was truncated up to `through`.
+    /// Drops the marks that are obsolete after the log was truncated up to `through`.
     pub fn removed(&mut self, through: LogIndex) {
         while self.marks.get(1).is_some_and(|(mark, _)| *mark <= through) {
             self.marks.pop_front();
@@ -88,7 +90,8 @@ impl LogSizes {
         self.total - before
     }
 
-    /// The first mark that is followed by at most `bytes_max` bytes.
+    /// The index of the first mark that is followed by at most `bytes_max` bytes; 0 if that is the
+    /// oldest mark, so that nothing needs to be truncated.
     pub fn within(&self, bytes_max: u64) -> LogIndex {
         let far = self
             .marks

@@ -24,24 +24,25 @@ pub struct Mailbox<T> {
 
 /// Does the work of an inbox's sleeping reader on the sender's thread.
 pub trait Substitute: Send + Sync {
-    /// Processes the queued items without blocking. Returns false if the reader must do so.
+    /// Processes the queued items without blocking. Returns false if the reader must be woken to
+    /// process them instead.
     fn try_process(&self) -> bool;
 }
 
 /// When a sender wants its item processed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Urgency {
-    /// At once.
+    /// The item is processed at once.
     Urgent,
-    /// Once as many items are queued as the reader asked for in [`Mailbox::wait_patiently`], or
-    /// with the next urgent one.
+    /// The item waits until the batch size given to [`Mailbox::wait_patiently`] is reached, or
+    /// until an urgent item arrives.
     Patient,
 }
 
 struct State<T> {
     items: Vec<T>,
     reader_sleeps: bool,
-    /// The number of patient items that wakes a sleeping reader.
+    /// How many `Urgency::Patient` items must be queued before a sleeping reader is woken.
     enough: usize,
     closed: bool,
 }
@@ -82,8 +83,8 @@ impl<T> Mailbox<T> {
         Ok(())
     }
 
-    /// [`Mailbox::offer`] that may process the queued items on the calling thread. The caller must
-    /// hold no lock that their processing takes.
+    /// Like [`Mailbox::offer`], but may process the queued items on the calling thread. The caller
+    /// must not hold any lock that processing them takes.
     pub fn submit(&self, item: T, urgency: Urgency) -> Result<(), T> {
         let mut state = self.state.lock();
         if state.closed || state.items.len() >= self.capacity {
@@ -96,7 +97,8 @@ impl<T> Mailbox<T> {
         Ok(())
     }
 
-    /// The first half of a patient [`Mailbox::submit`], for a caller that holds a lock.
+    /// Queues an item like [`Mailbox::submit`] with `Urgency::Patient`, but processes nothing, so
+    /// the caller may hold a lock. It must call `process_enqueued` after releasing that lock.
     pub fn enqueue(&self, item: T) -> Result<(), T> {
         let mut state = self.state.lock();
         if state.closed || state.items.len() >= self.capacity {
@@ -106,7 +108,7 @@ impl<T> Mailbox<T> {
         Ok(())
     }
 
-    /// The second half, for when the lock is released.
+    /// Completes `enqueue`: if enough items are queued, processes them or wakes the reader.
     pub fn process_enqueued(&self) {
         let state = self.state.lock();
         if state.items.len() >= state.enough.max(1) {
@@ -114,7 +116,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// [`Mailbox::push`] that may process the queued items, as [`Mailbox::submit`] does.
+    /// Like [`Mailbox::push`], but may process the queued items on the calling thread, as
+    /// [`Mailbox::submit`] does.
     pub fn report(&self, item: T) {
         let mut state = self.state.lock();
         if !state.closed {
@@ -134,8 +137,9 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// For a [`Substitute`]: moves the queued items into `into`, unless the reader was woken. Every
-    /// item of [`Mailbox::offer`] and [`Mailbox::push`] wakes it, so none of those is returned.
+    /// For a [`Substitute`]: moves the queued items into `into` and returns true, unless the reader
+    /// is awake or the inbox is closed. [`Mailbox::offer`] and [`Mailbox::push`] always wake the
+    /// reader, so a substitute never receives their items.
     pub fn take_while_reader_sleeps(&self, into: &mut Vec<T>) -> bool {
         let mut state = self.state.lock();
         let is_allowed = state.reader_sleeps && !state.closed;
@@ -145,7 +149,7 @@ impl<T> Mailbox<T> {
         is_allowed
     }
 
-    /// For a [`Substitute`]: changes how many patient items end the reader's sleep.
+    /// For a [`Substitute`]: changes how many `Urgency::Patient` items wake the sleeping reader.
     pub fn set_enough(&self, enough: usize) {
         let mut state = self.state.lock();
         if state.reader_sleeps {
@@ -156,7 +160,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Ends the reader's sleep.
+    /// Wakes the reader if it is sleeping.
     pub fn wake_reader(&self) {
         self.wake(&mut self.state.lock());
     }
@@ -169,7 +173,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// [`Mailbox::push`] of several items, which the reader gets together.
+    /// Like [`Mailbox::push`] for several items, which the reader receives in one batch.
     pub fn push_all(&self, mut items: Vec<T>) {
         if items.is_empty() {
             return;
@@ -181,8 +185,8 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// [`Mailbox::push`] without waking the reader, which gets the item after its timeout or with
-    /// the next item that wakes it.
+    /// Like [`Mailbox::push`], but does not wake the reader. The reader receives the item when its
+    /// timeout expires or another item wakes it.
     pub fn push_patiently(&self, item: T) {
         let mut state = self.state.lock();
         if !state.closed {
@@ -211,8 +215,8 @@ impl<T> Mailbox<T> {
         !(state.closed && into.is_empty())
     }
 
-    /// Waits as [`Mailbox::drain`] does, but takes nothing, and sleeps on while fewer than `enough`
-    /// patient items are queued.
+    /// Waits like [`Mailbox::drain`], but leaves the items in the queue. `Urgency::Patient` items
+    /// wake the reader only once `enough` of them are queued.
     pub fn wait_patiently(&self, timeout: Duration, enough: usize) {
         self.sleep(&mut self.state.lock(), Some(timeout), enough);
     }
@@ -371,7 +375,7 @@ mod tests {
             assert!(mailbox.state.lock().reader_sleeps);
             mailbox.report(4);
         });
-        // The reader is awake, so later items are its own.
+        // The reader has been woken, so the substitute no longer takes items.
         mailbox.report(5);
         let mut items = Vec::new();
         mailbox.take(&mut items);

@@ -1,9 +1,9 @@
 //! Crash recovery: reconciles the WAL with the storage engine.
 //!
 //! A torn tail is truncated, an interrupted snapshot install is completed, and a corrupt prefix of
-//! the WAL is dropped if the engine has all of its entries durably. Anything else is corruption,
-//! through which this member may have lost an acknowledged entry or a vote:
-//! see `startup::repair`.
+//! the WAL is dropped if the engine has all of its entries durably. Any other inconsistency is
+//! corruption, and means that this member may have lost an acknowledged entry or a vote; see
+//! `startup::repair`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -42,13 +42,13 @@ pub(crate) fn log_options(config: &NodeConfig, directory: &[u8; 16]) -> write_ah
     }
 }
 
-/// The last entry in the log.
+/// The index of the last entry in the recovered log.
 pub(crate) fn last_index(recovered: &Recovered) -> LogIndex {
     let newest = recovered.entries.last();
     newest.map_or(recovered.applied, |entry| entry.index)
 }
 
-/// A record from a newer release is not corruption.
+/// Converts a decoding error. A record from a newer release is reported as such, not as corruption.
 fn unreadable(data_dir: &Path, what: &str, error: CodecError) -> StartError {
     match error {
         CodecError::Version(_) => StartError::NewerFormat {
@@ -66,8 +66,9 @@ fn broken(data_dir: &Path, what: String) -> StartError {
     }
 }
 
-/// Opens the WAL and reconciles it with the engine's durable state. If it is longer than
-/// `read_bytes_min`, consensus gets only its tail; [`older_log`] has the rest.
+/// Opens the WAL and reconciles it with the engine's durable state. If the WAL is longer than
+/// `read_bytes_min`, only its tail is read and passed to consensus; [`older_log`] provides the rest
+/// later.
 pub(crate) fn recover<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -167,7 +168,7 @@ pub(crate) fn recover<D: Disk>(
     let untouched = entries.is_empty() && applied_at.index > LogIndex(0) && log_start == applied_at;
     let restored = untouched && identity.founder && is_bootstrap_membership(&membership, identity);
     let hard_state = match restored && !is_of_new_history(hard_state.term) {
-        // Restored by a release that did not start a new term.
+        // An older release restored this directory without starting a new term, so start one now.
         true => HardState {
             term: first_term(hard_state.term, now_ms),
             ..hard_state
@@ -187,7 +188,8 @@ pub(crate) fn recover<D: Disk>(
     Ok((log, recovered))
 }
 
-/// The terms and sizes of the entries up to `through`, once they are indexed.
+/// Returns the terms and sizes of the entries up to `through`, which startup did not read. The WAL
+/// must have indexed them by now.
 pub(crate) fn older_log(
     data_dir: &Path,
     log: &WalReader,
@@ -202,7 +204,7 @@ pub(crate) fn older_log(
     })
 }
 
-/// Whether the WAL is intact and holds every entry since the first.
+/// Whether the WAL is intact and holds every entry from index 1 on.
 pub(crate) fn log_holds_everything<D: Disk>(
     disk: &D,
     config: &NodeConfig,
@@ -215,14 +217,15 @@ pub(crate) fn log_holds_everything<D: Disk>(
 
 /// The reason why a WAL cannot be used.
 enum Problem {
-    /// Corruption, which the examination describes.
+    /// The WAL is corrupt; the `Examination` has the details.
     Log,
     Unreadable(&'static str, CodecError),
     Other(String),
 }
 
-/// The hard state of a WAL that is intact, or whose corrupt part is not needed; `needed` is the
-/// last entry that it must contain. Changes nothing.
+/// Checks that the WAL is usable, and returns its hard state. It is usable if it is intact or its
+/// corrupt part is not needed, and if it reaches at least the index `needed`. Changes nothing on
+/// disk.
 fn judge<D: Disk>(found: &Examination<D>, needed: LogIndex) -> Result<HardState, Problem> {
     let whole = found.damage().is_empty();
     let mut groups = match whole {
@@ -293,14 +296,15 @@ fn membership_of(
     Ok(stored)
 }
 
-/// Entries that stay on disk, because consensus needs only their terms.
+/// Reads the terms of entries that are not loaded into memory, because consensus needs only their
+/// terms.
 struct LogOnDisk<'a> {
     data_dir: &'a Path,
     reader: WalReader,
 }
 
 impl LogOnDisk<'_> {
-    /// `None` if the log does not hold the entry.
+    /// The term of the entry at `index`; `None` if the log does not hold that entry.
     fn term_at(&self, index: LogIndex) -> Result<Option<Term>, StartError> {
         let found = self.reader.read(GROUP.0, index.0, 0)?;
         let Some(record) = found.into_iter().next() else {
@@ -311,7 +315,7 @@ impl LogOnDisk<'_> {
             .map_err(|error| unreadable(self.data_dir, &format!("log entry {index}"), error))
     }
 
-    /// The oldest entry that is indexed, if older ones are not.
+    /// The position of the oldest indexed entry; `None` if the whole WAL is indexed.
     fn indexed_from(&self) -> Result<Option<LogPosition>, StartError> {
         let Some(index) = self.reader.indexed_from(GROUP.0).map(LogIndex) else {
             return Ok(None);
@@ -331,7 +335,7 @@ impl LogOnDisk<'_> {
         while begin <= last.0 {
             let term = term_at(begin)?;
             runs.push((LogIndex(begin), term));
-            // The term includes `within`, and ends before `beyond`.
+            // Invariant: entry `within` has this term, and the term ends before entry `beyond`.
             let (mut within, mut beyond) = (begin, last.0 + 1);
             if term_at(last.0)? == term {
                 break;
@@ -350,8 +354,8 @@ impl LogOnDisk<'_> {
     }
 }
 
-/// The newest planning time among the last entries up to `applied`, in milliseconds since the
-/// epoch.
+/// The timestamp of the newest command that has one, among the last entries up to `applied`, in
+/// milliseconds since the epoch.
 pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
     let first = applied.0.saturating_sub(TIMES_LOOKED_FOR).max(1);
     (first..=applied.0).rev().find_map(|index| {
@@ -368,13 +372,14 @@ pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
 pub enum Fit {
     /// The WAL continues from the state.
     Good,
-    /// The log does not hold the entry that the state ends with.
+    /// The WAL lacks the last entry that the engine applied, or has it with another term.
     LogEndsBeforeState,
-    /// Entries between the state and the log are missing.
+    /// Entries are missing between the engine's applied index and the start of the WAL.
     Gap,
 }
 
-/// `held`: the term of the log's entry at the applied index, if it has one.
+/// Checks whether the WAL continues from the engine's state. `held` is the term of the WAL's entry
+/// at the applied index, if it has that entry.
 pub fn reconcile(log_start: LogPosition, held: Option<Term>, applied: LogPosition) -> Fit {
     if applied.index < log_start.index {
         return Fit::Gap;
@@ -393,8 +398,8 @@ fn is_bootstrap_membership(membership: &Membership, identity: &Identity) -> bool
     *membership == bootstrap_membership(identity)
 }
 
-/// The bootstrap membership, of this member alone. Its addresses follow as the first membership
-/// change, so that they are in the log.
+/// The bootstrap membership, which contains only this member. The member's addresses are added by
+/// the first membership change, so that they are in the log.
 fn bootstrap_membership(identity: &Identity) -> Membership {
     let context = MemberContext {
         directory: identity.directory,

@@ -64,7 +64,7 @@ struct SteppedWorker<W, T> {
     worker: W,
     inbox: Arc<Mailbox<T>>,
     items: Vec<T>,
-    /// It has drained its closed inbox, or failed.
+    /// Set once the worker has drained its closed inbox, or has failed.
     ended: bool,
 }
 
@@ -192,7 +192,7 @@ impl<D: Disk, C: Clock> SteppedNode<D, C> {
         true
     }
 
-    /// Writes and syncs the WAL, then sends the messages that waited for it. False if idle.
+    /// Writes and syncs the WAL, then sends the messages that waited for the sync. False if idle.
     pub fn step_log(&mut self) -> bool {
         self.log.step(&self.core.inbox, LogWorker::round)
     }

@@ -58,7 +58,8 @@ fn who_waits_for_an_entry_finds_what_it_has_changed() {
         last = write(std::slice::from_ref(&node), id);
         let batch = receiver.recv_timeout(PATIENCE).expect("it is applied");
         let records = batch.expect("nothing is dropped so soon").records;
-        // Otherwise one of the node's own entries came first.
+        // If `last` is not `next`, an internal entry of the node took that index, so there is
+        // nothing to compare.
         if last == next {
             assert_eq!(records.first().map(|(index, _)| *index), Some(next));
             compared += 1;
@@ -102,8 +103,8 @@ fn a_damaged_identity_is_refused() {
     assert!(error.to_string().contains("format version 99"), "{error}");
 }
 
-/// Votes and acknowledged entries may have been in it: a member that forgets them could help to
-/// elect a leader that lacks what was committed.
+/// The lost WAL may have held votes and acknowledged entries. A member that forgets those could
+/// help to elect a leader that lacks committed entries.
 #[test]
 fn a_directory_that_lost_its_log_is_refused() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -118,7 +119,8 @@ fn a_directory_that_lost_its_log_is_refused() {
     };
     assert!(matches!(error, StartError::Unrepairable { .. }), "{error}");
     assert!(error.to_string().contains("wal/ was emptied"), "{error}");
-    // Also when the engine is gone: the member would start a second history under the same id.
+    // The start is also refused if the engine is gone too, because the member would begin a second
+    // history under the same id.
     std::fs::remove_dir_all(directory.path().join("engine")).expect("removes");
     assert!(matches!(
         start(settings.clone()),
@@ -146,7 +148,8 @@ fn generations_without_the_file_that_names_the_current_one_are_not_removed() {
     // The WAL holds every entry since the first, so the engine is rebuilt from it and the old one
     // is quarantined.
     let node = start(settings).expect("the log is enough");
-    // The answer to a write comes after everything before it is applied.
+    // A write is acknowledged only after all earlier entries are applied, so this waits for the
+    // replay.
     write(std::slice::from_ref(&node), 2);
     assert_eq!(count(&node), 2);
     node.stop();

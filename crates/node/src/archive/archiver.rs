@@ -2,12 +2,12 @@
 //! files, with one block and one sync about every second.
 //!
 //! Guarantees: only committed entries are archived, in order; an entry counts as archived only once
-//! it is synced; archiving resumes after a restart. It never blocks writes: a failure is logged and
-//! retried, and the WAL is retained for it up to a size limit. Entries that left the WAL before
-//! they were archived are reported as a gap.
+//! it is synced; archiving resumes after a restart. Archiving never blocks writes: a failure is
+//! logged and retried, and meanwhile the WAL is retained up to a size limit. Entries that were
+//! removed from the WAL before they were archived are reported as a gap.
 //!
-//! Each file is written by one run of one member, up to a size limit. An incomplete block at its
-//! end is ignored.
+//! A member starts a new file after each restart, and when the current file reaches its size limit.
+//! An incomplete block at the end of a file is ignored.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::mailbox::Mailbox;
 use crate::monitoring::status::Gauges;
 use crate::notices::{Notices, Part};
 
-/// The interval between blocks under light load, and so the archive's lag.
+/// The interval between blocks under light load, which is also how far the archive lags the WAL.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The retry interval after a failure.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
@@ -38,7 +38,7 @@ const RETRY_PERIOD: Duration = Duration::from_secs(5);
 const BLOCK_BYTES: usize = 1 << 20;
 /// The size at which a new file is started.
 const FILE_BYTES: u64 = 64 << 20;
-/// Archiving yields the CPU to the threads that serve clients.
+/// The thread's nice value, so that archiving yields the CPU to the threads that serve clients.
 const NICENESS: i32 = 10;
 
 /// The status of a member's archiver.
@@ -48,9 +48,10 @@ pub struct ArchiveStatus {
     pub directory: PathBuf,
     /// The last log index that this member has archived, apart from gaps.
     pub archived_index: u64,
-    /// The error, while archiving fails.
+    /// The last error, for as long as archiving keeps failing.
     pub failing: Option<String>,
-    /// The last range of entries that left the log before they were archived here.
+    /// The most recent range of entries (inclusive) that were removed from the WAL before this
+    /// member archived them.
     pub gap: Option<(u64, u64)>,
 }
 
@@ -84,10 +85,11 @@ pub(crate) struct Archiver<D: Disk, C> {
     parts: ArchiverParts<D, C>,
     directory: PathBuf,
     status: Arc<Mutex<ArchiveStatus>>,
-    /// The next entry to archive; `None` until it is known where an earlier run ended.
+    /// The index of the next entry to archive; `None` until the archiver has found where it stopped
+    /// before the last restart.
     next: Option<u64>,
-    /// Whether this member has archived anything, in this run or an earlier one. Only then can
-    /// there be a gap.
+    /// Whether this member has ever archived an entry, even before a restart. Entries that precede
+    /// its first archived one are not reported as a gap.
     begun: bool,
     file: Option<OpenFile<D::File>>,
 }
@@ -139,8 +141,8 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         }
     }
 
-    /// Archives the next block, if there are new entries. An error is also stored in the status and
-    /// logged.
+    /// Archives the next block, if there are new entries, and returns whether it made progress. An
+    /// error is also stored in the status and logged.
     pub fn step(&mut self) -> Result<bool, String> {
         let outcome = self.try_step();
         let mut status = self.status.lock();
@@ -165,7 +167,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
             Ok(_) => {}
         }
         if outcome.is_err() {
-            // After a failed write or sync nothing is appended to that file.
+            // After a failed write or sync the file's contents are uncertain, so start a new file.
             self.file = None;
         }
         outcome
@@ -230,7 +232,8 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         self.archived(to);
     }
 
-    /// Finds where an earlier run ended: the entry after the last one in this member's files.
+    /// Returns the index at which archiving resumes after a restart: the one after the last entry
+    /// in this member's files, or `None` if they hold no entry.
     fn resume(&mut self, applied: u64) -> Result<Option<u64>, String> {
         let disk = &self.parts.disk;
         disk.create_dir_all(&self.directory)
@@ -258,7 +261,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         Ok(None)
     }
 
-    /// The last entry in a file, and its term.
+    /// The index and term of the last intact entry in a file.
     fn end_of(&self, path: &Path) -> Result<Option<(u64, u64)>, String> {
         let io = |error| failed("read", path, &error);
         let file = self
@@ -302,8 +305,8 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         }
     }
 
-    /// Fails if disaster recovery has truncated the WAL, whose indexes then hold other entries than
-    /// the archive's.
+    /// Fails if the WAL disagrees with the archive at entry `last`. That happens after disaster
+    /// recovery has truncated the WAL, which then reuses indexes for different entries.
     fn refuse_other_history(&self, last: u64, term: u64, applied: u64) -> Result<(), String> {
         let read = self.parts.log.read(GROUP.0, last, 1);
         let records = read.map_err(|error| error.to_string())?;
@@ -351,7 +354,7 @@ impl<D: Disk, C: Clock> Archiver<D, C> {
         let disk = &self.parts.disk;
         let path = self.directory.join(file_name(first, self.parts.member));
         let io = |error| failed("begin", &path, &error);
-        // An existing file of that name holds nothing that counts as archived.
+        // An existing file of this name holds no entry that counts as archived, so replace it.
         if disk.exists(&path).map_err(io)? {
             disk.remove_file(&path).map_err(io)?;
         }

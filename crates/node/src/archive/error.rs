@@ -22,7 +22,7 @@ pub enum ArchiveError {
         /// The cluster, in hexadecimal digits.
         cluster: String,
     },
-    /// Written by a newer release.
+    /// An archive file was written by a newer release.
     #[error(
         "{path} has archive format {found}, but this version supports up to {reads}; use a newer cstore"
     )]
@@ -42,17 +42,17 @@ pub enum ArchiveError {
         from: u64,
         /// The last missing index.
         to: u64,
-        /// Corrupt files that may have held them.
+        /// Descriptions of corrupt files that may have held the missing entries.
         notes: String,
     },
     /// The archive ends before the requested index.
     #[error("the archive ends at entry {last}: entries {} to {asked} are missing{notes}", .last + 1)]
     Ends {
-        /// The last entry of backup and archive.
+        /// The last index that the backup and the archive together cover.
         last: u64,
         /// The requested index.
         asked: u64,
-        /// Corrupt files that may have held the missing entries.
+        /// Descriptions of corrupt files that may have held the missing entries.
         notes: String,
     },
     /// The requested index is before the backup's.

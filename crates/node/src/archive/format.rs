@@ -16,7 +16,7 @@ const FIRST_AT: usize = MEMBER_AT + 8;
 const CREATED_AT: usize = FIRST_AT + 8;
 
 const BLOCK_MAGIC: &[u8; 4] = b"ABLK";
-/// Bytes of a block before its body.
+/// The size of a block header.
 pub(super) const BLOCK_HEAD_BYTES: usize = 40;
 const BLOCK_CHECKSUM_AT: usize = 4;
 const BLOCK_FIRST_AT: usize = 8;
@@ -26,14 +26,15 @@ const STORED_AT: usize = PLAIN_AT + 4;
 const BODY_CHECKSUM_AT: usize = STORED_AT + 4;
 const FLAGS_AT: usize = BODY_CHECKSUM_AT + 4;
 const COMPRESSED: u8 = 1;
-/// The largest body: one read batch plus the largest WAL entry.
+/// The maximum size of a block's body. It must fit one read batch plus the largest WAL entry.
 const BODY_BYTES_MAX: usize = 128 << 20;
-/// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
+/// The maximum compression ratio of LZ4. A header that claims a higher ratio is rejected before any
+/// memory is allocated for its block.
 const LZ4_EXPANSION_MAX: u64 = 255;
 
-/// Flag of an entry: the time is the command's own, not the archiving member's clock.
+/// Entry flag: the time is the command's planning time, not the archiving member's clock.
 const OWN_TIME: u8 = 1;
-/// Time, flags, length.
+/// An entry's header: time (i64), flags (u8), payload length (u32).
 const ENTRY_HEAD_BYTES: usize = 8 + 1 + 4;
 
 const ENDING: &str = ".archive";
@@ -52,17 +53,17 @@ pub(super) struct FileHead {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum FoundHead {
     Ours(FileHead),
-    /// Of a newer format.
+    /// The file has this format version, which is newer than the supported one.
     Newer(u32),
     Unreadable,
 }
 
-/// The name of a file: first index and member, so that names sort by index.
+/// Builds a file name from the first index and the member id, so that names sort by index.
 pub(super) fn file_name(first: u64, member: u64) -> String {
     format!("{first:020}-{member}{ENDING}")
 }
 
-/// First index and member of a file of this name.
+/// Parses a file name into its first index and member id.
 pub(super) fn parse_name(name: &str) -> Option<(u64, u64)> {
     let (first, member) = name.strip_suffix(ENDING)?.split_once('-')?;
     Some((first.parse().ok()?, member.parse().ok()?))
@@ -105,9 +106,10 @@ fn head_checksum(bytes: &[u8; HEAD_BYTES]) -> u32 {
 /// An archived entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedEntry {
-    /// Milliseconds since the epoch.
+    /// The entry's time, in milliseconds since the epoch.
     pub time_ms: i64,
-    /// Whether that is the command's planning time; otherwise it is an upper bound.
+    /// Whether `time_ms` is the time at which the leader planned the command. Otherwise it is only
+    /// an upper bound on when the entry was created.
     pub own_time: bool,
     /// The payload of the WAL record.
     pub payload: Vec<u8>,
@@ -129,9 +131,9 @@ impl ArchivedEntry {
 /// An archive file of one block, in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchiveFile {
-    /// The cluster whose log it is.
+    /// The id of the cluster that the entries belong to.
     pub cluster_id: [u8; 16],
-    /// The member that wrote it.
+    /// The id of the member that wrote the file.
     pub member: u64,
     /// The index of the first entry.
     pub first: u64,
@@ -140,7 +142,7 @@ pub struct ArchiveFile {
 }
 
 impl ArchiveFile {
-    /// The bytes of the file. Panics if there are no entries.
+    /// Encodes the file. Panics if there are no entries.
     pub fn encode(&self, created_ms: i64) -> Vec<u8> {
         let head = FileHead {
             cluster_id: self.cluster_id,
@@ -151,7 +153,7 @@ impl ArchiveFile {
         [&head.encode(), &encode_block(self.first, &self.entries)[..]].concat()
     }
 
-    /// `None` unless the bytes are an intact file of one block.
+    /// Decodes a file; `None` unless the bytes are an intact file of one block.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (head, rest) = bytes.split_first_chunk()?;
         let FoundHead::Ours(head) = FileHead::decode(head) else {
@@ -226,7 +228,8 @@ impl BlockHead {
     }
 }
 
-/// A whole block of entries from `first` on. Panics if there are none.
+/// Encodes a block, header included, whose first entry has the index `first`. Panics if `entries`
+/// is empty.
 pub(super) fn encode_block(first: u64, entries: &[ArchivedEntry]) -> Vec<u8> {
     assert!(!entries.is_empty(), "a block holds at least one entry");
     let mut plain = Vec::new();

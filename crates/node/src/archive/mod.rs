@@ -5,9 +5,9 @@
 //! members overlap and may share a directory. An entry is identified by cluster and index, and is
 //! the same on every member.
 //!
-//! *Time.* A write is stored with its planning time. Any other entry is stored with the wall clock
-//! of the archiving member. That is an upper bound on when it was created, as is the time of the
-//! next write.
+//! *Time.* A write is stored with its *planning time*: the leader's wall clock when it planned the
+//! command. Any other entry is stored with the wall clock of the archiving member. Both that time
+//! and the time of the next write are upper bounds on when such an entry was created.
 
 mod archiver;
 mod error;

@@ -20,20 +20,22 @@ use crate::hex::hex;
 pub enum Until {
     /// The end of the archive.
     End,
-    /// This log index, inclusive.
+    /// Replay up to and including this log index.
     Index(u64),
-    /// This time, in milliseconds since the epoch: replay stops before the first later entry.
+    /// Replay up to this time, in milliseconds since the epoch, and stop before the first later
+    /// entry.
     Time(i64),
 }
 
 /// The extent of a replay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// The last entry to apply; the backup's index if there is none.
+    /// The index of the last entry to apply; the backup's index if there is nothing to replay.
     pub last: u64,
-    /// That entry's time, if it is in the archive.
+    /// The time of entry `last`; `None` if there is nothing to replay.
     pub last_ms: Option<i64>,
-    /// The target is a time, and no later entry is known: the archive may end before it.
+    /// Set if the target is a time and the archive has no later entry, so the archive may end
+    /// before the target.
     pub ends_before_time: bool,
 }
 
@@ -52,13 +54,14 @@ pub struct Archive<D> {
     /// The backup's index; earlier entries are ignored.
     backup: u64,
     files: Vec<PathBuf>,
-    /// In order of their first entry.
+    /// The blocks of all files, sorted by their first index.
     blocks: Vec<Block>,
-    /// For each position in `blocks`, the block up to there with the highest last index.
+    /// A running maximum: `reach[i]` is the position of the block with the highest last index in
+    /// `blocks[..=i]`.
     reach: Vec<usize>,
     /// Descriptions of unreadable files and blocks.
     notes: Vec<String>,
-    /// The block read last.
+    /// A cache of the most recently read block.
     open: Option<(BlockHead, Vec<ArchivedEntry>)>,
 }
 
@@ -99,7 +102,8 @@ impl<D: Disk> Archive<D> {
         let mut found = false;
         for (at, (member, first, name)) in named.iter().enumerate() {
             let next = named.get(at + 1).filter(|(of, ..)| of == member);
-            // All entries of this file are in the backup.
+            // If the member's next file starts no later than the first entry to replay, the backup
+            // already contains all entries of this file.
             let old = next.is_some_and(|(_, next, _)| *next <= backup + 1 && next > first);
             found |= archive.add_file(&place.join(name), &cluster_id, old)?;
         }
@@ -140,7 +144,7 @@ impl<D: Disk> Archive<D> {
                 });
             }
             FoundHead::Unreadable => {
-                // A short header is no corruption: the member exited while creating the file.
+                // A short header is not corruption: the member exited while creating the file.
                 if read == HEAD_BYTES {
                     let note = format!("{} has a corrupt header", path.display());
                     self.notes.push(note);
@@ -220,8 +224,8 @@ impl<D: Disk> Archive<D> {
         })
     }
 
-    /// An entry without a planning time was created no later than the next write, so it is included
-    /// if that write is.
+    /// Finds the last entry to replay for a target time. An entry without a planning time was
+    /// created no later than the next write, so it is included whenever that write is.
     fn plan_to_time(&mut self, asked: i64) -> Result<Plan, ArchiveError> {
         let mut plan = Plan {
             last: self.backup,
@@ -239,7 +243,8 @@ impl<D: Disk> Archive<D> {
                     plan.ends_before_time = false;
                     return Ok(plan);
                 } else {
-                    // This time is only an upper bound, so the following entries decide.
+                    // This entry's time is only an upper bound, so a later entry may still be in
+                    // range.
                     plan.ends_before_time = false;
                 }
             }
@@ -248,7 +253,7 @@ impl<D: Disk> Archive<D> {
         Ok(plan)
     }
 
-    /// The entry at an index that [`Archive::plan`] has found.
+    /// Reads the entry at `index`, which must be in the range that [`Archive::plan`] has resolved.
     pub fn entry(&mut self, index: u64) -> Result<ArchivedEntry, ArchiveError> {
         let notes = self.notes_text();
         match self.block_at(index)? {
@@ -261,8 +266,8 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    /// An intact block that holds `index`; `None` if the archive ends before it. A gap with later
-    /// entries is an error.
+    /// Returns an intact block that holds `index`; `None` if the archive ends before that index.
+    /// Fails if the entry is missing but later entries exist.
     fn block_at(
         &mut self,
         index: u64,
@@ -317,7 +322,7 @@ impl<D: Disk> Archive<D> {
         self.reach = furthest.collect();
     }
 
-    /// The block that reaches furthest of those that hold an index.
+    /// Among the blocks that hold `index`, the position of the one with the highest last index.
     fn candidate(&self, index: u64) -> Option<usize> {
         let begun = self
             .blocks

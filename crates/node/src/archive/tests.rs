@@ -1,4 +1,4 @@
-//! A log archived by one or several members, and read back.
+//! Tests that archive the log of one or several members, and read it back.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Rig {
         }
     }
 
-    /// Another run of the same member.
+    /// Replaces the archiver, as a restart of the member would.
     fn restart(&mut self) {
         self.archiver = archiver(
             &self.log,
@@ -298,7 +298,7 @@ fn damage_is_named_unless_somebody_else_has_the_entries() {
     }
     let files = disk.files(&Path::new(DIRECTORY).join(crate::hex::hex(&CLUSTER)));
     let (path, length) = files.first().expect("a file").clone();
-    // In the last block's body.
+    // Corrupt a byte in the last block's body.
     disk.corrupt(&path, length - 3, 0x10);
     let error = open(&disk, 0).expect("there").plan(Until::End);
     let said = error.expect_err("damaged").to_string();

@@ -1,4 +1,5 @@
-//! Stores earlier history fetched from other members, typically after a snapshot.
+//! Backfill: stores older change history that is fetched from another member (the *donor*),
+//! typically after this member has installed a snapshot.
 //!
 //! Fetched segments are always contiguous. Readers see them only once they are durable and reach
 //! the start of the local history. A marker file keeps the backfill pending across a restart, which
@@ -21,7 +22,7 @@ pub(super) const MARKER: &str = "backfill";
 /// A pending backfill.
 pub(super) struct Backfill<D: Disk> {
     segments: VecDeque<Segment<D>>,
-    /// The record whose fragments are arriving.
+    /// The writer of a large record that is arriving in fragments, if there is one.
     record: Option<RecordWriter>,
 }
 
@@ -30,7 +31,8 @@ impl<D: Disk> Backfill<D> {
         self.segments.back().map(Segment::until)
     }
 
-    /// Whether `part`, read at `at`, directly follows what is stored. A record may start over.
+    /// Whether `part`, which the donor read at `at`, directly follows the stored data. A partly
+    /// received record may be sent again from its beginning.
     fn continues_with(&self, at: HistoryPosition, part: &HistoryPart) -> bool {
         let continues_record = match (&self.record, part) {
             (Some(record), HistoryPart::Fragment { record_bytes, .. }) => {
@@ -48,7 +50,8 @@ impl<D: Disk> ChangeHistory<D> {
             segments: VecDeque::new(),
             record: None,
         });
-        // Without the marker a restart ends the backfill, and readers get `Lost`.
+        // A failure is tolerable: without the marker, a restart abandons the backfill, and readers
+        // of the older history get `Lost`.
         drop(self.write_marker());
     }
 
@@ -56,7 +59,7 @@ impl<D: Disk> ChangeHistory<D> {
     pub(super) fn end_backfill(&self, state: &mut State<D>) {
         if let Some(mut backfill) = state.backfill.take() {
             self.discard(&mut backfill, ..);
-            // A leftover marker costs one more attempt after a restart.
+            // If the marker cannot be removed, the backfill is merely tried again after a restart.
             drop(self.disk.remove_file(&self.directory.join(MARKER)));
         }
     }
@@ -138,7 +141,8 @@ impl<D: Disk> ChangeHistory<D> {
         Ok(true)
     }
 
-    /// Syncs outside the lock, which the apply thread needs.
+    /// Once the fetched segments reach the start of the local history, syncs them and prepends them
+    /// to it. The lock is released during the sync, because the apply thread needs it.
     fn sync_and_join(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         let since = state.since;
@@ -156,7 +160,7 @@ impl<D: Disk> ChangeHistory<D> {
         self.disk.sync_dir(&self.directory)?;
 
         let state = &mut *self.state.lock();
-        // Another snapshot may have arrived meanwhile.
+        // Check again: another snapshot may have been installed while the lock was released.
         if state.since == since
             && let Some(backfill) = state.backfill.as_mut().filter(|it| is_complete(it))
         {
@@ -189,7 +193,8 @@ impl<D: Disk> ChangeHistory<D> {
     }
 }
 
-/// Whether `part` advances from `at`, and holds only what lies in between, in log order.
+/// Whether `part` makes progress from `at`, and its records are in log order and within the range
+/// that it claims to cover.
 fn is_well_formed(at: HistoryPosition, part: &HistoryPart) -> bool {
     match part {
         HistoryPart::Records(batch) => {

@@ -3,7 +3,7 @@
 
 use std::io;
 
-/// Index and length.
+/// A record's header: log index (u64) and length (u32).
 pub(super) const RECORD_HEADER_BYTES: usize = 12;
 /// The largest record that a block's length field can describe.
 pub(super) const RECORD_BYTES_MAX: usize = u32::MAX as usize - RECORD_HEADER_BYTES;
@@ -11,7 +11,7 @@ pub(super) const RECORD_BYTES_MAX: usize = u32::MAX as usize - RECORD_HEADER_BYT
 pub(super) const BLOCK_HEADER_BYTES: usize = 40;
 const MAGIC: u32 = 0x4753_4843;
 
-/// Records that wait to be written.
+/// A buffer of records that will be written as one block.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Block {
     records: Vec<u8>,
@@ -55,7 +55,7 @@ impl Block {
         &self.records
     }
 
-    /// Header and records.
+    /// Returns the block's header, and the encoded block including that header.
     pub fn encode(&self, until: u64) -> io::Result<(BlockHeader, Vec<u8>)> {
         let header = BlockHeader {
             bytes: block_length(self.records.len())?,
@@ -100,7 +100,7 @@ impl BlockHeader {
         })
     }
 
-    /// The checksum of the header alone, to be continued over the records.
+    /// The checksum of the header alone. It is the initial value for the checksum of the records.
     pub fn checksum_seed(&self) -> u32 {
         let unsigned = BlockHeader {
             checksum: 0,
@@ -110,7 +110,7 @@ impl BlockHeader {
     }
 }
 
-/// The value of a block's length field.
+/// Converts a size to a block's 32-bit length field; fails if it does not fit.
 pub(super) fn block_length(bytes: usize) -> io::Result<u32> {
     u32::try_from(bytes)
         .map_err(|_| io::Error::other(format!("a block of {bytes} bytes exceeds the 4 GiB limit")))

@@ -36,12 +36,13 @@ use crate::config::HistoryLimits;
 use crate::error::StartError;
 use crate::notices::{Notices, Part};
 
-/// Upper bound of the buffered bytes at which a block is written.
+/// The upper bound of the block size, at which buffered records are written.
 const BLOCK_BYTES_MAX: u64 = 256 << 10;
 /// Upper bound of the size at which a new segment is started.
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 const SEGMENT_BYTES_MIN: u64 = 64 << 10;
-/// The target number of segments, because retention deletes only whole files.
+/// The number of segments that the size limit is divided into. Retention deletes only whole files,
+/// so this sets its granularity.
 const SEGMENTS: u64 = 64;
 
 impl HistoryLimits {
@@ -66,7 +67,7 @@ impl Default for HistoryLimits {
 /// The requested changes are not available.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
-    /// They have been discarded, or this member never had them.
+    /// The changes have been discarded, or this member never had them.
     #[error("the change history starts after log index {since}")]
     Lost {
         /// The history is complete after this index.
@@ -77,9 +78,9 @@ pub enum HistoryError {
 /// Records, and the log index up to which they are complete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeBatch {
-    /// Log index and record, ascending.
+    /// Pairs of log index and record, in ascending order.
     pub records: Vec<(u64, Vec<u8>)>,
-    /// There are no others up to this index.
+    /// The batch contains every record from the requested position up to this index.
     pub until: u64,
 }
 
@@ -111,7 +112,7 @@ pub enum HistoryPart {
     Fragment {
         /// The length of the complete record.
         record_bytes: u32,
-        /// Its bytes from [`HistoryPosition::offset`] on.
+        /// The record's bytes from [`HistoryPosition::offset`] on.
         bytes: Vec<u8>,
     },
 }
@@ -139,24 +140,25 @@ pub struct HistorySize {
     pub since: u64,
     /// The last log index that the history covers.
     pub until: u64,
-    /// The planning time of the first record, in milliseconds since the epoch; 0 if unknown.
+    /// The time at which the leader planned the first record's write, in milliseconds since the
+    /// epoch; 0 if unknown.
     pub since_ms: i64,
     /// The total size of the segment files.
     pub bytes: u64,
     /// The size limit, above which the oldest segments are deleted.
     pub bytes_max: u64,
-    /// A backfill is pending: other members may have the history before [`HistorySize::since`], and
-    /// [`crate::Node::add_earlier_changes`] accepts it.
+    /// Whether a backfill is pending: the history before [`HistorySize::since`] is still to be
+    /// fetched from other members and passed to [`crate::Node::add_earlier_changes`].
     pub is_partial: bool,
     /// The last log index that the pending backfill has stored.
     pub fetched_until: Option<u64>,
-    /// The segments that the retention limits have deleted since the process started.
+    /// The number of segments that retention has deleted since the process started.
     pub truncations: u64,
 }
 
 /// The readers' interface to the change history.
 pub trait ReadChanges: Send + Sync {
-    /// At most `bytes_max` bytes of records, from `at` on.
+    /// Reads at most `bytes_max` bytes of records, starting at `at`.
     fn part(&self, at: HistoryPosition, bytes_max: usize) -> Result<HistoryPart, HistoryError>;
     /// Like [`ReadChanges::part`], but returns an oversized record whole.
     fn after(&self, index: u64, bytes_max: usize) -> Result<ChangeBatch, HistoryError> {
@@ -182,8 +184,8 @@ pub trait ReadChanges: Send + Sync {
             until: at.after,
         })
     }
-    /// An index that precedes all records planned at `time_ms` or later, at most one segment before
-    /// the first of them.
+    /// Returns a log index from which a reader finds all records planned at `time_ms` or later. It
+    /// is at most one segment before the first such record.
     fn before(&self, time_ms: i64) -> u64;
     /// The extent of the retained history.
     fn size(&self) -> HistorySize;
@@ -199,7 +201,7 @@ pub trait ReadChanges: Send + Sync {
     fn abandon_backfill(&self, since: u64);
 }
 
-/// Called with the newest applied index. Must be quick.
+/// A callback that receives the newest applied index. It must return quickly.
 pub type Listener = Box<dyn Fn(u64) + Send + Sync>;
 
 /// The history of one member.
@@ -215,7 +217,7 @@ pub struct ChangeHistory<D: Disk> {
 }
 
 struct State<D: Disk> {
-    /// Ascending; the last one is being written.
+    /// The segments in log order; the last one is being written.
     segments: VecDeque<Segment<D>>,
     /// Buffered records that are not written yet.
     block: Block,
@@ -223,7 +225,7 @@ struct State<D: Disk> {
     since: u64,
     /// All entries up to this index have been appended.
     until: u64,
-    /// Present while the history before `since` is to be fetched.
+    /// The pending backfill, if the history before `since` is still to be fetched.
     backfill: Option<Backfill<D>>,
     truncations: u64,
 }
@@ -353,7 +355,8 @@ impl<D: Disk> ChangeHistory<D> {
         // Sync outside the lock, so that the apply thread can continue.
         let synced = files.iter().try_for_each(|file| segment::sync::<D>(file));
         let synced = synced.and_then(|()| match self.disk.sync_dir(&self.directory) {
-            // The next sync makes up for it. If a power failure loses a file first, `open` notices.
+            // Out of file descriptors: the next sync covers the directory. If a power failure loses
+            // a file before then, `open` detects the loss.
             Err(error) if platform::is_descriptor_shortage(&error) => Ok(()),
             synced => synced,
         });
@@ -369,8 +372,8 @@ impl<D: Disk> ChangeHistory<D> {
         self.newest(state)?.write(&block, until)
     }
 
-    /// The segment for applied entries. While there is no descriptor for a new one, the last one
-    /// grows beyond its size.
+    /// Returns the segment to which applied entries are written. If there is no file descriptor for
+    /// a new segment, the last one grows beyond its target size.
     fn newest<'a>(&self, state: &'a mut State<D>) -> io::Result<&'a mut Segment<D>> {
         if let Err(error) = self.writable(&mut state.segments, state.since)
             && (state.segments.is_empty() || !platform::is_descriptor_shortage(&error))
@@ -380,7 +383,8 @@ impl<D: Disk> ChangeHistory<D> {
         Ok(state.segments.back_mut().expect("checked above"))
     }
 
-    /// The last segment, or a new one if that is full. The first one starts after `since`.
+    /// Returns the last of `segments`, after adding a new one if it is full. If `segments` is
+    /// empty, the new segment starts after `since`.
     fn writable<'a>(
         &self,
         segments: &'a mut VecDeque<Segment<D>>,
@@ -427,7 +431,7 @@ impl<D: Disk> ChangeHistory<D> {
                 self.remove(&oldest);
                 state.truncations += 1;
             }
-            // Earlier history is outside the retention limits too.
+            // A backfill would fetch even older history, which retention would delete too.
             self.end_backfill(state);
         }
     }

@@ -1,4 +1,5 @@
-//! Reads records, or part of one, from a block. Memory use follows the request, not the block.
+//! Reads records, or part of one record, from a block. Memory use depends on the size of the
+//! request, not on the size of the block.
 //!
 //! A stored block is verified against its checksum on first use. That pass keeps a checksum per
 //! page, so later reads verify only the pages that they load.
@@ -18,7 +19,7 @@ const PAGE_BYTES: usize = 32 << 10;
 /// The encoded records of one block.
 pub(super) trait Records {
     fn bytes(&self) -> usize;
-    /// `range` must lie within [`Records::bytes`].
+    /// Returns the bytes in `range`, which must lie within [`Records::bytes`].
     fn read(&mut self, range: Range<usize>) -> io::Result<&[u8]>;
 }
 
@@ -82,7 +83,7 @@ pub(super) struct StoredBlock<F> {
     file: Arc<F>,
     /// File offset of the first record.
     start: u64,
-    /// `None` until the block is verified.
+    /// The running checksum at each page boundary; `None` until the block is verified.
     page_checksums: Mutex<Option<Arc<[u32]>>>,
 }
 
@@ -96,7 +97,7 @@ impl<F: DiskFile> StoredBlock<F> {
         }
     }
 
-    /// The block's records; `InvalidData` if they or the header are corrupt.
+    /// Returns a reader of the block's records; `InvalidData` if they or the header are corrupt.
     pub fn verified(&self) -> io::Result<StoredRecords<'_, F>> {
         let mut known = self.page_checksums.lock();
         let page_checksums = match &*known {
@@ -116,7 +117,8 @@ impl<F: DiskFile> StoredBlock<F> {
         let bytes = self.header.bytes as usize;
         for start in (0..bytes).step_by(PAGE_BYTES) {
             let page = self.load(start..bytes.min(start + PAGE_BYTES))?;
-            // Running checksums: one pass serves the block and its pages.
+            // Keep the running checksum at each page, so that one pass both verifies the block and
+            // yields the page checksums.
             pages.push(whole);
             whole = crc32c::crc32c_append(whole, &page);
         }

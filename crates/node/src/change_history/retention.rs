@@ -1,8 +1,8 @@
 //! The retention of the change history: the configured limits, and an operator's changes to them.
 //!
-//! A change is stored beside the segments, so that a restart does not delete the history that it was
-//! meant to keep. A stored size applies only while the configured size is the one that it replaced:
-//! whichever was changed last is in effect.
+//! An operator's change is stored beside the segments, so that a restart does not revert to the
+//! configured limits and delete history. The stored size is ignored once the configured size
+//! differs from the one it replaced, so whichever of the two was changed last is in effect.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ const FILE: &str = "retention";
 pub struct RetentionChange {
     /// Replaces [`HistoryLimits::bytes`].
     pub bytes: Option<u64>,
-    /// Younger records are kept regardless of the limits.
+    /// The minimum retention time: younger records are kept regardless of the limits.
     pub age_min: Option<Duration>,
 }
 
@@ -32,12 +32,13 @@ pub(super) struct Retention {
     configured: HistoryLimits,
     bytes: AtomicU64,
     age_min_ms: AtomicU64,
-    /// Held while the file is replaced.
+    /// Serializes changes, so that only one thread replaces the file at a time.
     changing: Mutex<()>,
 }
 
 impl Retention {
-    /// An unusable file is reported, and the configured limits apply.
+    /// Loads the stored settings. If the file is unreadable or corrupt, logs a warning and uses the
+    /// configured limits.
     pub fn load<D: Disk>(
         disk: &D,
         directory: &Path,
@@ -78,7 +79,8 @@ impl Retention {
         age_ms < self.age_min_ms.load(Ordering::Relaxed)
     }
 
-    /// Takes effect only if it was stored.
+    /// Stores the change durably and then applies it. If storing fails, the current settings stay
+    /// in effect.
     pub fn change<D: Disk>(
         &self,
         disk: &D,
@@ -103,7 +105,8 @@ impl Retention {
     }
 }
 
-/// The size and the minimum age that the file puts into effect.
+/// Parses the retention file into the effective size limit in bytes and the minimum age in
+/// milliseconds.
 fn parse(sealed: &str, configured: HistoryLimits) -> Option<(u64, u64)> {
     let text = small_file::unseal(sealed)?;
     let number = |key| small_file::value(text, key)?.parse::<u64>().ok();

@@ -122,8 +122,9 @@ impl<D: Disk> Segment<D> {
         Ok(())
     }
 
-    /// Writes the next bytes of a record that has a block to itself. Returns the writer if more are
-    /// due. The header goes last, so an unfinished record is not a block.
+    /// Writes the next bytes of a large record, which has its own block. Returns the writer if the
+    /// record is still incomplete. The block header is written last, so recovery never takes an
+    /// unfinished record for a valid block.
     pub fn write_fragment(
         &mut self,
         mut writer: RecordWriter,
@@ -170,7 +171,7 @@ impl<D: Disk> Segment<D> {
         }
     }
 
-    /// The file, if it has to be synced; it counts as synced from now on.
+    /// Returns the file if it has unsynced writes, and marks it as synced. The caller must sync it.
     pub fn take_unsynced(&mut self) -> Option<Arc<D::File>> {
         let is_synced = std::mem::replace(&mut self.is_synced, true);
         (!is_synced).then(|| self.file.clone())
@@ -213,8 +214,9 @@ impl<D: Disk> Segment<D> {
         })
     }
 
-    /// The header that follows the known blocks. Readers search blocks by log index and would skip
-    /// records, so a header that goes back ends the segment.
+    /// Reads the block header that follows the known blocks. A header whose log index decreases is
+    /// treated as the end of the segment, because readers find blocks by binary search and would
+    /// otherwise skip records.
     fn next_header(&self) -> io::Result<Option<BlockHeader>> {
         let mut bytes = [0; BLOCK_HEADER_BYTES];
         if self.file.read_at(&mut bytes, self.bytes)? < BLOCK_HEADER_BYTES {
@@ -261,7 +263,7 @@ impl<D: Disk> Segment<D> {
 
 /// The progress of a record that is written without being buffered.
 pub(super) struct RecordWriter {
-    /// Its checksum covers the bytes written so far.
+    /// The block header, whose checksum covers the bytes written so far.
     header: BlockHeader,
     length: u32,
     written: u32,
@@ -287,7 +289,7 @@ impl RecordWriter {
         })
     }
 
-    /// Bytes written, and bytes in total.
+    /// The record's bytes written so far, and its total length.
     pub fn progress(&self) -> (u32, u32) {
         (self.written, self.length)
     }
@@ -301,8 +303,8 @@ pub(super) struct BlockReader<D: Disk> {
 
 impl<D: Disk> BlockReader<D> {
     pub fn read(&self, at: HistoryPosition, bytes_max: usize) -> io::Result<HistoryPart> {
-        // The previous block was skipped because of its header. If that is corrupt, it may hold
-        // records that the reader needs.
+        // The search skipped the previous block based on its header alone. Verify that block: if
+        // its header is corrupt, it may hold records that the reader needs.
         if let Some(previous) = &self.previous {
             previous.verified()?;
         }
@@ -336,7 +338,8 @@ pub(super) fn sync<D: Disk>(file: &Arc<D::File>) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Opens the segments up to `durable`, in order. Fails if the newest one does not reach it.
+/// Opens the segments in log order, and discards the records after `durable`. Fails if the newest
+/// segment ends before `durable`.
 pub(super) fn open_all<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -360,7 +363,8 @@ pub(super) fn open_all<D: Disk>(
             disk.remove_file(&directory.join(name.file_name()))?;
         } else {
             match Segment::open(disk, directory, name) {
-                // A crash can tear a fetched segment. The gap is handled below.
+                // A crash during a backfill can leave a torn segment. Deleting it may leave a gap,
+                // which is handled below.
                 Err(error)
                     if error.kind() == io::ErrorKind::InvalidData && Some(since) != newest =>
                 {

@@ -230,7 +230,7 @@ fn what_came_before_a_snapshot_is_had_from_another_member() {
 
 type History = ChangeHistory<SimulatedDisk>;
 
-/// A history of the entries after `since` up to 400.
+/// A history to fetch from, with the entries after `since` up to 400.
 fn donor(since: u64) -> History {
     let donor = open(&SimulatedDisk::new(7), since);
     apply(&donor, since + 1..=400);
@@ -246,7 +246,8 @@ fn after_snapshot(disk: &SimulatedDisk) -> History {
     history
 }
 
-/// Fetches up to `parts` parts, small enough that many records need several.
+/// Fetches up to `parts` parts from `donor`. They are small enough that many records are split into
+/// fragments.
 fn fetch(history: &History, donor: &History, parts: usize) {
     let since = donor.size().since;
     let mut at = HistoryPosition::after(history.size().fetched_until.unwrap_or(0).max(since));
@@ -327,7 +328,7 @@ fn fetched_parts_that_do_not_fit_are_rejected() {
             "{after} {offset} {part:?}"
         );
     }
-    // This donor's first segment would have the name of the first local one.
+    // Rejected, because the fetched segment would have the same file name as the first local one.
     assert!(!add(300, 300, 0, records(&[301], 310)));
     assert!(add(0, 10, 40, fragment(100, 60)));
     assert_eq!(history.size().fetched_until, Some(11));
@@ -354,7 +355,7 @@ fn a_skipped_entry_or_an_oversized_record_resets_the_history() {
         history.after(400, 1),
         Err(HistoryError::Lost { since: 402 })
     );
-    // The pages are never touched, so this takes address space only.
+    // The zeroed pages are never touched, so this 4 GiB record takes only address space.
     history.append(403, 1, &vec![0; 1 << 32]);
     assert_eq!(
         history.after(402, 1),
@@ -382,7 +383,7 @@ fn a_corrupt_block_header_does_not_hide_its_records() {
     );
 }
 
-/// Fails with EMFILE while the flag is set.
+/// A disk whose operations that need a file descriptor fail with EMFILE while the flag is set.
 #[derive(Clone)]
 struct ShortOfDescriptors(SimulatedDisk, std::sync::Arc<AtomicBool>);
 

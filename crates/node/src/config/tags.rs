@@ -47,7 +47,7 @@ pub enum TagError {
     /// A mode's count is out of range.
     #[error("the count must be between 1 and {}", consensus::MEMBERS_MAX)]
     Count,
-    /// Drivers would not send the name as a mode.
+    /// The name is a number or a built-in write concern, so it cannot name a mode.
     #[error("{0:?} already has a meaning as a write concern; choose another name")]
     Reserved(String),
 }
@@ -87,7 +87,7 @@ impl TagCounts {
     }
 }
 
-/// `TAG:COUNT,…`, as in [`WriteConcernModes::add`].
+/// Formats as `TAG:COUNT,…`, the syntax of [`WriteConcernModes::add`].
 impl fmt::Display for TagCounts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = self.0.iter().map(|(name, count)| format!("{name}:{count}"));

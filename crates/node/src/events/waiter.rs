@@ -1,4 +1,4 @@
-//! The waiters of proposals, and the reply that each kind gets for every outcome.
+//! The requesters that wait for a proposal, and the reply that each kind receives for each outcome.
 
 use consensus::{Membership, MembershipRefusal};
 use crossbeam_channel::Sender;
@@ -24,14 +24,14 @@ pub(crate) enum Waiter {
 }
 
 impl Waiter {
-    /// The command at this index is applied.
+    /// Reports that the command was applied at `index`.
     pub fn command_applied(self, index: u64, reply: Reply) {
         if let Waiter::Client(done) = self {
             done(ProposeOutcome::Applied { index, reply });
         }
     }
 
-    /// The membership at this index is applied.
+    /// Reports that the membership was applied at `index`.
     pub fn membership_applied(self, index: u64, membership: &Membership, cluster_id: [u8; 16]) {
         match self {
             Waiter::Join { directory, reply } => {
@@ -42,7 +42,8 @@ impl Waiter {
         }
     }
 
-    /// The proposal was not applied here; `outcome` is all that is known about it.
+    /// Reports that this member has not applied the proposal; `outcome` is all that is known about
+    /// it.
     pub fn not_applied(self, outcome: ProposeOutcome) {
         match self {
             Waiter::Client(done) => done(outcome),
@@ -70,7 +71,7 @@ impl Waiter {
         }
     }
 
-    /// Consensus rejected the membership change.
+    /// Reports that consensus rejected the membership change.
     pub fn refused(self, refusal: MembershipRefusal) {
         match self {
             Waiter::Join { reply, .. } => {
@@ -83,7 +84,7 @@ impl Waiter {
     }
 }
 
-/// The requester may have stopped waiting.
+/// Sends a join reply. A failure is ignored, because the requester may have stopped waiting.
 fn say(reply: &Sender<JoinReply>, answer: JoinReply) {
     reply.try_send(answer).ok();
 }

@@ -19,7 +19,7 @@ use crate::handle::Node;
 use crate::membership::member_context::{MemberContext, reannounced};
 use crate::monitoring::status::NodeStatus;
 
-/// Pause between attempts to have changes recorded.
+/// The pause between attempts to update this member's record in the membership.
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(100);
 /// Consecutive status checks without a leader, [`ANNOUNCE_PERIOD`] apart, before the others are
 /// contacted. Most elections finish by then.
@@ -34,16 +34,18 @@ const IDLE_PERIOD: Duration = Duration::from_secs(1);
 pub struct Announcement {
     /// The request to send.
     pub request: JoinRequest,
-    /// The peers to try in order until one decides; pass the reply to `Node::announced`.
+    /// The peers to try, in order, until one gives a final reply. Pass that reply to
+    /// `Node::announced`.
     pub to: Vec<PeerAddress>,
-    /// No leader is known; the request should be sent only if that persists.
+    /// Set if no leader is known. The request should then be sent only if no leader appears for a
+    /// while.
     pub leaderless: bool,
 }
 
 impl Node {
-    /// The request that updates this node's membership record or finds the leader. The caller
-    /// repeats it at its own rate until this returns `None`, as it also does if there is no peer to
-    /// ask.
+    /// Returns the request that updates this node's membership record or finds the leader; `None`
+    /// if there is nothing to announce or no peer to ask. The caller repeats the request at its own
+    /// rate until this returns `None`.
     pub(crate) fn announcement(&self) -> Option<Announcement> {
         let status = self.status();
         let parts = self.parts();
@@ -78,7 +80,8 @@ impl Node {
         })
     }
 
-    /// The level at which this node is configured to hold the cluster, if it supports a higher one.
+    /// The feature level that `--hold-feature-level` pins, if it is below the highest level that
+    /// this release supports.
     pub fn held_feature_level(&self) -> Option<u32> {
         Some(self.parts().context.feature_level).filter(|level| *level < FEATURE_LEVEL)
     }
@@ -88,7 +91,8 @@ impl Node {
         self.parts().start_mode
     }
 
-    /// Whether it is to serve no data while [`NodeStatus::is_unconfigured`].
+    /// Whether the node must serve no data while [`NodeStatus::is_unconfigured`], that is, until
+    /// the replica set is initiated.
     pub fn requires_initiation(&self) -> bool {
         self.parts().requires_initiation
     }
@@ -165,7 +169,8 @@ impl Node {
         }
     }
 
-    /// Errors are ignored, because the caller checks the membership again anyway.
+    /// Sends one announcement. Errors are ignored, because the caller checks the membership again
+    /// and retries.
     fn announce_once(&self, announcement: &Announcement) -> Option<JoinReply> {
         let request = announcement.request.clone();
         let reply = match announcement.to.is_empty() {

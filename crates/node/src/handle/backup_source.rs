@@ -1,5 +1,5 @@
 //! The node's side of continuous backup: applied WAL entries, checkpoints, and the retention of
-//! entries that are not shipped yet. The node itself never contacts a backup store.
+//! entries that are not *shipped* (uploaded) yet. The node itself never contacts a backup store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,8 @@ use crate::config::GROUP;
 use crate::events::Event;
 use crate::handle::Node;
 
-/// The longest wait for the leader's confirmation, and then for the flush.
+/// The timeout for each wait in a capture: first for the leader to confirm the read index, then for
+/// the flush.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const FLUSH_POLL: Duration = Duration::from_millis(20);
 
@@ -26,13 +27,13 @@ pub struct BackupStatus {
     pub location: String,
     /// The time between scheduled backups.
     pub interval: Duration,
-    /// When this member began to watch the store.
+    /// When this member started to monitor the backup store.
     pub started_ms: i64,
     /// The time of the newest complete backup, by any member.
     pub backup_ms: Option<i64>,
     /// The index and time of the last shipped entry.
     pub shipped: Option<(u64, i64)>,
-    /// When this member applied the oldest write that it does not know to be shipped.
+    /// When this member applied the oldest write that is not known to be shipped.
     pub unshipped_since_ms: Option<i64>,
     /// The current failure.
     pub error: Option<String>,
@@ -40,9 +41,11 @@ pub struct BackupStatus {
 
 /// A member's state as of one log index.
 pub enum BackupContent {
-    /// The engine's files. The engine is kept because its directory must outlive them.
+    /// A checkpoint of the engine's files. The engine handle keeps their directory from being
+    /// deleted.
     Files(Checkpoint, Arc<dyn Engine>),
-    /// The keys, for a cluster below feature level 9 or an engine that cannot flush.
+    /// A logical export of all keys, for a cluster below feature level 9 or an engine that cannot
+    /// flush.
     Export(Export),
 }
 
@@ -60,14 +63,15 @@ pub enum BackupSourceError {
     Storage(#[from] StorageFault),
 }
 
-/// See the module.
+/// The interface through which continuous backup reads a node's WAL and state.
 #[derive(Clone)]
 pub struct BackupSource {
     node: Node,
 }
 
 impl Node {
-    /// Entries are retained for it only if [`crate::NodeConfig::continuous_backup`] is set.
+    /// Returns the interface for continuous backup. The WAL retains unshipped entries only if
+    /// [`crate::NodeConfig::continuous_backup`] is set.
     pub fn backup_source(&self) -> BackupSource {
         BackupSource { node: self.clone() }
     }
@@ -79,7 +83,7 @@ impl Node {
 }
 
 impl BackupSource {
-    /// The node.
+    /// The node that is backed up.
     pub fn node(&self) -> &Node {
         &self.node
     }
@@ -89,20 +93,23 @@ impl BackupSource {
         self.node.parts().log.start(GROUP.0).index
     }
 
-    /// The last command that this process has applied, apart from the time marks of an idle cluster.
+    /// The log index of the last command that this process has applied, not counting time marks
+    /// (the no-op commands that an idle leader writes periodically).
     pub fn last_write_index(&self) -> u64 {
         self.node.parts().gauges.worked.load(Ordering::Acquire)
     }
 
-    /// Applied entries from `first` on, up to about `bytes_max`; none if `first` has left the WAL.
-    /// An entry without a planning time gets `fallback_ms(index)`.
+    /// Reads applied entries from index `first` on, up to about `bytes_max` bytes. The result is
+    /// empty if `first` has been removed from the WAL. An entry without a timestamp of its own gets
+    /// `fallback_ms(index)`.
     pub fn entries(
         &self,
         first: u64,
         bytes_max: usize,
         fallback_ms: impl Fn(u64) -> i64,
     ) -> Result<Vec<ArchivedEntry>, WalError> {
-        // Read first: an entry that is not applied yet may still be replaced.
+        // Read the applied index before the WAL. Otherwise an unapplied entry could be read, then
+        // replaced by a new leader, and still pass the check below.
         let applied = self.node.reader().applied_index();
         let parts = self.node.parts();
         if !parts.gauges.matches_log(&parts.log) {
@@ -125,7 +132,8 @@ impl BackupSource {
         *self.node.parts().backup.lock() = Some(status);
     }
 
-    /// A state with every write that was acknowledged before the call. Blocks for a flush.
+    /// Captures a state that includes every write acknowledged before the call. May block while the
+    /// memtable is flushed.
     pub fn capture(&self) -> Result<(AppliedPosition, BackupContent), BackupSourceError> {
         let (sender, confirmed) = crossbeam_channel::bounded(1);
         self.node
@@ -134,7 +142,8 @@ impl BackupSource {
             return Err(BackupSourceError::NoLeader);
         };
         let export = self.export();
-        // Files have the current table format, which releases below feature level 9 cannot open.
+        // A checkpoint has the current table format, which releases below feature level 9 cannot
+        // open. The checksum exists only from that level on.
         if export.applied().checksum.is_some() {
             drop(export);
             if let Some(files) = self.flushed_files()? {
@@ -145,7 +154,8 @@ impl BackupSource {
         Ok((export.applied().clone(), BackupContent::Export(export)))
     }
 
-    /// A snapshot knows its position only while it is the latest, so this retries after a write.
+    /// Exports the latest state. A snapshot knows its log position only while it is the latest, so
+    /// this retries if a write was applied in between.
     fn export(&self) -> Export {
         loop {
             if let Some(export) = Export::without_members(self.node.reader().snapshot()) {
@@ -154,7 +164,8 @@ impl BackupSource {
         }
     }
 
-    /// `None` if the files are locked or the disk is full.
+    /// Flushes the memtable and takes a checkpoint; `None` if the engine cannot flush because its
+    /// files are frozen for copying or the disk is full.
     fn flushed_files(&self) -> Result<Option<(AppliedPosition, BackupContent)>, BackupSourceError> {
         let (sender, sealed) = crossbeam_channel::bounded(1);
         self.node.flush(Box::new(move |it| _ = sender.send(it)));

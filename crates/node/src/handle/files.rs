@@ -1,12 +1,12 @@
-//! Operator commands on a member's files: flush, hold for copying, and compaction.
+//! Operator commands on a member's files: flush, freeze for copying, and compaction.
 
 use crate::events::{ApplyWork, Event};
 use crate::handle::Node;
 
 impl Node {
-    /// Starts a flush of all applied entries. `done` gets the last index as soon as the flush has
-    /// started; it is complete when the engine's `durable_version` ([`Node::metrics`]) reaches that
-    /// index. `done` is never called if the node stops.
+    /// Starts a flush of all applied entries. `done` receives the last applied index as soon as the
+    /// flush has started. The flush is complete when the engine's `durable_version`
+    /// ([`Node::metrics`]) reaches that index. `done` is never called if the node stops.
     pub fn flush(&self, done: Box<dyn FnOnce(u64) + Send>) {
         let inbox = &self.parts().inboxes.apply;
         inbox.push(ApplyWork::Seal { done });
@@ -16,8 +16,8 @@ impl Node {
     /// that they can be copied. Blocks until no flush or compaction is changing them.
     ///
     /// The WAL still grows, because this member keeps voting and acknowledging. Applied writes stay
-    /// in memory; when that is full, the member accepts no more entries and falls behind. A
-    /// snapshot from the leader still replaces the files.
+    /// in memory; once the memtables are full, the member accepts no more entries and falls behind.
+    /// A snapshot from the leader still replaces the files.
     pub fn hold_files(&self) {
         self.parts().inboxes.core.push(Event::HoldLog(true));
         self.reader().engine().hold_files();

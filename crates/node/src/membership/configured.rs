@@ -1,9 +1,10 @@
 //! One member's part of a replica set configuration.
 //!
-//! It is stored as `set.*` lines in the member's record, so it is replicated with the membership and
-//! changes atomically with it. Only the leader writes these lines: they outlast the member's
-//! announcements, take precedence over them, and pass to a directory that replaces the member.
-//! Values of the whole set are repeated in every record, so that any member can leave.
+//! It is stored as `set.*` lines in the member's record, so it is replicated with the membership
+//! and changes atomically with it. Only the leader writes these lines. They are kept when the
+//! member announces new settings, override the announced ones, and are inherited by a node that
+//! replaces the member. Set-wide values are repeated in every record, so that they survive the
+//! removal of any member.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,32 +16,35 @@ const PREFIX: &str = "set.";
 /// One member of a replica set configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Configured {
-    /// Its `_id`, which is unrelated to its node id.
+    /// The member's `_id` in the configuration, which is unrelated to its node id.
     pub id: i32,
-    /// Its index in `members`.
+    /// The member's position in the configuration's `members` array.
     pub position: u32,
-    /// Replaces the client address that it announces.
+    /// Overrides the client address that the member announces.
     pub host: Option<String>,
-    /// Replaces the host of the peer address that it announces. The port may change at a restart.
+    /// Overrides the host of the peer address that the member announces. The port is not
+    /// overridden, because it may change at a restart.
     pub peer_host: Option<String>,
-    /// Its `priority`, a decimal number.
+    /// The member's `priority` in the configuration, as a decimal number.
     pub priority: String,
-    /// An election priority that orders the members as `priority` does.
+    /// The integer priority used by consensus. It ranks the members in the same order as
+    /// `priority`.
     pub election_priority: u32,
-    /// It is not listed to drivers.
+    /// Whether the member is hidden from drivers.
     pub hidden: bool,
     /// Labels for read preferences and write concerns.
     pub tags: Tags,
     /// The set's named write concerns.
     pub write_concern_modes: WriteConcernModes,
-    /// The set's settings that are stored and have no effect.
+    /// The replica set's `settings` that are stored but have no effect.
     pub settings: BTreeMap<String, i64>,
-    /// Added to the version that follows from the membership, so that later joins still raise it.
+    /// The configuration's `version` minus the version derived from the membership. An offset is
+    /// stored instead of the version itself, so that a later join still raises the version.
     pub version_offset: i64,
 }
 
 impl Configured {
-    /// The peer address of a member that announces `announced`.
+    /// Applies `peer_host` to the peer address that the member announces.
     pub fn peer_address(&self, announced: &str) -> String {
         match (&self.peer_host, announced.rsplit_once(':')) {
             (Some(host), Some((_, port))) => format!("{host}:{port}"),
@@ -79,7 +83,8 @@ impl Configured {
         text
     }
 
-    /// `None` if the record has no such lines. Missing and invalid keys keep their defaults.
+    /// Parses the `set.*` lines of a record; `None` if there are none. Missing and invalid keys
+    /// keep their defaults.
     pub(super) fn decode(record: &str) -> Option<Configured> {
         let mut found: Option<Configured> = None;
         let lines = record.lines().filter_map(|line| line.strip_prefix(PREFIX));
@@ -109,7 +114,7 @@ impl Configured {
     }
 }
 
-/// The lines of `record` that its member announces, and the configuration's lines of `source`.
+/// Returns `record` with its `set.*` lines replaced by those of `source`.
 pub(super) fn splice(record: &[u8], source: &[u8]) -> Vec<u8> {
     let (record, source) = (
         String::from_utf8_lossy(record),

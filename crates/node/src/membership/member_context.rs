@@ -13,11 +13,12 @@ use crate::config::tags::{Tags, WriteConcernModes};
 use crate::config::{Addresses, NodeConfig};
 use crate::hex::{hex, unhex};
 
-/// The feature level of a record without that key.
+/// The feature level assumed for a record without a `feature_level` line.
 const FEATURE_LEVEL_FIRST: u32 = 1;
 const NON_VOTING_LINE: &str = "non_voting=yes";
-/// Ends a non-voter's join request. A leader that would ignore `non_voting` and promote the member
-/// reads this as a version that is too old, and refuses it. This version skips the line.
+/// The last line of a non-voting member's join request. An older leader would ignore `non_voting`
+/// and promote the member; this line makes it reject the member as too old instead. This release
+/// ignores the line.
 const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
 
 /// A member's record: its addresses, the identity of its data directory, and its settings.
@@ -25,24 +26,25 @@ const OLDER_LEADER_GUARD_LINE: &str = "feature_level=0";
 pub struct MemberContext {
     /// Random identity of the member's data directory, which makes joining idempotent.
     pub directory: [u8; 16],
-    /// Its advertised addresses.
+    /// The member's advertised addresses.
     pub addresses: Addresses,
-    /// The feature level that it supports.
+    /// The feature level that the member supports.
     pub feature_level: u32,
-    /// The election priority that it requests.
+    /// The election priority that the member requests.
     pub priority: u32,
-    /// Whether it has a key file for peer authentication.
+    /// Whether the member has a key file for peer authentication.
     pub has_key_file: bool,
-    /// It is not listed to drivers.
+    /// Whether the member is hidden from drivers.
     pub hidden: bool,
     /// Labels for read preferences and write concerns.
     pub tags: Tags,
-    /// The named write concerns that it defines.
+    /// The named write concerns that the member defines.
     pub write_concern_modes: WriteConcernModes,
-    /// It is never promoted automatically. Stays set after an operator promotes it; see
-    /// `is_non_voting`.
+    /// Whether the member is excluded from automatic promotion to voter. The flag stays set if an
+    /// operator promotes the member; see `is_non_voting`.
     pub non_voting: bool,
-    /// Its part of the replica set configuration, which decoding has applied to the fields above.
+    /// The member's part of the replica set configuration. `decode` has already applied its
+    /// overrides to the fields above.
     pub configured: Option<Configured>,
 }
 
@@ -80,7 +82,7 @@ impl MemberContext {
         }
     }
 
-    /// The record with which a new directory asks for admission.
+    /// Encodes the record for a new member's join request.
     pub(crate) fn encode_for_admission(&self, non_voting: bool) -> Vec<u8> {
         let mut record = with_non_voting(&self.encode(), non_voting).to_vec();
         if non_voting {
@@ -169,7 +171,8 @@ impl MemberContext {
     }
 }
 
-/// The member with the encoded `record` under a new replica set configuration.
+/// Builds a membership entry from the encoded `record`, with its replica set configuration replaced
+/// by `configured`.
 pub fn configured_record(record: &[u8], configured: &Configured, non_voting: bool) -> Member {
     Member {
         context: reannounced(record, configured.encode().as_bytes(), non_voting),
@@ -177,7 +180,8 @@ pub fn configured_record(record: &[u8], configured: &Configured, non_voting: boo
     }
 }
 
-/// The record that the leader stores when `announced` replaces `stored`.
+/// The record that the leader stores for an announcement: the `announced` lines, the replica set
+/// configuration from `stored`, and the given `non_voting` flag.
 pub fn reannounced(announced: &[u8], stored: &[u8], non_voting: bool) -> Payload {
     with_non_voting(&configured::splice(announced, stored), non_voting)
 }
@@ -234,7 +238,7 @@ mod tests {
         assert_eq!(&*with_non_voting(b"newer=key\n", false), b"newer=key\n");
     }
 
-    /// Releases up to feature level 7 take the last `feature_level` line of a record.
+    /// Releases up to feature level 7 use the last `feature_level` line of a record.
     #[test]
     fn a_non_voter_looks_too_old_to_a_leader_that_would_promote_it() {
         let request = tagged().encode_for_admission(true);

@@ -2,8 +2,8 @@
 //! join, leave, become unreachable or recover. Each event is one line with structured fields:
 //! `term`, `from`, `to`, `member`, `durationMillis`, `cause`.
 //!
-//! It examines the status when it changes, and the connections ten times a second. It only
-//! observes.
+//! The status is examined whenever it changes, and the connections ten times a second. This module
+//! only observes; it never affects the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,13 +20,13 @@ const LONG_WITHOUT_LEADER: Duration = Duration::from_secs(5);
 /// The state needed to log each event once.
 pub(crate) struct ClusterEvents {
     notices: Notices,
-    /// The last leader that was logged.
+    /// The leader and term that were last logged.
     led: Option<(NodeId, Term)>,
     /// Set while this member knows no leader.
     leaderless: Option<Leaderless>,
     /// The latest term that began with a leadership transfer.
     transfer_term: Option<Term>,
-    /// Unreachable members, and since when.
+    /// The unreachable members, each with the time at which it became unreachable.
     lost: BTreeMap<NodeId, Duration>,
     /// Members that have been reachable before. Only those are reported as unreachable.
     met: BTreeSet<NodeId>,
@@ -50,7 +50,8 @@ impl ClusterEvents {
         }
     }
 
-    /// Records that the leader requested the election of `term`, so it is not logged as a failover.
+    /// Records that the election of `term` is a leadership transfer, so that it is not logged as a
+    /// failover.
     pub fn note_transfer(&mut self, term: Term) {
         self.transfer_term = Some(term);
     }
@@ -208,7 +209,8 @@ impl ClusterEvents {
         }
     }
 
-    /// Checks the connections, and how long there has been no leader.
+    /// Logs members that have become unreachable or reachable again, and warns if there has been no
+    /// leader for a long time.
     pub fn look(
         &mut self,
         status: &NodeStatus,

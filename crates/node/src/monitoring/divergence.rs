@@ -5,10 +5,11 @@
 //! and term are compared, and by Raft's log matching property those cover the same entries. So
 //! delay, loss, lag and restarts can postpone a verdict, but cannot cause a wrong one.
 //!
-//! Busy members are never at the same index. Each therefore keeps the checkpoints at its applied
-//! index rounded down to every power of two: at 13, those at 8, 12 and 13. Two members that are `n`
-//! entries apart usually share one that is a small multiple of `n` old, and idle members share the
-//! newest. An old checkpoint is enough, because a difference persists in all later checksums.
+//! Busy members are rarely at the same index. Each therefore keeps the checkpoints at its applied
+//! index rounded down to a multiple of every power of two: at index 13, those at 8, 12 and 13. Two
+//! members that are `n` entries apart usually share a checkpoint that is a small multiple of `n`
+//! entries old, and idle members share the newest. An old checkpoint is enough, because a
+//! difference persists in all later checksums.
 //!
 //! A member is *outvoted* if a majority of the voters, and at least two, agree on another checksum.
 //! Leadership plays no part. Without such a majority, a mismatch is only reported.
@@ -19,11 +20,12 @@ use consensus::{LogIndex, LogPosition, Membership, NodeId, Term};
 use state_machine::{Checksum, StateMachine};
 
 const REPORT_VERSION: u8 = 1;
-/// Log index, term and checksum.
+/// The encoded size of a checkpoint: log index, term and checksum, each a u64.
 const CHECKPOINT_BYTES: usize = 24;
-/// One for each bit of a log index.
+/// A member keeps at most one checkpoint for each bit of a log index.
 const CHECKPOINTS_MAX: usize = u64::BITS as usize;
-/// A single witness cannot show which of two members is wrong.
+/// The minimum number of peers that must agree on another checksum to outvote a member. A single
+/// peer cannot show which of the two is wrong.
 const WITNESSES_MIN: usize = 2;
 
 /// The result of comparing this member's checksum with those of the others.
@@ -41,7 +43,7 @@ pub struct ChecksumStatus {
 pub(crate) struct Findings {
     /// Mismatches that were not known before.
     pub new_mismatches: Vec<(NodeId, LogIndex)>,
-    /// This member must stop and resync.
+    /// Set if a majority has outvoted this member, which must then stop and resync.
     pub outvoted: Option<Outvoted>,
 }
 
@@ -70,14 +72,14 @@ struct Checkpoint {
 
 #[derive(Debug, Default)]
 struct Report {
-    /// Identifies the set of voters that the sender knows.
+    /// A digest of the set of voters that the sender knows.
     voters: u32,
-    /// Oldest first.
+    /// The sender's checkpoints, oldest first.
     checkpoints: Vec<Checkpoint>,
 }
 
 impl Comparison {
-    /// Starts over from a state that was opened or installed.
+    /// Resets this member's checkpoints after the state was opened or replaced by a snapshot.
     pub fn restart(&mut self, machine: &StateMachine) {
         self.own.checkpoints.clear();
         let applied = machine.applied();
@@ -88,7 +90,8 @@ impl Comparison {
         self.applied(position, applied.checksum);
     }
 
-    /// Records the checksum after an entry, if the checksum has started.
+    /// Records a checkpoint after an entry was applied. Does nothing while the state machine has no
+    /// checksum yet.
     pub fn applied(&mut self, position: LogPosition, checksum: Option<Checksum>) {
         let Some(checksum) = checksum else { return };
         let checkpoints = &mut self.own.checkpoints;
@@ -99,12 +102,12 @@ impl Comparison {
         assert!(checkpoints.len() <= CHECKPOINTS_MAX, "alignments decrease");
     }
 
-    /// The report for the peers; empty until the checksum has started.
+    /// The encoded report for the peers; empty while the state machine has no checksum yet.
     pub fn report(&self) -> Vec<u8> {
         self.own.encode()
     }
 
-    /// Keeps a peer's report for the next comparison. One that cannot be read is ignored.
+    /// Stores a peer's report for the next comparison. A report that cannot be decoded is ignored.
     pub fn received(&mut self, peer: NodeId, report: &[u8]) {
         if let Some(report) = Report::decode(report) {
             self.reports.insert(peer, report);
@@ -136,8 +139,8 @@ impl Comparison {
     }
 
     fn outvoted_at(&self, own: Checkpoint, membership: &Membership) -> Option<Outvoted> {
-        // A lagging member may know an outdated set of voters, so a witness counts only if it knows
-        // the same set.
+        // A lagging member may have an outdated set of voters, so a peer's report counts only if
+        // both members know the same set.
         let votes: Vec<(NodeId, Checksum)> = (self.reports.iter())
             .filter(|(id, report)| membership.is_voter(**id) && report.voters == self.own.voters)
             .filter_map(|(id, report)| Some((*id, report.at(own.position)?)))
@@ -157,7 +160,8 @@ impl Comparison {
         })
     }
 
-    /// Judges each peer by the newest checkpoint in common, and returns the new mismatches.
+    /// Compares each peer at the newest checkpoint that it shares with this member, and returns the
+    /// new mismatches.
     fn update_mismatches(&mut self) -> Vec<(NodeId, LogIndex)> {
         let mut new = Vec::new();
         for (peer, report) in &self.reports {
@@ -172,8 +176,8 @@ impl Comparison {
                     self.status.mismatches.insert(*peer, index.0);
                     new.push((*peer, index));
                 }
-                // A snapshot has replaced the state of one of the two. Agreement on an older
-                // checkpoint proves nothing.
+                // The members agree again, so a snapshot has replaced the state of one of them.
+                // Agreement at an index before the mismatch would prove nothing.
                 Some(seen_at) if agrees && index.0 >= *seen_at => {
                     self.status.mismatches.remove(peer);
                 }
@@ -240,7 +244,7 @@ impl std::fmt::Display for Outvoted {
 
 fn voters_digest(membership: &Membership) -> u32 {
     let halves = std::iter::once(&membership.voters).chain(&membership.outgoing);
-    // No member has the id 0, so it can end each half.
+    // No member has the id 0, so 0 can terminate each voter set of a joint membership.
     let ids = halves.flat_map(|half| half.iter().map(|id| id.0).chain([0]));
     ids.fold(0, |crc, id| crc32c::crc32c_append(crc, &id.to_le_bytes()))
 }

@@ -23,7 +23,7 @@ pub const REPLICATION_MICROS_BOUNDS: [u64; 14] = [
 ];
 const REPLICATION_CLASSES: usize = REPLICATION_MICROS_BOUNDS.len() + 1;
 
-/// Counts and sizes of one node.
+/// The counters and gauges of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Metrics {
     /// The write-ahead log.
@@ -45,18 +45,18 @@ pub struct Metrics {
 pub struct ReplicationMetrics {
     /// A histogram of entries by latency, with the bounds [`REPLICATION_MICROS_BOUNDS`].
     pub entries: [u64; REPLICATION_CLASSES],
-    /// The sum of their latencies.
+    /// The sum of the latencies of all those entries, in microseconds.
     pub total_micros: u64,
 }
 
 /// Bytes of entries in queues.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct QueueBytes {
-    /// Waiting for this member's disk.
+    /// Entries that wait to be synced to this member's disk.
     pub unsynced_bytes: u64,
-    /// Waiting to be applied here.
+    /// Entries that wait to be applied on this member.
     pub unapplied_bytes: u64,
-    /// Kept for followers, or until they are applied.
+    /// Entries cached in memory for replication to followers, or until they are applied.
     pub entry_cache_bytes: u64,
 }
 
@@ -71,13 +71,13 @@ pub struct LogMetrics {
     pub written_bytes: u64,
     /// A histogram of syncs by number of entries, with the bounds [`BATCH_ENTRIES_BOUNDS`].
     pub batches: [u64; BATCH_CLASSES],
-    /// Bytes of all segment files, prepared ones included.
+    /// The total size of the segment files, including preallocated ones.
     pub disk_bytes: u64,
     /// Segment files that hold records.
     pub segments: u64,
 }
 
-/// [`LogMetrics`] as the log thread keeps them.
+/// The atomic counters behind [`LogMetrics`], which the log thread updates.
 #[derive(Debug, Default)]
 pub(crate) struct LogCounters {
     syncs: AtomicU64,
@@ -118,7 +118,7 @@ impl LogCounters {
     }
 }
 
-/// [`ReplicationMetrics`] as the core thread keeps them.
+/// The atomic counters behind [`ReplicationMetrics`], which the core thread updates.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicationCounters {
     entries: [AtomicU64; REPLICATION_CLASSES],
@@ -143,7 +143,7 @@ impl ReplicationCounters {
     }
 }
 
-/// [`Metrics::replicated`] as the apply thread keeps it.
+/// The atomic counters behind [`Metrics::replicated`], which the apply thread updates.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicatedCounters {
     inserted: AtomicU64,
@@ -187,8 +187,8 @@ pub(crate) struct ReplicationClock {
 }
 
 impl ReplicationClock {
-    /// Records latencies after a round at `now`. `leads` is the leader's last and commit index, or
-    /// `None` in any other role.
+    /// Records the latencies of newly committed entries; called after each step of the core.
+    /// `leads` is the leader's last index and commit index, or `None` in any other role.
     pub fn round(
         &mut self,
         leads: Option<(u64, u64)>,
@@ -220,7 +220,7 @@ impl ReplicationClock {
     }
 }
 
-/// [`QueueBytes`] as the core thread keeps them.
+/// The atomic gauges behind [`QueueBytes`], which the core thread updates.
 #[derive(Debug, Default)]
 pub(crate) struct QueueGauges {
     unsynced: AtomicU64,
@@ -267,7 +267,7 @@ mod tests {
         let mut clock = ReplicationClock::default();
         let us = Duration::from_micros;
         clock.round(None, us(0), &counters);
-        // Found in the log, with the new leader's own entry: not timed.
+        // The entries up to 10, including the new leader's own first entry, are not timed.
         clock.round(Some((10, 7)), us(100), &counters);
         clock.round(Some((13, 9)), us(200), &counters);
         clock.round(Some((14, 12)), us(400), &counters);

@@ -15,36 +15,37 @@ use crate::monitoring::metrics::{
     LogCounters, QueueGauges, ReplicatedCounters, ReplicationCounters,
 };
 
-/// A node's place in its cluster. Changes of it are pushed to observers.
+/// A node's role and its view of the cluster. Observers are notified of every change.
 #[derive(Debug, Clone)]
 pub struct NodeStatus {
     /// The cluster's identity.
     pub cluster_id: [u8; 16],
-    /// This member.
+    /// This member's id.
     pub id: NodeId,
-    /// Its role.
+    /// This member's Raft role.
     pub role: RoleName,
-    /// Its term.
+    /// This member's current term.
     pub term: Term,
-    /// The leader it follows (itself when it leads).
+    /// The current leader, if known; this member's own id if it is the leader.
     pub leader: Option<NodeId>,
     /// True on a leader that has committed an entry of its own term: it takes writes and answers
     /// reads.
     pub writable: bool,
-    /// The latest membership in its log.
+    /// The latest membership in this member's log, which may not be committed yet.
     pub membership: Membership,
-    /// The lowest feature level of those members; 0 if there are none.
+    /// The lowest feature level of the members; 0 if there are none.
     pub feature_level: u32,
-    /// That membership is committed and no step of a change is still to come.
+    /// Whether `membership` is committed, and no further step of a membership change is pending.
     pub settled: bool,
-    /// It has applied everything that it may have known as committed before it started. Until then
-    /// it must not serve reads, because clients may already have seen newer state on it.
+    /// Whether this member has applied every entry that it may have known to be committed before it
+    /// restarted. Until then it must not serve reads, because clients may already have seen newer
+    /// state on it.
     pub caught_up: bool,
     /// This member was removed from the cluster, and can only stop.
     pub removed: bool,
     /// The error that reported this member's disk as full, while it is full.
     pub disk_full: Option<String>,
-    /// Grows by one with every change of this record.
+    /// A counter that is incremented with every change of the status.
     pub revision: u64,
 }
 
@@ -59,7 +60,7 @@ impl NodeStatus {
         self.writable && outgoing.is_none() && voters.len() == 1 && voters.contains(&self.id)
     }
 
-    /// The addresses of `id`, if it is a member.
+    /// The record of `id`, if it is a member.
     pub fn member(&self, id: NodeId) -> Option<MemberContext> {
         self.membership
             .members
@@ -103,13 +104,13 @@ impl NodeStatus {
 /// Log positions of one member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Indices {
-    /// Last entry in the log.
+    /// The index of the last entry in the log.
     pub last: u64,
-    /// Known to be committed.
+    /// The highest index known to be committed.
     pub commit: u64,
-    /// Applied to the state machine.
+    /// The highest index applied to the state machine.
     pub applied: u64,
-    /// Synced to this member's disk.
+    /// The highest index synced to this member's disk.
     pub durable: u64,
 }
 
@@ -123,22 +124,26 @@ pub(crate) struct Gauges {
     pub log: LogCounters,
     pub queues: QueueGauges,
     pub replication: ReplicationCounters,
-    /// On the leader: committed entries that each other member has not acknowledged.
+    /// On the leader: for each other member, the number of committed entries that it has not
+    /// acknowledged.
     pub peer_lag: RwLock<Vec<(NodeId, u64)>>,
-    /// Fed by the apply thread and the transport, evaluated by the core thread.
+    /// The state of divergence detection. The apply thread and the transport add checksums, and the
+    /// core thread compares them.
     pub checksums: Mutex<Comparison>,
     pub prefetched: AtomicU64,
     pub replicated: ReplicatedCounters,
-    /// The planning time of the last applied command that has one, in milliseconds since the epoch;
-    /// 0 if unknown.
+    /// The time at which the leader planned the last applied command that carries a time, in
+    /// milliseconds since the epoch; 0 if unknown.
     pub written_ms: AtomicI64,
-    /// The index of the last applied command that is not a time mark.
+    /// The index of the last applied command, not counting time marks (the no-op commands that an
+    /// idle leader writes periodically).
     pub worked: AtomicU64,
-    /// The index of the last snapshot that was installed, set before it counts as applied.
+    /// The index of the last installed snapshot. It is set before the applied index advances to it.
     pub installed: AtomicU64,
     /// The shortest election timeout in effect.
     pub election_timeout_ms: AtomicU64,
-    /// Reads wait for the next round of proposals.
+    /// Whether ReadIndex rounds are deferred to the next batch of proposals, as they are under CPU
+    /// contention.
     pub gathers_reads: AtomicBool,
     /// Whether any transaction is open, in which case proposers should supply their write sets.
     pub has_open_transactions: AtomicBool,
@@ -154,9 +159,9 @@ impl Gauges {
         }
     }
 
-    /// Whether the entries of `log`, up to an applied index that was read before this call, are the
-    /// applied ones. Between a snapshot's installation and the WAL's reset, they can be a former
-    /// leader's uncommitted entries.
+    /// Whether the WAL's entries up to the applied index are the ones that were applied. The caller
+    /// must read that index before this call. False between a snapshot's installation and the WAL's
+    /// reset, when the WAL may still hold a former leader's uncommitted entries.
     pub fn matches_log(&self, log: &WalReader) -> bool {
         self.installed.load(Ordering::Acquire) <= log.start(GROUP.0).index
     }
@@ -262,8 +267,8 @@ mod tests {
         assert!(!decides(true, &[1], Some(&[1, 2])));
     }
 
-    /// Otherwise a node that becomes leader just as its server subscribes would never be reported
-    /// to drivers as the primary.
+    /// If an observer could miss a status, a node that becomes leader just as its server subscribes
+    /// would never be reported to drivers as the primary.
     #[test]
     fn a_status_published_while_an_observer_comes_is_not_missed() {
         let board = Arc::new(StatusBoard::new(status(1)));

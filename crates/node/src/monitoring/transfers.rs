@@ -1,7 +1,8 @@
 //! Snapshot transfers as operators see them: log lines, counters and progress, on both ends.
 //!
-//! The progress of a checkpoint is counted in bytes. That of an export is counted in keys, because
-//! its compressed size is not known in advance.
+//! A transfer sends either a checkpoint (the engine's files), whose progress is counted in bytes,
+//! or an export of all keys. An export's progress is counted in keys, because its compressed size
+//! is not known in advance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +19,13 @@ const LINE_PERIOD: Duration = Duration::from_secs(10);
 /// A snapshot transfer in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TransferStatus {
-    /// Whether this member sends it.
+    /// Whether this member is the sender.
     pub is_outgoing: bool,
     /// The other member.
     pub peer: NodeId,
     /// Compressed bytes since the transfer started or resumed.
     pub bytes: u64,
-    /// An estimate of how much is done, below 100; `None` if the sender gives no size.
+    /// The estimated percentage done, at most 99; `None` if the sender gives no size.
     pub percent: Option<u64>,
     /// An estimate of the remaining time.
     pub seconds_left: Option<u64>,
@@ -33,7 +34,7 @@ pub struct TransferStatus {
 /// Snapshot transfers in both directions, since the process started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransferMetrics {
-    /// Those in progress.
+    /// The transfers in progress.
     pub active: Vec<TransferStatus>,
     /// Compressed bytes sent.
     pub sent_bytes: u64,
@@ -57,19 +58,19 @@ struct State {
     totals: TransferMetrics,
     active: BTreeMap<u64, TransferStatus>,
     next_id: u64,
-    /// Until when further attempts with a member are not logged.
+    /// For each member, the time until which new attempts are not logged, after a failure.
     quiet_until: BTreeMap<NodeId, Duration>,
 }
 
-/// One attempt. It counts as failed if it is dropped before [`Transfer::finish`].
+/// One attempt at a transfer. It counts as failed if it is dropped before [`Transfer::finish`].
 pub(crate) struct Transfer {
     all: Arc<Transfers>,
     id: u64,
     status: TransferStatus,
     index: u64,
-    /// The progress at the end; 0 if unknown.
+    /// The snapshot's total size, in bytes or keys; 0 if unknown.
     total: u64,
-    /// When it started, and the progress then.
+    /// The start time of this attempt, and the progress at that time.
     started: (Duration, u64),
     next_line: Duration,
     outcome: Result<(), String>,
@@ -93,7 +94,7 @@ impl Transfers {
         }
     }
 
-    /// An attempt that the receiver has yet to accept.
+    /// Creates an attempt, which the receiver has not accepted yet.
     pub fn attempt(
         self: &Arc<Self>,
         is_outgoing: bool,
@@ -129,7 +130,8 @@ impl Transfer {
         self.status.peer
     }
 
-    /// The receiver has accepted it, with this progress from earlier attempts.
+    /// Records that the receiver has accepted the transfer. `progress` is the amount that earlier
+    /// attempts have already delivered.
     pub fn start(&mut self, progress: u64) {
         let now = (self.all.now)();
         (self.started, self.next_line) = ((now, progress), now + LINE_PERIOD);
@@ -142,7 +144,7 @@ impl Transfer {
         }
     }
 
-    /// A chunk of `bytes` has brought it to `progress`.
+    /// Records a chunk of `bytes` bytes, after which the total progress is `progress`.
     pub fn advance(&mut self, bytes: u64, progress: u64) {
         let now = (self.all.now)();
         let (started, progress_before) = self.started;

@@ -164,8 +164,8 @@ fn a_lone_node_founds_announces_writes_stops_and_comes_back() {
     assert!(node.indices().applied >= index, "a clean stop flushes");
 }
 
-/// Drivers that are rejected by a member whose status still shows a writable leader would retry on
-/// it at once, and then give up.
+/// The status must change before any write is rejected. Otherwise a rejected driver would still see
+/// a writable leader, retry on the same member at once, and then give up.
 #[test]
 fn an_ending_leader_says_that_it_takes_no_writes_before_it_turns_any_away() {
     let directory = tempfile::tempdir().expect("a temporary directory");

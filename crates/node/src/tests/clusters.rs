@@ -90,14 +90,15 @@ fn fill_empty_follower(leader_holds_files: bool) {
     ))
     .expect("joins");
     assert!(leader.wait_until(PATIENCE, |status| status.membership.voters.len() == 2));
-    // The follower has no versions older than its snapshot: they are compared at a later index.
+    // The follower has no versions older than its snapshot, so compare the members at a later
+    // index.
     let later = write(std::slice::from_ref(&leader), 501);
     assert_eq!(hash_at(&follower, later), hash_at(&leader, later));
     assert_eq!(count(&follower), 502);
     let received_bytes = follower.transfers().received_bytes;
     assert!(received_bytes > 0 && leader.transfers().sent_bytes >= received_bytes);
     divergence::await_agreement(&follower, later);
-    // Its first engine generation has no more readers, and is removed.
+    // The follower's first engine directory has no more readers, so it is removed.
     let engine = directories[1].path().join("engine");
     let deadline = Instant::now() + PATIENCE;
     while engine.join("1").exists() || engine.join("incoming").exists() {
@@ -138,14 +139,15 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
     for id in 0..200 {
         write_text(&nodes, id, 20_000);
     }
-    // The retained bytes, the unflushed memtables, the partial segments at their ends, and the
-    // preallocated next segment.
+    // The bound covers the retained bytes, the unflushed memtables, the partly used segments at the
+    // ends of those ranges, and the preallocated next segment.
     let bound = RETAINED + 3 * MEMTABLE + 4 * SEGMENT;
     let mut ids = 2_000..;
     for node in &nodes {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            // Truncation takes effect with the next sync, and triggers none itself.
+            // Keep writing: WAL truncation takes effect at the next sync, but does not trigger a
+            // sync.
             write(&nodes, ids.next().expect("there is no end to them"));
             let space = node.space();
             assert!(space.log_spare_bytes <= 4 * SEGMENT, "{space:?}");
@@ -157,7 +159,8 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
         }
     }
     nodes.push(start(configs[away].clone()).expect("starts again"));
-    // Its snapshot may be newer than this write; it gets the next one from the log.
+    // The restarted member's snapshot may be newer than this write, so compare at the next write,
+    // which it receives from the log.
     let first = write(&nodes, 1_000);
     await_applied(&nodes[2], first);
     let last = write(&nodes, 1_001);
@@ -383,8 +386,8 @@ fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
     founder.stop();
 }
 
-/// The member that serves the absent one was a follower when the entries were written, and has
-/// restarted since without reading the beginning of its log.
+/// The member that replicates to the lagging one was a follower when the entries were written, and
+/// has since restarted without reading the beginning of its WAL.
 #[test]
 fn a_member_far_behind_catches_up_from_the_log_of_a_restarted_follower() {
     let directories: Vec<_> = (0..3)
@@ -403,7 +406,7 @@ fn a_member_far_behind_catches_up_from_the_log_of_a_restarted_follower() {
     await_applied(&nodes[2], first);
     nodes.pop().expect("three members").stop();
 
-    // More entries than the tail that is always kept.
+    // Write more entries than the WAL retains by default.
     let mark = Command::time_mark(1).encode();
     let deadline = Instant::now() + 10 * PATIENCE;
     while nodes[0].indices().applied < first + 52_000 {
@@ -415,7 +418,7 @@ fn a_member_far_behind_catches_up_from_the_log_of_a_restarted_follower() {
         propose(leader, mark.clone());
         assert!(Instant::now() < deadline, "the entries were not written");
     }
-    // Enough to cause flushes, after which the log is truncated.
+    // Write enough data to cause flushes, after which the log is truncated.
     for id in 1..30 {
         write_text(&nodes, id, 100_000);
     }

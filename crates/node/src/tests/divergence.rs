@@ -18,7 +18,7 @@ const WRITTEN: i32 = 10;
 struct Cluster {
     nodes: Vec<Node>,
     configs: Vec<NodeConfig>,
-    /// The server log of the altered member, which is the last.
+    /// The server log of the altered member, which is the last one in `nodes`.
     log: Arc<Mutex<Vec<String>>>,
     _directories: Vec<TempDir>,
 }
@@ -52,7 +52,8 @@ impl Cluster {
         }
     }
 
-    /// The altered member finds a duplicate key and writes nothing; the others insert.
+    /// Inserts the stray `_id`, and returns the log index. The altered member finds a duplicate key
+    /// and writes nothing, while the others insert the document.
     fn diverge(&self) -> u64 {
         commit(&self.nodes, &insert(STRAY))
     }
@@ -104,7 +105,8 @@ impl Cluster {
     }
 }
 
-/// Creates a clustered collection, with a command of the format that starts the checksum.
+/// Creates a clustered collection. This command's format also makes the members start their running
+/// checksum.
 pub(super) fn create_collection(nodes: &[Node]) {
     let create = Command::CreateCollection {
         namespace: namespace(),
@@ -121,7 +123,8 @@ pub(super) fn await_agreement(node: &Node, index: u64) {
     });
 }
 
-/// Writes the document as a valid SSTable, so that no file checksum reveals it.
+/// Adds the stray document by rewriting the engine as valid SSTables, so that no file checksum
+/// reveals the change.
 fn add_stray_document(data_dir: &Path) {
     let directory = data_dir.join("engine/1");
     let engine = LsmEngine::open(&directory, Options::default()).expect("opens");

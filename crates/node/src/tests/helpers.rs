@@ -46,7 +46,7 @@ pub(crate) fn insert(id: i32) -> Vec<u8> {
     insert_document(bson::rawdoc! { "_id": id, "text": "x".repeat(100) })
 }
 
-/// Inserts a document whose text does not compress.
+/// Encodes an insert of a document whose text does not compress.
 pub(crate) fn insert_text(id: i32, bytes: usize) -> Vec<u8> {
     let mut state = u64::try_from(id).expect("ids count up") + 1;
     let letters = (0..bytes).map(|_| {
@@ -62,7 +62,7 @@ pub(crate) fn insert_document(document: bson::RawDocumentBuf) -> Vec<u8> {
     insert_documents([document])
 }
 
-/// One command that inserts all of them.
+/// Encodes one command that inserts all `documents`.
 pub(crate) fn insert_documents(
     documents: impl IntoIterator<Item = bson::RawDocumentBuf>,
 ) -> Vec<u8> {
@@ -94,7 +94,8 @@ pub(crate) fn propose(node: &Node, command: Vec<u8>) -> ProposeOutcome {
         .expect("every proposal is answered")
 }
 
-/// Proposes until some member of `nodes` has applied it; returns the index.
+/// Inserts the document `id` through the leader among `nodes`, retrying until it is applied.
+/// Returns the log index.
 pub(crate) fn write(nodes: &[Node], id: i32) -> u64 {
     write_command(nodes, &insert(id))
 }
@@ -196,7 +197,8 @@ pub(crate) fn cluster_with(
     (nodes, configs)
 }
 
-/// Creates a checkpoint of a search index, which a new history must delete.
+/// Creates a search index's checkpoint file, and returns its path. The file must be deleted when
+/// the directory starts a new log history, as in disaster recovery.
 pub(crate) fn stale_search_index(data_dir: &Path) -> PathBuf {
     let directory = data_dir.join(node::SEARCH_DIRECTORY);
     std::fs::create_dir_all(&directory).expect("writable");

@@ -1,4 +1,4 @@
-//! The log lines for sequences of statuses in a cluster of three.
+//! Tests of the log lines that status changes produce in a cluster of three.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,7 +39,7 @@ fn membership(ids: &[u64]) -> Membership {
     }
 }
 
-/// Member 1 of three.
+/// The status of member 1 in a cluster of three.
 fn status(role: RoleName, term: u64, leader: Option<u64>) -> NodeStatus {
     NodeStatus {
         cluster_id: [0; 16],
@@ -97,7 +97,7 @@ impl Told {
 #[test]
 fn an_election_is_one_line_with_both_leaders_and_the_gap() {
     let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
-    // A transfer into an earlier term does not disguise the failover.
+    // A leadership transfer in an earlier term must not hide that the next election is a failover.
     told.cluster_events.note_transfer(Term(4));
     assert_eq!(
         told.sentences(),

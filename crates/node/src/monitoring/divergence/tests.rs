@@ -1,4 +1,5 @@
-//! Verdicts for given checksums; `crate::tests::divergence` has members that really diverge.
+//! Unit tests of the checksum comparison. `crate::tests::divergence` tests running members that
+//! diverge.
 
 use consensus::Member;
 use proptest::prelude::*;
@@ -44,7 +45,8 @@ fn deliver(to: &mut Comparison, id: u64, mut from: Comparison, membership: &Memb
     to.received(NodeId(id), &from.report());
 }
 
-/// Whether member 1 is outvoted, and from whom it differs, if member `n` has `faults[n - 1]`.
+/// Returns whether member 1 is outvoted, and the members that it differs from, when each member `n`
+/// applies with `faults[n - 1]`.
 fn verdict(membership: &Membership, faults: &[u64]) -> (bool, Vec<u64>) {
     let mut own = member(100, faults[0]);
     for (id, fault) in (2..).zip(&faults[1..]) {

@@ -1,4 +1,5 @@
-//! Disk faults under a whole node: those that stop it, that it tolerates, or that prevent a start.
+//! Tests of a whole node under disk faults: faults that stop it, faults that it tolerates, and
+//! faults that prevent it from starting.
 
 use std::path::PathBuf;
 
@@ -142,7 +143,7 @@ fn a_full_disk_refuses_writes_serves_reads_and_goes_on_without_a_restart() {
         let applied_index = node.indices().applied;
         assert!(read(&mut node, &clock).expect("reads go on") >= applied_index);
         if round == 1 {
-            // It can be stopped and started meanwhile.
+            // The node can be restarted while the disk is full.
             node.request_stop();
             run(&mut node, &clock, |node| node.exited().is_some());
             assert_eq!(node.exited(), Some(ExitReason::Stopped));

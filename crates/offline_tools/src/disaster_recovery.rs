@@ -48,8 +48,8 @@ pub fn examine_directory<D: Disk>(
     examine_directory_with(disk, data_dir, &|_, _| {})
 }
 
-/// [`examine_directory`]. Once the checksums are compared, `progress` receives the bytes of
-/// documents and indexes that have been read, and an estimate of their total.
+/// Like [`examine_directory`], with progress reports. After the checksums are verified, `progress`
+/// receives the bytes of documents and indexes read so far, and an estimate of their total.
 pub fn examine_directory_with<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -201,7 +201,7 @@ pub struct DisasterRecovery<D: Disk> {
     _lock: D::Lock,
 }
 
-/// The losses that an operator accepts.
+/// The kinds of data loss that the operator has agreed to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AcceptedLosses {
     /// Drop the other members: this one becomes a new cluster.
@@ -242,9 +242,9 @@ impl<D: Disk> DisasterRecovery<D> {
     }
 
     /// Recovers the remaining data as a single-member cluster, in a new term. If the other members
-    /// are dropped, the cluster gets a new id, so that one that returns is not taken for a member.
-    /// `now_ms` is the wall clock, from which the new terms start. Returns messages that describe
-    /// the actions taken.
+    /// are dropped, the cluster gets a new id, so that a dropped member that returns is not
+    /// accepted. `now_ms` is the wall clock, from which the new term is derived. Returns messages
+    /// that describe the actions taken.
     pub fn recover(
         self,
         given_up: AcceptedLosses,
@@ -290,7 +290,8 @@ impl<D: Disk> DisasterRecovery<D> {
         let alone = self.alone(&membership, given_up);
         self.begin_anew(&machine, alone, now_ms, &mut done)?;
         if given_up.other_members {
-            // Without its configuration, the first member would wait for `replSetInitiate` again.
+            // Recovery has dropped the replica set configuration. If this marker stayed, the member
+            // that initiated the set would wait for `replSetInitiate` again.
             small_file::remove(&self.disk, &self.data_dir.join(layout::UNINITIATED))?;
         }
         for name in [
@@ -324,8 +325,9 @@ impl<D: Disk> DisasterRecovery<D> {
         opened.map_err(|what| format!("{what}; that cannot be salvaged: restore a backup"))
     }
 
-    /// Gives the directory a new cluster id. This precedes the new membership: no peer answers a
-    /// new id with the old members, but one might answer the old id with the new membership.
+    /// Gives the directory a new cluster id. This must happen before the new membership is written,
+    /// in case of a crash in between: old peers ignore a node with a new id, but might accept one
+    /// that has the old id and the new membership.
     fn bootstrap_cluster(
         &self,
         entropy: &dyn Entropy,
@@ -386,7 +388,8 @@ impl<D: Disk> DisasterRecovery<D> {
         let held = entries.iter().find(|entry| entry.index == applied.index);
         let held = held.map(|entry| entry.term);
         if reconcile(position_of(group.start), held, applied) != Fit::Good {
-            // Applied entries were committed, so the WAL continues from them.
+            // The WAL does not continue from the engine's state. Applied entries were committed, so
+            // keep the state and restart the WAL after it.
             log.reset(GROUP.0, start_of(applied))?;
             last = applied;
         }
@@ -427,8 +430,8 @@ impl<D: Disk> DisasterRecovery<D> {
             priority: consensus::DEFAULT_PRIORITY,
         });
         if given_up.other_members {
-            // The replica set configuration may make the survivor hidden and unelectable, and its
-            // write concern modes count lost members.
+            // Drop the replica set configuration: it may make this member hidden and unelectable,
+            // and its write concern modes count the lost members.
             let non_voting = MemberContext::decode(&member.context).non_voting;
             member.context = reannounced(&member.context, &[], non_voting);
         }

@@ -1,8 +1,8 @@
 //! Tools for a stopped member's data directory and for backup files: the backup format, restore
 //! with archive replay, the integrity check and disaster recovery.
 //!
-//! A running member needs none of this. It writes the WAL archive itself, so that format is in
-//! [`node`].
+//! A running member needs none of these tools. It does write the WAL archive, so the archive format
+//! is defined in [`node`].
 #![forbid(unsafe_code)]
 
 mod backup;

@@ -24,7 +24,7 @@ pub enum BackupError {
     /// The magic number is wrong.
     #[error("not a backup file (wrong magic number)")]
     NotABackup,
-    /// Written by a newer release.
+    /// The backup was written by a newer release.
     #[error(
         "the file has format {found}, but this version supports up to {reads}; use a newer cstore"
     )]
@@ -37,17 +37,17 @@ pub enum BackupError {
     /// The file is corrupt.
     #[error("the file is corrupt in {place} at offset {offset}: {what}")]
     Damaged {
-        /// The header, a chunk's number, or the trailer.
+        /// The corrupt part: the header, a numbered chunk, or the trailer.
         place: String,
         /// The offset of that part.
         offset: u64,
-        /// The mismatch.
+        /// A description of the corruption.
         what: String,
     },
     /// The file is truncated.
     #[error("the file is truncated at offset {offset}, in {place}")]
     CutOff {
-        /// The header, a chunk's number, or the trailer.
+        /// The part in which the file ends: the header, a numbered chunk, or the trailer.
         place: String,
         /// The file's length.
         offset: u64,

@@ -7,7 +7,7 @@ use super::BackupError;
 
 pub(super) const MAGIC: &[u8; 8] = b"CSTOREBK";
 const VERSION_UNNAMED: u32 = 1;
-/// The replica set's name follows the header.
+/// The current format version, in which the replica set's name follows the header.
 const VERSION: u32 = 2;
 pub(super) const HEAD_BYTES: usize = 64;
 const CHECKSUM_AT: usize = 12;
@@ -20,7 +20,7 @@ const NAME_LENGTH_AT: usize = CHUNKS_AT + 2;
 const NAME_CHECKSUM_AT: usize = NAME_LENGTH_AT + 2;
 
 pub(super) const TRAILER_MAGIC: &[u8; 8] = b"CSTOREBE";
-/// Magic, length of the body, checksum.
+/// The trailer's header: magic number (8 bytes), body length (u32), checksum (u32).
 pub(super) const TRAILER_HEAD_BYTES: usize = 16;
 /// A sanity limit on the trailer's size.
 pub(super) const TRAILER_BYTES_MAX: u32 = 256 << 20;
@@ -30,16 +30,16 @@ const TRAILER_FIXED_BYTES: usize = 8 + 8 + 4;
 /// The header of a backup: its cluster and log position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackupHead {
-    /// The cluster it was taken from.
+    /// The id of the cluster that the backup was taken from.
     pub cluster_id: [u8; 16],
-    /// The last log entry in it.
+    /// The index of the last log entry that the backup includes.
     pub index: u64,
     /// That entry's term.
     pub term: u64,
-    /// The member's wall clock when it was taken, in milliseconds since the epoch.
+    /// The member's wall clock when the backup was taken, in milliseconds since the epoch.
     pub taken_ms: i64,
-    /// The name by which drivers know the cluster. A backup without it has version 1, which
-    /// earlier releases can restore.
+    /// The replica set name, by which drivers know the cluster. A backup without a name is written
+    /// in format version 1, which earlier releases can restore.
     pub replica_set: Option<String>,
 }
 
@@ -48,14 +48,14 @@ pub struct BackupHead {
 pub struct BackupSummary {
     /// The number of chunks.
     pub chunks: u64,
-    /// Bytes of the chunks as stored.
+    /// The total size of the chunks as stored, in bytes.
     pub chunk_bytes: u64,
-    /// In order of name.
+    /// The counts and hash of each collection, sorted by name.
     pub collections: Vec<CollectionSummary>,
 }
 
 impl BackupSummary {
-    /// Documents of all collections, and their bytes.
+    /// The number and total size of the documents in all collections.
     pub fn total(&self) -> CollectionCounts {
         let mut total = CollectionCounts::default();
         for collection in &self.collections {
@@ -94,7 +94,7 @@ impl BackupHead {
         u16::from_le_bytes([head[NAME_LENGTH_AT], head[NAME_LENGTH_AT + 1]]).into()
     }
 
-    /// `None` if the name is corrupt.
+    /// Decodes the replica set name that follows `head`; `None` if it is corrupt.
     pub(super) fn decode_name(head: &[u8; HEAD_BYTES], name: Vec<u8>) -> Option<String> {
         let is_intact = crc32c::crc32c(&name) == u32_at(head, NAME_CHECKSUM_AT);
         String::from_utf8(name).ok().filter(|_| is_intact)
@@ -172,7 +172,7 @@ impl BackupSummary {
         sound.then_some(length as usize)
     }
 
-    /// `None` if the trailer is corrupt.
+    /// Decodes a trailer; `None` if it is corrupt.
     pub(super) fn decode(head: &[u8; TRAILER_HEAD_BYTES], body: &[u8]) -> Option<BackupSummary> {
         let checksum = crc32c::crc32c_append(crc32c::crc32c(&head[..12]), body);
         if checksum != u32_at(head, 12) || body.len() < TRAILER_FIXED_BYTES {

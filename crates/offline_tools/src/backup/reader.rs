@@ -86,7 +86,7 @@ impl<R: Read> BackupReader<R> {
         &self.head
     }
 
-    /// Documents so far, and their bytes.
+    /// The number and total size of the documents read so far.
     pub fn total(&self) -> CollectionCounts {
         self.survey.total()
     }
@@ -96,8 +96,8 @@ impl<R: Read> BackupReader<R> {
         self.offset
     }
 
-    /// The next chunk, verified; `None` after the last one, when the caller must call
-    /// [`BackupReader::finish`].
+    /// Reads and verifies the next chunk. Returns `None` after the last one; the caller must then
+    /// call [`BackupReader::finish`].
     pub fn next_chunk(&mut self) -> Result<Option<&[u8]>, BackupError> {
         if self.survey.is_whole() {
             return Ok(None);

@@ -31,9 +31,10 @@ use write_ahead_log::{WalError, WriteAheadLog};
 use super::{BackupError, BackupHead, BackupReader, BackupSummary};
 use crate::disaster_recovery::engines;
 
-/// Verified chunks that wait for the thread that writes the tables.
+/// The maximum number of verified chunks queued for the thread that writes the SSTables.
 const QUEUED_CHUNKS_MAX: usize = 4;
-/// The directory below the engine's root in which the tables of a checkpoint gather.
+/// The directory, below the engine's root, that collects a checkpoint's SSTables as they are
+/// received.
 const RECEIVED_TABLES: &str = "restored-tables";
 
 /// The state that a restore starts from.
@@ -46,9 +47,9 @@ pub enum Base<'a> {
 
 /// The log entries that directly follow a [`Base`], up to the recovery target.
 pub struct Replay<'a> {
-    /// In order of index.
+    /// The entries, in log order.
     pub entries: Fallible<'a, ArchivedEntry>,
-    /// An estimate of their number.
+    /// The estimated number of entries.
     pub count: u64,
 }
 
@@ -113,7 +114,7 @@ pub enum RestoreError {
 /// The result of a restore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
-    /// The new cluster.
+    /// The id of the new cluster.
     pub cluster_id: [u8; 16],
     /// The collections in the new state.
     pub collections: Vec<(Namespace, CollectionCounts)>,
@@ -139,9 +140,9 @@ pub enum RestoreStep {
     },
     /// Comparing the restored data with the backup.
     Comparing {
-        /// Bytes of documents so far.
+        /// Bytes of documents compared so far.
         done: u64,
-        /// An estimate of their total.
+        /// The estimated total bytes of documents.
         of: u64,
     },
     /// Replaying entries.
@@ -195,7 +196,7 @@ pub fn restore<D: Disk, R: Read>(
     })
 }
 
-/// [`restore`] from any source.
+/// Like [`restore`], but reads the base state and the log entries from any source.
 pub fn restore_from<D: Disk>(
     disk: &D,
     entropy: &dyn Entropy,
@@ -221,7 +222,7 @@ pub fn restore_from<D: Disk>(
     outcome
 }
 
-/// Fails unless the directory is absent or has only the entries of a new file system.
+/// Fails unless the directory is absent, or empty apart from system files such as `lost+found`.
 fn refuse_used<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
     let fail = |source| StartError::io("list", data_dir, source);
     if !disk.exists(data_dir).map_err(fail)? {
@@ -289,7 +290,8 @@ impl<D: Disk> Work<'_, D> {
         let last_ms = replay.map(|it| replay_into(&mut machine, &*engine, it, watch));
         let last_ms = last_ms.transpose()?.flatten();
         let restored = machine.applied();
-        // A checkpoint names the old cluster's members, which only another entry can replace.
+        // A checkpoint contains the old cluster's membership. Only a log entry can change the
+        // membership, so apply one more entry that clears it.
         if !restored.membership.is_empty() {
             machine.apply_membership(restored.index + 1, restored.term, &[]);
         }
@@ -303,7 +305,8 @@ impl<D: Disk> Work<'_, D> {
             index: LogIndex(applied.index),
             term: Term(applied.term),
         };
-        // A backup does not record its cluster's level, so its formats decide.
+        // A backup does not record its cluster's feature level, so infer the minimum level from the
+        // formats that the data uses.
         let has_new_formats = is_wall_time(machine.reader().clock().time)
             || machine.reader().snapshot().has_write_journals()?;
         let has_level_9_formats = table_format(&head) == TableFormat::Current
@@ -337,7 +340,7 @@ impl<D: Disk> Work<'_, D> {
         })
     }
 
-    /// Builds the engine from a checkpoint, whose receiver verifies every table.
+    /// Builds the engine from a checkpoint. `CheckpointReceiver` verifies every SSTable.
     fn receive(
         &self,
         staged: &Path,
@@ -378,8 +381,8 @@ impl<D: Disk> Work<'_, D> {
         Ok(self.disk.sync_dir(self.data_dir).map_err(fail)?)
     }
 
-    /// Removes the created files, so that the restore can be retried. If that fails, the marker
-    /// stays and prevents a start.
+    /// Removes the created files, so that the restore can be retried. If that fails, the
+    /// `restoring` marker stays and prevents a server from starting on the directory.
     fn clean_up(&self) {
         for directory in [engine_root(self.data_dir), log_dir(self.data_dir)] {
             if self.disk.remove_dir_all(&directory).is_err()
@@ -394,7 +397,8 @@ impl<D: Disk> Work<'_, D> {
     }
 }
 
-/// Only a backup that was taken at feature level 9 names its replica set.
+/// The SSTable format for the restored data. Only a backup taken at feature level 9 names its
+/// replica set, so the name shows that the current format is allowed.
 fn table_format(head: &BackupHead) -> TableFormat {
     match head.replica_set {
         Some(_) => TableFormat::Current,
@@ -499,7 +503,7 @@ fn replay_into(
         }
         if machine.wants_rotate() {
             machine.before_rotate();
-            // Blocks, which bounds memory however fast entries are read.
+            // The flush blocks, which bounds memory use however fast entries are read.
             engine.flush_all()?;
         }
         let done = index + 1 - first;

@@ -155,7 +155,8 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
     let mut machine = machine_at_level(6, 2);
     assert!(opens_at_level_6(&machine));
 
-    // A claim that overlaps another entry starts the write journal.
+    // A sorted write (a claim) that was planned before the previous entry was applied starts the
+    // collection's write journal, a level 7 format.
     let Command::Write(mut claim) = insert(0) else {
         unreachable!("an insert is a write");
     };
@@ -321,8 +322,8 @@ fn an_interrupted_restore_is_not_started() {
     assert!(error.to_string().contains("cstore restore"), "{error}");
 }
 
-/// Drivers that stay connected follow the highest term that they have seen. This must also hold for
-/// a directory that an older release restored.
+/// Drivers that stay connected reject a primary whose term is below the highest that they have
+/// seen. So the term must also be raised in a directory that an older release restored.
 #[test]
 fn a_restored_cluster_begins_above_all_earlier_terms() {
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -336,7 +337,7 @@ fn a_restored_cluster_begins_above_all_earlier_terms() {
         node.stop();
         term
     };
-    // As the first release left it: in the backup's own term.
+    // Reset the WAL to the backup's own term, as a restore by the first release left it.
     let wal = node::directory::layout::log_dir(&config.data_dir);
     let options = write_ahead_log::Options::default();
     let (mut log, _) = write_ahead_log::WriteAheadLog::open(OsDisk, &wal, options).expect("sound");

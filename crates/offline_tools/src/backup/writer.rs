@@ -38,7 +38,7 @@ impl<W: Write> BackupWriter<W> {
         Ok(())
     }
 
-    /// Documents so far, and their bytes.
+    /// The number and total size of the documents written so far.
     pub fn total(&self) -> CollectionCounts {
         self.survey.total()
     }

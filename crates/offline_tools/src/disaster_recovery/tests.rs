@@ -21,7 +21,8 @@ fn recover(config: &NodeConfig, given_up: AcceptedLosses) -> Result<Vec<String>,
     )
 }
 
-/// A stopped member of a cluster of `size`, with 30 writes.
+/// Runs a cluster of `size` members for 30 writes and stops it. Returns the directories and
+/// configurations.
 fn stopped(size: usize) -> (Vec<tempfile::TempDir>, Vec<NodeConfig>) {
     let directories: Vec<_> = (0..size)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
@@ -30,7 +31,8 @@ fn stopped(size: usize) -> (Vec<tempfile::TempDir>, Vec<NodeConfig>) {
     let (nodes, configs) = cluster(&paths);
     let last = (0..30).fold(0, |_, id| write(&nodes, id));
     for node in &nodes {
-        // A majority has it; the others get it a moment later.
+        // Only a majority is sure to have the last write, so wait until every member has applied
+        // it.
         hash_at(node, last);
     }
     for node in nodes {
@@ -95,7 +97,8 @@ fn a_hidden_non_voting_member_goes_on_alone_and_leads() {
     node.stop();
     leader.stop();
     recover(&replica, FORCE).expect("goes on");
-    // Its priority cannot fall to 0 again, which must not block the rest of its record.
+    // The only voter cannot return to priority 0. That must not block other updates of its record,
+    // such as a new tag.
     replica.tags.add("region=eu").expect("valid");
     let node = check_serves(&replica, 31);
     let is_tagged = |it: &node::NodeStatus| it.members().all(|(_, it)| !it.tags.is_empty());
@@ -129,7 +132,7 @@ fn a_damaged_lone_member_goes_on_with_what_stands_before_the_damage() {
         done.iter().any(|what| what.contains("damaged-")),
         "{done:?}"
     );
-    // The engine had everything: it was flushed by the clean stop.
+    // No write is lost, because the clean shutdown flushed all of them to the engine.
     check_serves(config, 30).stop();
     let report = examine_directory(&OsDisk, &config.data_dir).expect("readable");
     assert_eq!(report.damage, Vec::<String>::new());
@@ -189,7 +192,8 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     let sound = examine_directory_with(&OsDisk, &config.data_dir, &progress).expect("readable");
     let told = told.into_inner();
     let total = told[0].1;
-    // The start, the documents and two indexes.
+    // Progress is reported four times: at the start, after the documents, and after each of the two
+    // indexes.
     assert!(told.len() == 4 && told.is_sorted() && total > 0, "{told:?}");
     assert_eq!((told[0], told[3]), ((0, total), (total, total)));
     assert!(sound.damage.is_empty(), "{sound:?}");
@@ -234,7 +238,8 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
     );
 }
 
-/// The salvageable data of a corrupt member may be in files that no manifest lists any more.
+/// A check must delete nothing, because the salvageable data of a corrupt member may be in files
+/// that no manifest lists any more.
 #[test]
 fn looking_at_a_directory_changes_no_byte_of_it() {
     let (_directories, configs) = stopped(3);

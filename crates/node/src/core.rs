@@ -1,13 +1,13 @@
-//! The core: one replica's consensus state and pending requests, as a function of events.
+//! The core: one replica's consensus state and pending requests, as an event-driven state machine.
 //!
 //! ```text
 //! Event ── inputs.rs ──> Input ── consensus ──> Effects ── outputs.rs ──> Outputs
 //! ```
 //!
-//! Guarantees: `process` does no I/O and never blocks. Every waiter is answered exactly once
-//! (applied, rejected, or unknown when leadership is lost). Reads are answered only with an index
-//! that consensus confirmed. The proposals of a batch are stepped together, so a batch costs one
-//! append per follower.
+//! Guarantees: `process` does no I/O and never blocks. Every waiter (the callback of a request) is
+//! answered exactly once: applied, rejected, or unknown when leadership is lost. Reads are answered
+//! only with an index that consensus confirmed. The proposals of a batch are passed to consensus
+//! together, so a batch costs one append per follower.
 //!
 //! Assumes: the caller carries out [`Outputs`] in the order of its fields, and feeds back `Durable`
 //! and `Applied`.
@@ -51,7 +51,7 @@ pub(crate) use outputs::Outputs;
 /// A callback to run after the effects have been dispatched.
 pub(crate) type Answer = Box<dyn FnOnce() + Send>;
 
-/// One replica between its inbox and its workers.
+/// The state of one replica. It consumes the events of the inbox and produces work for the workers.
 pub(crate) struct Core {
     replica: Replica,
     cluster_id: [u8; 16],
@@ -67,14 +67,15 @@ pub(crate) struct Core {
     waiting_proposals: Vec<Proposal>,
     /// Reads held for the next batch; see [`Core::gathers_reads`].
     waiting_reads: Vec<ReadDone>,
-    /// How many of those reads start a transaction.
+    /// How many of `waiting_reads` start a transaction.
     waiting_starts: usize,
     transactions: Transactions,
     blocked_writes: BlockedWrites,
-    /// Empty unless `waiting_proposals` has any.
+    /// Transaction requests that are answered once `waiting_proposals` have log indexes. Empty if
+    /// no proposal is held.
     log_end_waiters: Vec<LogEndWaiter>,
     durable: consensus::PersistPosition,
-    /// Reported by the apply thread.
+    /// The last applied index, as reported by the apply thread.
     applied: LogIndex,
     backlog: Backlog,
     disk_space: DiskSpace,
@@ -94,8 +95,9 @@ pub(crate) struct Core {
     staged: Option<StagedSnapshot>,
     /// Members that are being sent a snapshot, and its last index.
     snapshots: BTreeMap<NodeId, LogIndex>,
-    /// Addresses that peers advertised when they connected. They are newer than the membership,
-    /// which a joining node does not have yet when it must first answer the leader.
+    /// Addresses that peers advertised when they connected. They are more recent than those in the
+    /// membership. A joining node also needs them to answer the leader before it has received a
+    /// membership.
     introduced: BTreeMap<NodeId, PeerAddress>,
     /// Removed members that still have to be notified.
     departed: BTreeMap<NodeId, members::DepartedMember>,
@@ -106,7 +108,7 @@ pub(crate) struct Core {
     /// The waiter of a joint consensus change, answered when the final membership is applied.
     joint: Waiter,
     told_removed: bool,
-    /// Writable, settled, removed and caught up, as last published in the status.
+    /// The status flags as last published: `(writable, settled, removed, caught_up)`.
     shown: (bool, bool, bool, bool),
     stopping: bool,
 }
@@ -203,8 +205,8 @@ impl Core {
         out
     }
 
-    /// Steps `events` and `ticks` ticks. Proposals are held until their batch is due;
-    /// [`Core::rest`] returns that time.
+    /// Processes `events`, then advances time by `ticks`. Proposals are held until their batch is
+    /// due; [`Core::rest`] returns when that is.
     pub fn process(&mut self, events: &mut Vec<Event>, ticks: u32, now: Duration) -> Outputs {
         let before = self.observe();
         let mut out = Outputs::default();
@@ -213,7 +215,7 @@ impl Core {
             self.translate(event, &mut inputs, &mut out);
         }
         if ticks > 0 {
-            // Before the ticks, which send the heartbeats.
+            // Must precede the ticks, because their heartbeats carry the retention index.
             self.tick_retention(ticks, &mut inputs, &mut out);
         }
         inputs.extend((0..ticks).map(|_| Input::Tick));
@@ -245,8 +247,8 @@ impl Core {
         self.rounds.waited_for_processor(mean);
     }
 
-    /// Whether ReadIndex rounds are deferred to the next batch of proposals. They are under CPU
-    /// contention, unless the leader can confirm its leadership without messages.
+    /// Whether ReadIndex rounds are deferred to the next batch of proposals. They are deferred
+    /// under CPU contention, unless the leader can confirm its leadership without messages.
     pub fn gathers_reads(&self) -> bool {
         let leads = self.replica.role() == RoleName::Leader;
         leads && self.rounds.are_dear() && !self.replica.confirms_alone()
@@ -258,7 +260,8 @@ impl Core {
             return None;
         }
         let under_way = self.replica.last().index > self.replica.commit();
-        // A writer that waits for the start of its transaction cannot propose before this batch.
+        // A client that is waiting for its transaction to start cannot propose anything before this
+        // batch, so it counts as a waiting writer.
         let writers = self.waiting_proposals.len() + self.waiting_starts;
         self.rounds.hold(writers, under_way, now)
     }
@@ -285,7 +288,7 @@ impl Core {
         !self.waiting_proposals.is_empty() || !self.waiting_reads.is_empty()
     }
 
-    /// Steps the held proposals and reads if the next batch is due.
+    /// Passes the held proposals and reads to consensus if the next batch is due.
     fn begin_round(&mut self, now: Duration, out: &mut Outputs) {
         if !self.has_held_work() || self.hold(now).is_some() {
             return;

@@ -19,7 +19,8 @@ use crate::monitoring::transfers::{Transfer, Transfers};
 /// How long a join may take before the requester is told to retry.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Handles small requests from other processes, by kind. The embedding program sets it.
+/// Handles a small request from another process, given the request's kind and body. The program
+/// that runs the node installs the handler.
 pub type RequestHandler = Box<dyn Fn(u8, &[u8]) -> Result<Vec<u8>, String> + Send + Sync>;
 
 pub(crate) struct Inbound<D: Disk> {
@@ -35,7 +36,7 @@ pub(crate) struct Inbound<D: Disk> {
 impl<D: Disk> Handler for Inbound<D> {
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>) {
         if group == GROUP {
-            // A full inbox drops them, and consensus retransmits.
+            // If the inbox is full, the messages are dropped, and consensus retransmits them.
             self.core
                 .submit(Event::Received(envelopes), Urgency::Urgent)
                 .ok();
@@ -43,7 +44,8 @@ impl<D: Disk> Handler for Inbound<D> {
     }
 
     fn heard(&self, peer: NodeId) {
-        // A full inbox drops it, which is harmless: there is no shortage of traffic then.
+        // If the inbox is full, the event is dropped. That is harmless: the event only shows that
+        // the peer is alive, and plenty of messages are arriving then.
         self.core.offer(Event::Heard(peer)).ok();
     }
 
@@ -129,7 +131,7 @@ impl<D: Disk> Handler for Inbound<D> {
 struct ReportingSink<D: Disk> {
     sink: Box<dyn SnapshotSink>,
     staging: Arc<Staging<D>>,
-    /// `None` after a failure.
+    /// The transfer's progress record; `None` after a chunk has failed.
     transfer: Option<Transfer>,
 }
 

@@ -5,8 +5,8 @@
 //! removed from it before the engine may drop the version. A pin that no stream has used for a
 //! minute is released.
 //!
-//! The pin of a checkpoint only holds the WAL. Each stream takes a new checkpoint, so nothing has to
-//! be stored.
+//! When the snapshot is a checkpoint of the engine's files, the pin only prevents WAL truncation.
+//! Each stream takes a new checkpoint, so such a pin is not recorded in the file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ struct Pin {
 
 enum PinnedState {
     Snapshot(Snapshot),
-    /// From an earlier run.
+    /// A version that was pinned before the process restarted.
     Retained {
         reader: Reader,
         retained: RetainedVersion,
@@ -70,7 +70,7 @@ impl<D: Disk> Pins<D> {
         let text = small_file::unseal(&text).unwrap_or_default();
         let mut pins = BTreeMap::new();
         for (to, of, applied) in text.lines().filter_map(decode) {
-            // Another generation is another engine, without the versions of this one.
+            // Skip pins of another engine generation: the current engine lacks their versions.
             if Some(of) == generation {
                 let reader = machine.reader();
                 let retained = reader.retain(applied.index);
@@ -112,7 +112,7 @@ impl<D: Disk> Pins<D> {
         pin.map(|pin| pin.applied.index)
     }
 
-    /// Whether a stream of the member's pin is under way.
+    /// Whether the member's pinned snapshot is being streamed.
     pub fn is_streaming(&self, to: NodeId) -> bool {
         let pin = self.pins.get(&to);
         pin.is_some_and(|pin| pin.streaming.load(Ordering::Acquire))
@@ -152,8 +152,8 @@ impl<D: Disk> Pins<D> {
         self.replace(to, PinnedState::Snapshot(snapshot), applied)
     }
 
-    /// Replaces a member's pin for a stream of a checkpoint. Returns the flag to clear once that has
-    /// ended.
+    /// Replaces a member's pin with a checkpoint pin. Returns the streaming flag, which the caller
+    /// clears when the stream has ended.
     pub fn pin_checkpoint(
         &mut self,
         to: NodeId,
@@ -216,8 +216,8 @@ impl<D: Disk> Pins<D> {
         self.remove(&[to]).map(drop)
     }
 
-    /// Releases these pins. Returns false and keeps them if the disk is full: the engine may drop a
-    /// version only after the file no longer lists it.
+    /// Releases the pins of `members`. Returns false and keeps them if the disk is full: the engine
+    /// may drop a version only after the file no longer lists it.
     fn remove(&mut self, members: &[NodeId]) -> Result<bool, StartError> {
         let given_up: Vec<_> = members
             .iter()
@@ -244,7 +244,8 @@ impl<D: Disk> Pins<D> {
 }
 
 impl<D: Disk> Drop for Pins<D> {
-    /// The file still lists the pins, and the apply thread may release versions until it ends.
+    /// Keeps the pinned versions until the engine closes. The file still lists them, and the apply
+    /// thread could otherwise drop them before it exits.
     fn drop(&mut self) {
         for pin in self.pins.values() {
             match &pin.state {
@@ -256,7 +257,8 @@ impl<D: Disk> Drop for Pins<D> {
     }
 }
 
-/// Member, generation, index, term, membership, and the checksum once it has started.
+/// Encodes a pin as one line: member id, engine generation, index, term, membership (hex), and the
+/// state checksum if there is one.
 fn encode(to: NodeId, pin: &Pin) -> String {
     let AppliedPosition {
         index,

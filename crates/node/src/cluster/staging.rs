@@ -1,10 +1,10 @@
 //! Receives and stages an incoming snapshot.
 //!
-//! Guarantees: one snapshot is staged at a time, as the generation after the current one. Received
-//! data is kept, so that an interrupted stream resumes even after a restart: the chunks of an
-//! export in `incoming`, and the tables of a checkpoint in `incoming-tables/`. Data that the next
-//! snapshot cannot use is removed. A stream from a newer leader, or a new stream from the same one,
-//! replaces the stream in progress.
+//! Guarantees: one snapshot is staged at a time, as the engine's next generation (see
+//! `engine_dirs`). Received data is kept, so that an interrupted stream resumes even after a
+//! restart: the chunks of a key-value export in `incoming`, and the tables of a checkpoint in
+//! `incoming-tables/`. Data that the next snapshot cannot use is removed. A stream from a newer
+//! leader, or a new stream from the same one, replaces the stream in progress.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,14 +32,14 @@ const INCOMING_TABLES: &str = "incoming-tables";
 /// Chooses the table format for a snapshot.
 type ChooseFormat = Box<dyn Fn(&SnapshotMeta) -> TableFormat + Send + Sync>;
 
-/// Where snapshots are staged.
+/// The staging area for incoming snapshots.
 pub(crate) struct Staging<D: Disk> {
     disk: D,
     engines: Arc<dyn Engines>,
     table_format: ChooseFormat,
     engine_root: PathBuf,
     core: Arc<Mailbox<Event>>,
-    /// Set when something is left over for [`Staging::tidy`].
+    /// Set to request a cleanup pass ([`Staging::tidy`]) from the background worker.
     upkeep: Arc<AtomicBool>,
     state: Mutex<State<D>>,
     /// Bytes received of the current snapshot, for status pages; 0 if there is none.
@@ -49,13 +49,13 @@ pub(crate) struct Staging<D: Disk> {
 enum State<D: Disk> {
     Idle,
     Receiving(Box<IncomingSnapshot<D>>),
-    /// Completely received; it is being installed or rejected.
+    /// The snapshot is completely received, and is being installed or rejected.
     Whole,
 }
 
 struct IncomingSnapshot<D: Disk> {
     meta: SnapshotMeta,
-    /// The id of the stream that may write to it.
+    /// The id of the only stream that may add chunks to this snapshot.
     stream: u64,
     /// Whether that stream is still connected.
     fed: bool,
@@ -97,8 +97,8 @@ impl<D: Disk> Staging<D> {
         Some(self.received_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
-    /// The keys of an export, or the bytes of a checkpoint, received so far. Waits for a chunk that
-    /// is being stored.
+    /// The number of keys (for an export) or bytes (for a checkpoint) received so far. Blocks while
+    /// a chunk is being stored.
     pub fn progress(&self) -> u64 {
         match &*self.state.lock() {
             State::Receiving(receiving) => match &receiving.body {
@@ -177,7 +177,8 @@ impl<D: Disk> Staging<D> {
         Box::new(sink)
     }
 
-    /// Resumes with the chunks that are kept of this export, or starts anew.
+    /// Starts receiving an export. Chunks that an interrupted transfer of the same export has
+    /// stored are reused.
     fn open_entries(&self, meta: &SnapshotMeta) -> Result<Body<D>, String> {
         self.remove_tables()?;
         let path = self.engine_root.join(INCOMING);
@@ -221,7 +222,8 @@ impl<D: Disk> Staging<D> {
         Ok((Box::new(import), directory))
     }
 
-    /// Resumes with the tables that are kept of any checkpoint.
+    /// Starts receiving a checkpoint. Tables that an interrupted transfer of any checkpoint has
+    /// stored are reused.
     fn open_files(&self, meta: &SnapshotMeta, bytes: u64) -> Result<Body<D>, String> {
         if (self.table_format)(meta) != TableFormat::Current {
             return Err(
@@ -237,7 +239,8 @@ impl<D: Disk> Staging<D> {
             self.engine_root.join(INCOMING_TABLES),
         );
         let fail = |source| StartError::io("write", &path, source).to_string();
-        // Tables without a header are removed, so an existing one is changed only in place.
+        // Received tables are deleted if `incoming` is missing. So while there are tables, that
+        // file is not recreated; its header is overwritten in place below.
         if self.kept()?.is_none() || !self.disk.exists(&tables).map_err(fail)? {
             self.replace_incoming(meta.position)?;
         }
@@ -351,8 +354,8 @@ impl<D: Disk> Staging<D> {
                 return Err(reason);
             }
         };
-        // An accepted snapshot must be installed, so reserve the space now, while it can still be
-        // rejected.
+        // An accepted snapshot must be installed, so reserve the disk space for the installation
+        // now, while the snapshot can still be rejected.
         let prepared =
             engine_dirs::prepare_current(&self.disk, &self.engine_root, &directory, position.index);
         prepared.map_err(|error| error.to_string())?;
@@ -419,7 +422,7 @@ impl<D: Disk> Staging<D> {
             State::Receiving(receiving)
                 if receiving.fed || receiving.meta.position.index.0 > applied =>
             {
-                // The WAL may yet bring this member past the snapshot.
+                // Check again later: replication may still take this member past the snapshot.
                 self.upkeep.store(true, Ordering::Release);
                 return Ok(());
             }
@@ -454,7 +457,8 @@ impl Rejection {
 impl From<ReceiveError> for Rejection {
     fn from(error: ReceiveError) -> Self {
         Rejection {
-            // A full disk must get its space back, or the WAL cannot be written either.
+            // An I/O error may mean a full disk. Discard the received data to free space, or the
+            // WAL could not be written either.
             keep: !matches!(&error, ReceiveError::Io(io) if !platform::is_descriptor_shortage(io)),
             reason: error.to_string(),
         }

@@ -11,7 +11,8 @@ use consensus::{Envelope, Input, LogIndex, Message, NodeId, RoleName};
 use super::{Core, Outputs};
 use crate::events::AppliedByDone;
 
-/// A waiter is answered after this many ticks at the latest, so that none outlives its client.
+/// A waiter is answered after this many ticks at the latest, so that the waiters of disconnected
+/// clients do not accumulate.
 const WAIT_TICKS_MAX: u32 = 10;
 
 /// The other members' applied indexes, and the callers that wait for them to advance.
@@ -25,7 +26,7 @@ pub(super) struct AppliedBy {
 
 struct AppliedByWaiter {
     index: LogIndex,
-    /// How many other members the caller already knows of.
+    /// The number of other members that the caller already knows to have applied `index`.
     known: usize,
     ticks_left: u32,
     done: AppliedByDone,
@@ -33,14 +34,15 @@ struct AppliedByWaiter {
 
 impl AppliedBy {
     /// Records the applied index in a heartbeat reply. Applied entries are committed, so the report
-    /// holds whatever its term.
+    /// is valid even if it is from another term.
     pub fn observe(&mut self, envelope: &Envelope) {
         if let Message::HeartbeatReply { applied, .. } = envelope.message {
             self.is_changed |= self.reported.insert(envelope.from, applied) != Some(applied);
         }
     }
 
-    /// Calls `done` once more than `known` other members have applied `index`, or soon anyway.
+    /// Calls `done` once more than `known` other members have applied `index`, or after
+    /// `WAIT_TICKS_MAX` ticks at the latest.
     pub fn wait(&mut self, index: LogIndex, known: usize, done: AppliedByDone) {
         self.is_changed = true;
         self.waiters.push(AppliedByWaiter {
@@ -60,7 +62,7 @@ impl AppliedBy {
 }
 
 impl Core {
-    /// Asks the members whose reply could satisfy a waiter.
+    /// Sends heartbeats to the members whose reply could satisfy a waiter.
     pub(super) fn poll_applied(&self, inputs: &mut Vec<Input>) {
         let AppliedBy {
             reported, waiters, ..

@@ -1,10 +1,11 @@
 //! The core's handling of a full disk: it rejects writes, accepts few entries, and periodically
 //! checks for free space.
 //!
-//! A leader rejects proposals while its own disk is full and no member with free space takes over
-//! (`consensus` arranges that), and while too many other disks are full to commit. A follower
-//! accepts the entries of a leader change, but commands only up to a share of the WAL's reserve.
-//! That is enough for reads to continue under a new leader, and leaves room to persist votes.
+//! A leader rejects proposals in two cases: its own disk is full and no member with free space can
+//! take over (`consensus` arranges that transfer), or too many other members have a full disk to
+//! form a quorum. A follower with a full disk still accepts the entries of a leader change, but
+//! accepts commands only up to a fraction of the WAL's reserved space. That is enough for reads to
+//! continue under a new leader, and leaves room to persist votes.
 
 use consensus::{Entry, EntryKind, Envelope, Input, Message, RoleName};
 
@@ -14,7 +15,7 @@ use crate::events::{LogWork, ProposeOutcome, StoragePart};
 /// Ticks between checks for free space: the initial and the maximum interval.
 const LOOK_TICKS_MIN: u32 = 10;
 const LOOK_TICKS_MAX: u32 = 200;
-/// The share of a segment that a follower with a full disk fills with commands.
+/// A follower with a full disk accepts commands up to the WAL segment size divided by this.
 const TAKEN_SHARE: u64 = 4;
 
 /// The disk-full conditions that the WAL and the storage engine have reported.
@@ -78,7 +79,8 @@ impl DiskSpace {
         true
     }
 
-    /// Whether to accept this message.
+    /// Whether to accept a message. On a full disk, an append request that holds only commands is
+    /// rejected if it would exceed `takes_bytes_max`.
     pub fn takes(&mut self, envelope: &Envelope) -> bool {
         let Message::AppendRequest { entries, .. } = &envelope.message else {
             return true;

@@ -1,5 +1,5 @@
-//! Waiters for entries that are in the log but not applied yet. They outlive the leadership that
-//! appended the entries.
+//! Waiters for entries that are in the log but not applied yet. The waiters are kept for a while
+//! after this member loses leadership.
 //!
 //! The entry that is applied at a proposal's index decides its outcome (Raft §5.4: at most one
 //! entry per index is ever committed). A deposed leader soon learns from its successor which
@@ -15,7 +15,8 @@ use crate::events::waiter::Waiter;
 /// How long waiters are kept after leadership is lost; drivers block meanwhile. If a majority is
 /// available, a successor is elected and makes contact within an election timeout.
 pub(super) const SUSPENSE_TICKS_MAX: u32 = 50;
-/// The round trips added to that: the successor's pre-vote, vote, first commit and its report.
+/// The network round trips that are added to `SUSPENSE_TICKS_MAX`: one each for the successor's
+/// pre-vote, vote, first commit, and announcement of that commit.
 const SUSPENSE_ROUND_TRIPS: u32 = 4;
 
 /// Waiters in the order of their entries: by term, then by index.
@@ -28,16 +29,16 @@ pub(super) struct EntryWaiters {
 
 /// The waiters whose outcome an applied entry decides.
 pub(super) struct Settlement {
-    /// The waiter of this entry, if this member proposed it.
+    /// The waiter of the applied entry, if this member proposed that entry.
     pub own: Waiter,
-    /// Their entries can never be applied.
+    /// Waiters whose entries can never be applied.
     pub lost: Vec<Waiter>,
-    /// Their entries are in a part of the log that a snapshot replaced.
+    /// Waiters whose entries are in a part of the log that a snapshot replaced.
     pub unknown: Vec<Waiter>,
 }
 
 impl EntryWaiters {
-    /// `waiter` proposed the entry at `position`, which is newer than all before.
+    /// Adds the waiter of the entry at `position`, which must be after all positions added before.
     pub fn push(&mut self, position: LogPosition, waiter: Waiter) {
         let newest = self.waiters.back().map(|(position, _)| *position);
         assert!(
@@ -47,7 +48,8 @@ impl EntryWaiters {
         self.waiters.push_back((position, waiter));
     }
 
-    /// The entry at `applied` is about to be applied; entries come in the order of their indices.
+    /// Removes the waiters whose outcome is decided by the entry at `applied`, which is about to be
+    /// applied. Must be called in index order.
     pub fn settle(&mut self, applied: LogPosition) -> Settlement {
         let mut settlement = Settlement {
             own: Waiter::Nobody,

@@ -1,17 +1,19 @@
 //! Decides when a new non-voting member has caught up for the first time and may serve reads.
 //!
-//! A new voter gets this guarantee from its promotion. A non-voting member has no such event, and
-//! its own commit index cannot tell it how far behind it is, because that never passes the end of
-//! its log. Append requests carry the leader's.
+//! A new voter is known to have caught up, because it was promoted. A non-voting member is never
+//! promoted, and its own commit index does not show its lag, because that index never passes the
+//! end of its log. It therefore uses the leader's commit index, which append requests carry.
 
 use consensus::{Envelope, LogIndex, Message, Replica};
 
-/// The progress of a directory that was not in its own membership when it started.
+/// The catch-up progress of a node that started without being listed in its own copy of the
+/// membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InitialSync {
     /// Receiving entries; holds the leader's commit index as last announced.
     Copying(Option<LogIndex>),
-    /// The log has reached this commit index of the leader; it remains to be applied.
+    /// The log has caught up with the leader's commit index; the entries up to this index remain to
+    /// be applied.
     Applying(LogIndex),
     Done,
 }

@@ -154,7 +154,7 @@ impl Core {
     }
 
     fn applied(&mut self, index: LogIndex) -> Input {
-        // A report that was queued before a snapshot was installed arrives after it.
+        // A stale report can arrive after a snapshot was installed; it must not lower the index.
         self.applied = self.applied.max(index);
         self.backlog.applied(index);
         self.transactions.applied(index, self.replica.last().index);
@@ -162,7 +162,7 @@ impl Core {
     }
 
     fn sealed(&mut self, index: LogIndex) {
-        // A memtable that an installed snapshot replaced is never flushed.
+        // Ignore a memtable that an installed snapshot has replaced: it will never be flushed.
         if index > self.flushed {
             self.backlog.sealed(index);
         }
@@ -201,7 +201,7 @@ impl Core {
         id
     }
 
-    /// Consecutive reads share one ReadIndex round.
+    /// Requests a read index from consensus. Consecutive reads share one ReadIndex round.
     pub(super) fn read(&mut self, done: ReadDone, inputs: &mut Vec<Input>, out: &mut Outputs) {
         if self.stopping {
             out.answer(done, Err(ReadError::Stopping));

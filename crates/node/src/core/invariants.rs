@@ -1,5 +1,6 @@
 //! Invariants of the core, checked in production after every step and before its outputs are
-//! dispatched. Consensus checks its own; these relate it to the WAL, the engine and the clients.
+//! dispatched. Consensus checks its own invariants; the ones here relate its state to the WAL, the
+//! engine and the clients.
 //!
 //! ```text
 //! removed <= flushed <= commit       removed <= applied <= commit
@@ -7,7 +8,8 @@
 //!
 //! `flushed` and `applied` are not ordered, because different threads report them. None of these
 //! indexes decreases. An entry is applied only once it is committed and durable here, and is never
-//! overwritten afterwards. The WAL is reset only for a snapshot that is installed first.
+//! overwritten afterwards. The WAL is reset only to a snapshot, and only after that snapshot is
+//! installed.
 
 use consensus::{Effects, LogIndex, PersistPosition, RoleName};
 
@@ -69,7 +71,8 @@ impl Core {
             held,
             "a proposal is neither held for the next batch nor answered by consensus"
         );
-        // A later leader would append writes that were admitted under locks which no longer exist.
+        // If this member were elected again, it would append writes that were admitted under locks
+        // which no longer exist.
         assert!(
             held == 0 || self.replica.role() == RoleName::Leader,
             "proposals are held by a member that is not the leader"

@@ -1,12 +1,13 @@
 //! WAL retention: decides where the log is truncated.
 //!
-//! Unflushed entries always stay, and so does a short tail behind them. Beyond that, the log is
-//! *held* only for something that needs it: a member that is behind, a snapshot transfer, the
-//! archive or continuous backup. A hold that exceeds its limits is released entirely, because a
-//! partial hold is useless.
+//! Unflushed entries are always kept, and so is a short *tail* of the most recently flushed ones.
+//! Beyond that, the log is *held* only for something that needs it: a member that is behind, a
+//! snapshot transfer, the archive or continuous backup. A hold that exceeds its limits is released
+//! entirely, because a partial hold is useless.
 //!
-//! Only the leader knows how far each member is. Its heartbeats carry the oldest index that it
-//! holds for a member, and followers hold the same, so that any of them can take over.
+//! Only the leader knows each member's replication progress. Its heartbeats carry the *retention
+//! index*, after which some member still needs entries. Followers hold their logs from the same
+//! index, so that any of them can take over.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +21,13 @@ use crate::flow_control::backlog::Backlog;
 use crate::flow_control::memory::QueueLimits;
 use crate::log_sizes::LogSizes;
 
-/// The tail that is kept although no member is behind, unless it is configured.
+/// The default length of the tail, which is kept even if no member is behind.
 const TAIL_ENTRIES: u64 = 50_000;
 const TAIL_BYTES: u64 = 512 << 20;
-/// A hold may take one part in this many of the WAL's file system.
+/// A hold may use the size of the WAL's file system divided by this.
 const DISK_SHARE_DIVISOR: u64 = 10;
-/// The share of a small disk. The archive gets it even if space is short, because a gap in the
-/// archive is permanent, whereas a member can be sent a snapshot.
+/// The lower bound of that share, for small disks. The archive may hold this much even if space is
+/// short, because a gap in the archive is permanent, whereas a member can be sent a snapshot.
 const HELD_BYTES_MIN: u64 = 4 << 30;
 /// Ticks between two measurements of the free space, while the log is held.
 const MEASURE_TICKS: u32 = 100;
@@ -38,9 +39,9 @@ pub(crate) struct RetentionLimits {
     pub entries: Option<u64>,
     /// See [`NodeConfig::log_retained_bytes`].
     pub bytes: Option<u64>,
-    /// The entries whose index fits into memory.
+    /// The maximum number of held entries, limited by the memory for the WAL's index.
     pub held_entries: u64,
-    /// The bytes in as many segments as can be open.
+    /// The maximum number of held bytes, limited by the number of segment files that can be open.
     pub held_bytes: u64,
 }
 
@@ -60,7 +61,7 @@ impl RetentionLimits {
 /// The reason for holding the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Holder {
-    /// An unreachable member or, on a follower, whatever the leader holds its log for.
+    /// An unreachable member. On a follower, any member for which the leader holds its log.
     AbsentMember,
     /// A member that is receiving entries or a snapshot.
     ActiveMember,
@@ -75,14 +76,15 @@ pub(super) struct LogRetention {
     pub sizes: LogSizes,
     /// The log start that consensus knows, while older entries are still being indexed.
     pub indexed_from: Option<LogPosition>,
-    /// The index in heartbeats: the leader's own result, or the last one that a follower received.
+    /// The retention index. The leader computes it; a follower stores the last one that it received
+    /// in a heartbeat.
     needed_after: LogIndex,
-    /// That index when this member was last a follower. It stands in for the match index of a
-    /// member that this one has not reached since.
+    /// The retention index from when this member was last a follower. As leader, it uses this value
+    /// as the match index of any member that it has not reached yet.
     inherited: LogIndex,
     /// The index after which continuous backup needs entries, if it is enabled.
     shipped: Option<LogIndex>,
-    /// Set while more than the tail is kept.
+    /// The free space measurements; `Some` while a hold keeps more than the tail.
     disk: Option<DiskWatch>,
 }
 
@@ -118,8 +120,8 @@ impl LogRetention {
     fn allows(&self, holder: Holder, index: LogIndex, last: LogIndex) -> bool {
         let limits = &self.limits;
         let space = self.disk.as_ref().and_then(|disk| disk.space);
-        // Holding no more than remains free leaves half of the space to data and compaction, and
-        // releases the hold as they grow.
+        // A hold may not exceed the remaining free space. That leaves half of the space to data and
+        // compaction, and releases the hold as the data grows.
         let on_disk = space.map_or(HELD_BYTES_MIN, |space| {
             let share = (space.total_bytes / DISK_SHARE_DIVISOR).max(HELD_BYTES_MIN);
             share.min(space.available_bytes)
@@ -182,7 +184,7 @@ impl Core {
         self.backlog = Backlog::within(limits);
     }
 
-    /// Holds the log from these indexes on, until their snapshots are unpinned.
+    /// Holds the log after each member's snapshot index, until that snapshot is unpinned.
     pub fn hold_log_for(&mut self, snapshots: BTreeMap<NodeId, LogIndex>) {
         self.snapshots = snapshots;
     }
@@ -192,7 +194,7 @@ impl Core {
         self.archived = Some(self.removed);
     }
 
-    /// Holds the log, from its current start, until it is shipped.
+    /// Holds the log, from its current start, until continuous backup has shipped it.
     pub fn hold_log_for_backup(&mut self) {
         self.retention.shipped = Some(self.removed);
     }
@@ -213,7 +215,8 @@ impl Core {
             let needed = self.needed_by_members().into_iter().map(|(_, index)| index);
             self.retention.needed_after = needed.min().unwrap_or(self.replica.commit());
         } else {
-            // A restarted leader asks for all of its log, which may start a little before this one.
+            // A restarted leader announces the start of its own log, which may be slightly before
+            // the start of this member's log.
             self.retention.needed_after = self.retention.needed_after.max(self.removed);
             self.retention.inherited = self.retention.needed_after;
         }
@@ -227,7 +230,8 @@ impl Core {
         }
     }
 
-    /// Also ends the hold for a member that has caught up, if no flush follows.
+    /// Records the free space and retries the truncation. That also releases the hold for a member
+    /// that has caught up, even if no flush follows.
     pub(super) fn log_disk_measured(&mut self, space: Option<FileSystemSpace>, out: &mut Outputs) {
         if let Some(disk) = &mut self.retention.disk {
             (disk.space, disk.is_measured) = (space, true);
@@ -308,7 +312,8 @@ impl Core {
         followers.remove(&self.replica.id());
         let mut needed = Vec::new();
         for (id, index) in &self.snapshots {
-            // The pin outlives the transfer until the next flush.
+            // A pin remains until the next flush after the transfer, so the member's match index
+            // may already be past the snapshot.
             let matched = followers.remove(id).and_then(|it| it.match_index);
             needed.push((Holder::ActiveMember, matched.unwrap_or(*index).max(*index)));
         }

@@ -1,4 +1,5 @@
-//! Membership: joins, announcements, changes that an operator requests, promotion and removal.
+//! Membership: joins, address announcements, changes that an operator requests, promotion and
+//! removal.
 //!
 //! Joining is idempotent: the same data directory always maps to the same member. Member ids are
 //! never reused, so any member that knows a later membership can tell that an id was removed.
@@ -102,7 +103,7 @@ impl Core {
         self.told_removed || self.has_left(self.replica.id())
     }
 
-    /// Another member reported that this replica was removed.
+    /// Records another member's report that this replica was removed.
     pub(super) fn told_removed(&mut self, out: &mut Outputs) {
         out.status_changed |= !self.told_removed;
         self.told_removed = true;
@@ -120,7 +121,7 @@ impl Core {
         self.feature_level_without(None)
     }
 
-    /// The same, ignoring the member `gone`.
+    /// Like `feature_level`, but ignores the member `gone`.
     fn feature_level_without(&self, gone: Option<NodeId>) -> (u32, Option<NodeId>) {
         let members = self.replica.membership().members.iter();
         let levels = members
@@ -132,7 +133,8 @@ impl Core {
         levels.min().unwrap_or((self.feature_level, None))
     }
 
-    /// The level that this member's data directory must record, if any.
+    /// The feature floor: the committed feature level that this member's data directory must
+    /// record, if any.
     pub fn feature_floor(&self) -> Option<u32> {
         let committed = self.replica.committed_membership();
         let level = feature_level_of(committed);
@@ -140,7 +142,8 @@ impl Core {
         (is_member && level >= FEATURE_LEVEL_FLOOR).then_some(level)
     }
 
-    /// The cluster's level never falls: its log and state may already use that level's formats.
+    /// Rejects a node below the cluster's feature level. That level must never fall, because the
+    /// log and the state may already use its formats.
     fn check_feature_level(&self, context: &MemberContext) -> Result<(), JoinReply> {
         let (level, _) = self.feature_level();
         if context.feature_level >= level {
@@ -154,7 +157,8 @@ impl Core {
         Err(JoinReply::Refused { reason })
     }
 
-    /// A member of a lower level could become the leader and promote a non-voting member.
+    /// Defers the admission of a non-voting member until all members support that role. An older
+    /// member could become the leader and promote it.
     fn check_non_voting(&self, non_voting: bool) -> Result<(), JoinReply> {
         let (level, oldest) = self.feature_level();
         if !non_voting || level >= FEATURE_LEVEL_NON_VOTING {
@@ -213,8 +217,8 @@ impl Core {
             }
             let directory = self.replica.membership().members.get(&id).map(directory_of);
             if directory == Some(request.directory_id) {
-                // Used at once, even without a leader, so that members can find each other after
-                // all of their addresses have changed.
+                // Use the announced address at once, even without a leader, so that members can
+                // find each other after all of their addresses have changed.
                 let address = PeerAddress(context.addresses.peer.clone());
                 self.introduced(id, address, out);
             }
@@ -259,7 +263,8 @@ impl Core {
         let non_voting = MemberContext::decode(&member.context).non_voting;
         let record = reannounced(&request.context, &member.context, non_voting);
         let priority = match self.priority_for(&MemberContext::decode(&record)) {
-            // Some voter must campaign. The member asks again, and its other changes need not wait.
+            // At least one voter must be able to campaign, so keep the old priority. The member
+            // will request priority 0 again, and its other changes need not wait.
             0 if !membership.voters.iter().any(can_lead) => member.priority,
             priority => priority,
         };
@@ -268,7 +273,8 @@ impl Core {
             if committed == Some(member) {
                 return Err(self.accepted(id));
             }
-            // If the entry is lost, the id may be assigned to another directory.
+            // The admission is not committed. If its entry is lost, the id may be assigned to
+            // another directory, so the node must not learn the id yet.
             return Err(JoinReply::NotNow {
                 reason: "a majority has not confirmed its admission yet".to_owned(),
             });
@@ -290,7 +296,8 @@ impl Core {
         let id = NodeId(membership.next_node_id);
         let predecessor = self.predecessor(request, context);
         let non_voting = match predecessor {
-            // A new disk must not shrink the quorum, whatever flags the member once joined with.
+            // The replacement of a voter is a voter, whatever flags the node is started with:
+            // replacing a disk must not shrink the quorum.
             Some(old) if membership.is_voter(old) => false,
             Some(old) => context.non_voting || is_non_voting(membership, old),
             None => context.non_voting,
@@ -319,7 +326,7 @@ impl Core {
             );
             return Err(JoinReply::NotNow { reason });
         }
-        // The lost member's feature level no longer matters.
+        // Ignore the feature level of the member that is being replaced.
         if self.feature_level_without(Some(removes)).0 < FEATURE_LEVEL_MEMBERSHIP {
             // Replace in two steps, which every release supports: the joining node retries after
             // the removal.
@@ -348,7 +355,8 @@ impl Core {
             .map(|(id, _)| *id)
     }
 
-    /// The election priority that a member requests, once the feature level supports priorities.
+    /// The election priority that a member requests, or the default if the cluster's feature level
+    /// does not support priorities.
     fn priority_for(&self, context: &MemberContext) -> u32 {
         match self.feature_level().0 {
             FEATURE_LEVEL_MEMBERSHIP.. => context.priority,

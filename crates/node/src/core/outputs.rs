@@ -15,7 +15,7 @@ use crate::log_sizes::LogSizes;
 /// The work that a batch of events produces. It must be dispatched in the order of the fields.
 #[derive(Default)]
 pub(crate) struct Outputs {
-    /// The state to swap in before anything else is done.
+    /// A snapshot to install before anything else is done.
     pub install: Option<StagedSnapshot>,
     pub log: Vec<LogWork>,
     /// Messages that need not wait for the sync.
@@ -24,7 +24,7 @@ pub(crate) struct Outputs {
     pub status_changed: bool,
     pub lead_ended: Option<LeadEnd>,
     pub transfer_term: Option<Term>,
-    /// Reads to answer once this index is applied.
+    /// Reads, each with the index that must be applied before it is answered.
     pub reads: Vec<(LogIndex, ReadDone)>,
     pub answers: Vec<Answer>,
     pub background: Vec<BackgroundWork>,
@@ -89,11 +89,13 @@ impl Core {
         out.background.extend(fetches);
         for to in send_snapshot {
             if self.retention.indexed_from.is_some() {
-                // The older entries may be all that the member needs. Consensus asks again.
+                // Older WAL entries are still being indexed, and may be enough for the member to
+                // catch up. Consensus repeats the request.
                 out.background.push(BackgroundWork::PostponeSnapshot { to });
                 continue;
             }
-            // A checkpoint is no later than the last flush.
+            // Hold the log from the last flush on, because a checkpoint contains only flushed
+            // entries.
             self.snapshots
                 .entry(to)
                 .or_insert(self.flushed.min(self.applied));
@@ -144,7 +146,7 @@ impl Core {
         );
         let index = accepted.position.index;
         self.removed = index;
-        // The log did not have the snapshot's last entry, so none of its later entries was
+        // The log did not have the snapshot's last entry, so none of the log's later entries was
         // committed.
         self.known_at_start = self.known_at_start.min(index);
         self.retention.sizes = LogSizes::default();
@@ -188,7 +190,8 @@ impl Core {
         ApplyWork::Entry { entry, waiter }
     }
 
-    /// Returns the local proposer of `entry`, and answers the waiters whose entries it rules out.
+    /// Returns the waiter of `entry`, if it was proposed here. Also answers the waiters whose
+    /// entries can no longer be applied.
     fn waiter_of(&mut self, entry: &Entry, out: &mut Outputs) -> Waiter {
         let settlement = self.entry_waiters.settle(LogPosition {
             index: entry.index,

@@ -1,10 +1,10 @@
 //! Delays voter changes until the new quorum is known to be alive.
 //!
 //! Consensus considers a voter active for the maximum election timeout after its last message, so
-//! one that has just died still counts. A change that makes its vote necessary could be neither
-//! completed nor undone. Such a change therefore waits until a majority of the new voters has
-//! responded after the request. Silent voters eventually become inactive, and consensus rejects the
-//! change. A learner that is being promoted must itself have responded.
+//! one that has just died still counts. A change that makes the dead voter's vote necessary could
+//! be neither completed nor undone. Such a change therefore waits until a majority of the new
+//! voters has responded after the request. Silent voters eventually become inactive, and consensus
+//! rejects the change. A learner that is being promoted must itself have responded.
 
 use consensus::{Input, MembershipChange, NodeId};
 
@@ -13,10 +13,10 @@ use crate::events::MembershipOutcome;
 use crate::events::waiter::Waiter;
 use crate::membership::member_context::is_non_voting;
 
-/// Maximum number of waiting changes.
+/// The maximum number of waiting changes. Further changes are proposed without waiting.
 const PENDING_CHANGES_MAX: usize = 16;
-/// A message that arrives within this time plus a round trip after the request may already have
-/// been in flight.
+/// A message that arrives within this time plus a round trip after the request may have been sent
+/// before the request, so it does not prove that its sender is alive.
 const ON_ITS_WAY_TICKS: u32 = 2;
 
 /// A change, and for how long it has waited.
@@ -27,7 +27,8 @@ pub(super) struct PendingChange {
 }
 
 impl Core {
-    /// Proposes a change, immediately if it does not affect the voters or is invalid anyway.
+    /// Queues a change until the new quorum is known to be alive. The change is proposed
+    /// immediately if it does not affect the voters or is invalid anyway.
     pub(super) fn request_change(
         &mut self,
         change: MembershipChange,

@@ -20,7 +20,7 @@ use crate::flow_control::memory::QueueLimits;
 pub(super) const OWN: NodeId = NodeId(1);
 pub(super) const OTHER: NodeId = NodeId(2);
 const MIB: usize = 1 << 20;
-/// So late that no proposal is held.
+/// A time so late that no proposal is ever held for a batch.
 pub(super) const LATER: Duration = Duration::MAX;
 const LOG_HELD_ENTRIES_MAX: u64 = 4_000_000;
 const RETENTION: RetentionLimits = RetentionLimits {
@@ -30,7 +30,7 @@ const RETENTION: RetentionLimits = RetentionLimits {
     held_bytes: u64::MAX,
 };
 
-/// Entries of a mebibyte that fill the queue of the apply thread.
+/// The number of 1 MiB entries that fill the apply thread's queue.
 fn unapplied_max() -> usize {
     QueueLimits::default().unapplied_bytes.div_ceil(MIB)
 }
@@ -339,7 +339,8 @@ fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
     assert_eq!(core.replica.last().index, LogIndex(last + 1));
 }
 
-/// Otherwise a snapshot transfer that outlasts the retained entries would be repeated forever.
+/// The log is retained from the snapshot's position on. Otherwise a transfer that outlasts the
+/// retained entries would be repeated forever.
 #[test]
 fn the_log_goes_on_where_a_snapshot_under_way_will_end() {
     let start = 5 * LOG_HELD_ENTRIES_MAX;
@@ -452,7 +453,7 @@ fn requests_that_come_with_the_end_are_answered() {
     );
 }
 
-/// Elects this member as the leader of two, with the other's votes.
+/// Elects this member as the leader of two, with the other member's votes.
 pub(super) fn elect(core: &mut Core) {
     for _ in 0..100 {
         let term = core.replica.term();

@@ -3,14 +3,15 @@
 //!
 //! Guarantees, for a transaction with a snapshot at one index: the documents that it has locked
 //! were not written since that index, and no other writer changes them until its commit has a log
-//! index. A transaction never blocks here: it gets the id of the lock holder, and retries.
+//! index. A transaction never blocks here: on a lock conflict it gets the id of the lock holder,
+//! and retries.
 //!
 //! Only actual changes cause conflicts. A write outside a transaction is pending until apply
 //! reports what it changed; a transaction that depends on a pending write asks again after that. A
-//! commit counts as a change from its proposal on, even if its writes cancel each other.
+//! commit counts as a change as soon as it is proposed, even if its writes cancel each other out.
 //!
-//! Costs nothing while no transaction is open. While one is, all writes are recorded by their
-//! hashes; the record ends with the last transaction, and with the leadership.
+//! There is no overhead while no transaction is open. Otherwise the `WriteSet` hashes of every
+//! write are recorded. They are discarded when the last transaction ends or leadership is lost.
 
 mod blocked_writes;
 mod log_end;
@@ -32,13 +33,13 @@ pub(super) use blocked_writes::BlockedWrites;
 pub(super) use log_end::LogEndWaiter;
 use pending_writes::PendingWrites;
 
-/// Writes recorded in each of two generations. When both are full, the older one is dropped, and
-/// transactions whose snapshot is older than its end get a conflict.
+/// The capacity of each of the two generations of recorded writes. When both are full, the older
+/// generation is dropped, and transactions whose snapshot predates its last index get a conflict.
 const WRITES_NOTED_MAX: usize = 1 << 20;
 /// The placeholder for a write that has no log index yet: later than any read index.
 const ON_ITS_WAY: LogIndex = LogIndex(u64::MAX);
 
-/// The open transactions of one leadership.
+/// The transactions that are open on the leader in one term.
 #[derive(Default)]
 pub(super) struct Transactions {
     open: BTreeMap<TransactionId, OpenTransaction>,
@@ -47,8 +48,9 @@ pub(super) struct Transactions {
     held: HashMap<u64, TransactionId>,
     written: NotedWrites,
     pending: PendingWrites,
-    /// The reads of strict transactions whose commit waits for pending writes. Further writes to
-    /// these wait for the commit, which could otherwise starve.
+    /// The read sets of strict transactions (those whose reads are validated at commit) that are
+    /// waiting for pending writes. New writes to these documents are blocked until the commit,
+    /// which could otherwise starve.
     validating: BTreeMap<TransactionId, BTreeSet<u64>>,
     /// The write sets of commits that have no log index yet.
     on_their_way: BTreeMap<ProposalId, Vec<u64>>,
@@ -56,14 +58,17 @@ pub(super) struct Transactions {
 
 #[derive(Default)]
 struct OpenTransaction {
-    /// Its locks. A restarted first statement may lock documents that it then leaves unchanged.
+    /// The hashes that the transaction has locked. If its first statement was restarted, they may
+    /// include documents that it left unchanged.
     locked: Vec<u64>,
-    /// The documents that it has written.
+    /// The documents that the transaction has written.
     documents: Vec<u64>,
     collections: BTreeSet<u64>,
-    /// The collections that it has written to, as hashes for the validation of scans.
+    /// The collections that the transaction has written to, as `WriteSet::places` hashes. Scans of
+    /// strict transactions are validated against them.
     places: BTreeSet<u64>,
-    /// A collection that it has written to has since been renamed or otherwise altered.
+    /// Set when a collection that the transaction has written to is renamed or otherwise altered.
+    /// The transaction then cannot commit.
     is_overtaken: bool,
 }
 
@@ -83,7 +88,8 @@ impl NotedWrites {
         self.young.insert(hash, index);
     }
 
-    /// Records an applied write. A later commit may have been recorded before it.
+    /// Records an applied write. Commits are recorded when they are proposed, so a hash may already
+    /// have a later index, which is kept.
     fn note_applied(&mut self, hashes: Vec<u64>, index: LogIndex) {
         for hash in hashes {
             self.note(hash, self.last(hash).map_or(index, |last| last.max(index)));
@@ -95,7 +101,8 @@ impl NotedWrites {
         found.copied()
     }
 
-    /// Starts a new generation if this one is full. Every commit must have its log index.
+    /// Starts a new generation if the current one is full. Must not be called while a commit lacks
+    /// its log index.
     fn age(&mut self, log_end: LogIndex) {
         if self.young.len() >= WRITES_NOTED_MAX {
             self.since = self.since.max(self.old_until);
@@ -173,7 +180,8 @@ impl Transactions {
             }
         }
         if read_index.is_some() {
-            // The locks keep new writes away, so the pending ones drain.
+            // The locks block new writes to these documents, so the wait for the pending writes is
+            // finite.
             let all = written.documents.iter().chain(&written.collections);
             if self.pending.name_any(all) {
                 return HoldOutcome::Pending { log_end: log_end.0 };
@@ -187,7 +195,8 @@ impl Transactions {
 
     /// Records the write set of a proposal that has no log index yet.
     fn proposed(&mut self, id: ProposalId, written: WriteSet) {
-        // Few commands change collections, and many transactions may be open.
+        // Skip the loop if possible: few commands change collections, and many transactions may be
+        // open.
         if !written.collections.is_empty() {
             for transaction in self.open.values_mut() {
                 let mut changed = written.collections.iter();
@@ -206,8 +215,8 @@ impl Transactions {
         self.on_their_way.insert(id, all);
     }
 
-    /// A proposal got its log index, or was rejected. A rejected commit counts as written at the
-    /// end of the log: that costs another transaction at most a retry.
+    /// Records a proposal's log index, or its rejection if `index` is `None`. A rejected commit
+    /// counts as written at the end of the log: that costs another transaction at most a retry.
     pub fn placed(&mut self, id: ProposalId, index: Option<LogIndex>, log_end: LogIndex) {
         self.pending.place(id, index);
         for hash in self.on_their_way.remove(&id).unwrap_or_default() {
@@ -216,7 +225,7 @@ impl Transactions {
         self.age(log_end);
     }
 
-    /// Apply has reported what these entries changed.
+    /// Records what these entries actually changed, as reported by the apply thread.
     pub fn reported(&mut self, entries: Vec<(LogIndex, WriteSet)>) {
         if self.are_open() {
             for (index, written) in entries {
@@ -226,8 +235,9 @@ impl Transactions {
         }
     }
 
-    /// The log is applied up to here. A write without a report counts as having changed all that it
-    /// named, so safety does not depend on when the apply thread learns of a first transaction.
+    /// Resolves the pending writes up to `applied`. A write that the apply thread did not report
+    /// counts as having changed its whole write set. Safety therefore does not depend on when that
+    /// thread learns that a transaction is open and starts reporting.
     pub fn applied(&mut self, applied: LogIndex, log_end: LogIndex) {
         while let Some(index) = self.pending.first().filter(|first| *first <= applied) {
             self.written.note_applied(self.pending.remove(index), index);
@@ -262,7 +272,7 @@ impl Core {
     }
 
     /// Opens a transaction. All writes are recorded from now on, and a snapshot at the returned
-    /// index includes every write that was not.
+    /// index includes every unrecorded write.
     pub(super) fn begin_transaction(
         &mut self,
         id: TransactionId,
@@ -318,7 +328,8 @@ impl Core {
         let log_end = self.replica.last().index;
         let read_index = read_index.map(LogIndex);
         match self.transactions.hold(id, read_index, written, log_end) {
-            // Only with a read index has `hold` ruled out a waiting proposal for these documents.
+            // Without a read index, `hold` did not check for pending writes, and a proposal that
+            // has no log index yet may write these documents. `log_end` must cover that proposal.
             HoldOutcome::Held { .. } if read_index.is_none() => {
                 self.await_log_end(LogEndWaiter::Held(done), out);
             }
@@ -363,8 +374,8 @@ impl Core {
         }
     }
 
-    /// Proposes a transaction's commit and releases its locks: every later proposal follows it in
-    /// the log.
+    /// Proposes a transaction's commit and releases its locks. That is safe because every later
+    /// proposal follows the commit in the log.
     pub(super) fn propose_commit(
         &mut self,
         transaction: TransactionId,
@@ -384,8 +395,8 @@ impl Core {
             None => {}
         }
         match self.transactions.end(transaction) {
-            // It has written no document, so only the command shows what changes: for example the
-            // rename that ends a collection lock.
+            // The transaction has written no document, so the write set comes from the command
+            // itself. An example is the rename that ends a collection lock.
             Some(ended)
                 if !ended.is_overtaken && ended.documents.is_empty() && ended.places.is_empty() =>
             {
@@ -420,7 +431,7 @@ impl Core {
         if let Some(holder) = transactions.holder(open.places.iter(), Some(id)) {
             let mut read = condition.iter().flat_map(|it| &it.reads.places);
             if read.any(|place| transactions.held.get(place) == Some(&id)) {
-                // So has this one: waiting would deadlock.
+                // This transaction has also locked a collection, so waiting could deadlock.
                 transactions.end(id);
                 return Some(ProposeOutcome::TransactionOvertaken);
             }
@@ -456,7 +467,8 @@ impl Core {
         id
     }
 
-    /// No transaction outlives the leadership under which it began.
+    /// Ends all transactions if this member is no longer the leader of the term in which they
+    /// began.
     pub(super) fn end_transactions_of_a_lost_leadership(&mut self) {
         let leads = self.replica.role() == RoleName::Leader;
         if self.transactions.are_open() && !(leads && self.replica.term() == self.transactions.term)

@@ -20,7 +20,8 @@ use crate::error::StartError;
 const CURRENT: &str = "CURRENT";
 const INSTALLING: &str = "installing-";
 
-/// Finds the current generation, makes the first one on a fresh directory, removes the others.
+/// Returns the current generation's directory and removes all other generations. On a fresh
+/// directory, makes generation 1 current.
 pub fn open<D: Disk>(disk: &D, root: &Path) -> Result<PathBuf, StartError> {
     disk.create_dir_all(root)
         .map_err(|source| StartError::io("create", root, source))?;
@@ -52,8 +53,9 @@ fn generations<D: Disk>(disk: &D, root: &Path) -> Result<Vec<String>, StartError
     Ok(names.filter(|name| name.parse::<u64>().is_ok()).collect())
 }
 
-/// `CURRENT` is written before the first generation is created and is never deleted, so generations
-/// without it are data and must not be removed as leftovers.
+/// Fails if any generation exists; called when `CURRENT` is missing. That file is written before
+/// the first generation is created and is never deleted, so such generations hold real data and
+/// must not be removed as leftovers.
 fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
     match generations(disk, root)?.first() {
         None => Ok(()),
@@ -64,8 +66,8 @@ fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> 
     }
 }
 
-/// The directory in which the generation after the current one is to be staged; emptied if it
-/// exists.
+/// The directory in which the generation after the current one is to be staged. An existing
+/// directory of that name is removed.
 pub fn stage<D: Disk>(disk: &D, root: &Path) -> Result<PathBuf, StartError> {
     let generation = read_current(disk, root)?.unwrap_or(0) + 1;
     let path = root.join(generation.to_string());
@@ -79,12 +81,13 @@ pub fn stage<D: Disk>(disk: &D, root: &Path) -> Result<PathBuf, StartError> {
     Ok(path)
 }
 
-/// The generation in use; `None` before the first.
+/// The generation in use; `None` on a fresh directory.
 pub fn current<D: Disk>(disk: &D, root: &Path) -> Result<Option<u64>, StartError> {
     read_current(disk, root)
 }
 
-/// Reserves the disk space that [`make_current`] needs, because that must not fail on a full disk.
+/// Reserves the disk space that [`make_current`] needs, because that call must not fail on a full
+/// disk.
 pub fn prepare_current<D: Disk>(
     disk: &D,
     root: &Path,
@@ -148,7 +151,8 @@ fn current_text(generation: u64) -> String {
     format!("{generation}\n")
 }
 
-/// Whether the snapshot as of `index` was made current, and the log perhaps not reset to it yet.
+/// Whether the install marker for `index` exists: that snapshot was made current, but the WAL may
+/// not have been reset to it yet.
 pub fn is_installing<D: Disk>(disk: &D, root: &Path, index: LogIndex) -> Result<bool, StartError> {
     let path = root.join(format!("{INSTALLING}{}", index.0));
     disk.exists(&path)

@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 const KIND_NOOP: u8 = 0;
 const KIND_COMMAND: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
-/// Bytes before an entry's body: version, kind, term.
+/// The size of an entry's header: version (u8), kind (u8), term (u64).
 pub const HEADER_BYTES: usize = 10;
 
 /// A record that cannot be decoded.
@@ -45,7 +45,7 @@ pub fn entry_header(entry: &Entry) -> [u8; HEADER_BYTES] {
     header
 }
 
-/// Whether an entry's bytes hold a command; its body follows the header.
+/// Whether an encoded entry is a command. The command's bytes follow the header.
 pub fn is_command(bytes: &[u8]) -> bool {
     matches!(bytes, [VERSION, KIND_COMMAND, ..])
 }
@@ -140,7 +140,7 @@ pub fn empty_membership() -> Membership {
     }
 }
 
-/// Term, vote and advisory commit index.
+/// Encodes the hard state: term, vote (0 for none) and advisory commit index, each a u64.
 pub fn encode_hard_state(state: &HardState) -> Vec<u8> {
     let mut out = vec![VERSION];
     out.extend_from_slice(&state.term.0.to_le_bytes());
@@ -217,7 +217,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The log knows a position as an index and an opaque tag; the tag is the term.
+/// Converts a position to the WAL's representation: an index and an opaque tag, which holds the
+/// term.
 pub fn start_of(position: LogPosition) -> Start {
     Start {
         index: position.index.0,

@@ -1,4 +1,5 @@
-//! The feature floor of a running member, and the table format that follows from it.
+//! The feature floor of a running member (the lowest feature level at which its directory may be
+//! opened), and the table format that follows from it.
 //!
 //! The floor is stored before the engine may write the current format, so that an older release
 //! refuses the directory instead of reporting corruption.
@@ -15,7 +16,7 @@ use crate::directory::identity::Identity;
 use crate::membership::member_context::feature_level_of;
 use crate::notices::{Notices, Part};
 
-/// The only writer of a running member's identity.
+/// Stores the floor in the `identity` file. Nothing else writes that file while the member runs.
 pub(crate) struct FeatureFloor<D> {
     disk: D,
     data_dir: PathBuf,
@@ -36,8 +37,8 @@ impl<D: Disk> FeatureFloor<D> {
         }
     }
 
-    /// Returns whether the stored floor is at least `level`. A full disk must not stop the node, so
-    /// a failure is only logged; the next call tries again.
+    /// Raises the stored floor to at least `level`, and returns whether that succeeded. A full disk
+    /// must not stop the node, so a failure is only logged; the next call tries again.
     pub fn raise(&self, level: u32) -> bool {
         let mut identity = self.identity.lock();
         let stored = identity.raise_floor(&self.disk, &self.data_dir, level);
@@ -48,8 +49,9 @@ impl<D: Disk> FeatureFloor<D> {
         stored.is_ok()
     }
 
-    /// Raises the floor to the level of the current table format, which the cluster has reached.
-    /// A held member sees that level only after its removal, and keeps its floor.
+    /// Raises the floor to the level of the current table format; call it once the cluster has
+    /// reached that level. A member with a lower `--hold-feature-level` can see that level only
+    /// after its removal from the cluster, and keeps its floor.
     pub fn raise_for_tables(&self) -> bool {
         self.own_level >= FEATURE_LEVEL_TABLE_FORMAT && self.raise(FEATURE_LEVEL_TABLE_FORMAT)
     }

@@ -1,8 +1,9 @@
 //! The `identity` file: which cluster and which member a data directory belongs to.
 //!
-//! It is written atomically (temporary file, sync, rename, directory sync) as `key=value` lines
-//! that end with a checksum, and again as `identity.copy`, so that a corrupt file can be restored
-//! from the other. A directory with an unknown format is rejected. Format: `docs/file_format.md`.
+//! The file is written atomically (temporary file, sync, rename, directory sync) as `key=value`
+//! lines that end with a checksum. It is duplicated as `identity.copy`, so that either file can be
+//! restored from the other. A directory with an unknown format is rejected. Format:
+//! `docs/file_format.md`.
 
 use std::path::Path;
 
@@ -15,9 +16,11 @@ use crate::error::StartError;
 use crate::hex::{hex, unhex};
 use crate::notices::{Notices, Part};
 
-/// The newest format: it adds the feature floor. Releases that would ignore the floor reject it.
+/// The newest format version, which adds the feature floor. Older releases, which would ignore the
+/// floor, reject this version.
 pub const FORMAT_VERSION: u32 = 3;
-/// Written while there is no floor. Version 1, which is still read, had no checksum.
+/// The format version that is written while there is no feature floor. Version 1, which is still
+/// read, had no checksum.
 const FORMAT_WITHOUT_FLOOR: u32 = 2;
 pub(crate) const FILE: &str = "identity";
 pub(crate) const COPY: &str = "identity.copy";
@@ -27,14 +30,15 @@ pub(crate) const COPY: &str = "identity.copy";
 pub struct Identity {
     /// The cluster's random identity.
     pub cluster_id: [u8; 16],
-    /// This member's id in it.
+    /// This member's id in the cluster.
     pub node_id: NodeId,
     /// This directory's random identity.
     pub directory: [u8; 16],
-    /// True on the node that bootstrapped the cluster, whose first membership is itself alone.
+    /// True on the node that bootstrapped the cluster, which is the only member of the initial
+    /// membership.
     pub founder: bool,
-    /// The highest committed feature level that this member has seen, from level 7 on. The directory
-    /// may hold data in that level's formats, so it does not open at a lower one.
+    /// The highest committed feature level that this member has seen, from level 7 on. The
+    /// directory may hold data in that level's formats, so it cannot be opened at a lower level.
     pub feature_floor: Option<u32>,
 }
 
@@ -106,7 +110,7 @@ impl Identity {
                     "this file and {COPY} identify different members"
                 )));
             }
-            // A directory of the first format has no copy.
+            // A directory of format version 1 has no copy.
             (Some(Ok(identity)), None) => (identity, None),
             (Some(Ok(identity)), Some(Err(what))) => (identity, mended(COPY, FILE, &what)),
             (Some(Err(what)), Some(Ok(identity))) => (identity, mended(FILE, COPY, &what)),

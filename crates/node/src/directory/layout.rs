@@ -1,5 +1,5 @@
-//! The names of all entries in a data directory. This list also distinguishes them from foreign
-//! files.
+//! The names of all entries in a data directory. The list is also used to detect foreign files,
+//! which other programs have created.
 
 use std::io::ErrorKind::{NotADirectory, NotFound};
 use std::path::{Path, PathBuf};
@@ -11,13 +11,14 @@ use crate::error::StartError;
 
 /// The change history, which change streams read.
 pub(crate) const CHANGES: &str = "changes";
-/// Held by the process that has the directory open.
+/// The lock file, held by the process that has the directory open.
 pub const LOCK: &str = "LOCK";
 /// The WAL. May be a link to a directory on another disk.
 pub(crate) const LOG: &str = "wal";
 /// The engine's generations. May be a link, too.
 pub(crate) const ENGINE: &str = "engine";
-/// Holds the directory's identity until it is admitted, which makes joining idempotent.
+/// Stores the directory's random id until a cluster has admitted it, which makes joining
+/// idempotent.
 pub(crate) const JOINING: &str = "joining";
 /// Marks a new cluster whose root user and initialization scripts are not complete.
 pub const INITIALIZING: &str = "initializing";
@@ -25,7 +26,8 @@ pub const INITIALIZING: &str = "initializing";
 pub const UNINITIATED: &str = "uninitiated";
 /// Holds an invitation to another cluster from its acceptance until the directory has joined.
 pub(crate) const INVITED: &str = "invited";
-/// Followed by a number: the directory's contents before it accepted an invitation.
+/// The prefix of the numbered subdirectories that keep the contents from before an invitation was
+/// accepted.
 pub(crate) const FORMER_PREFIX: &str = "former-";
 /// Temporary files of queries that exceed their memory limit.
 pub const SPILL: &str = "spill";
@@ -101,7 +103,8 @@ pub fn discard_search_indexes<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), 
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => return Ok(()),
         entries => entries.map_err(fail)?,
     };
-    // In a shared directory the name may be the user's, and so may other files in it.
+    // In a directory that is shared with other programs, `search/` may belong to the user or
+    // contain the user's files, so delete only index files.
     for entry in entries.iter().filter(|it| it.name.contains(".csindex")) {
         disk.remove_file(&path.join(&entry.name)).map_err(fail)?;
     }

@@ -1,4 +1,5 @@
-//! Locks a data directory, after checking that it is ours and complete.
+//! Locks a data directory, after checking that it is complete and does not belong to another
+//! program.
 
 use std::path::Path;
 
@@ -65,7 +66,7 @@ fn refuse_unmounted<D: Disk>(
     if !found {
         return Err(missing("does not exist"));
     }
-    // Directories are listed without a length; a link has that of its target's name.
+    // A listing reports length 0 for a directory, and the length of the target path for a symlink.
     let is_link = entry.len > 0;
     if is_link && known {
         let held = disk

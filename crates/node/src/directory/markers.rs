@@ -11,9 +11,11 @@ use crate::error::StartError;
 /// A file by which a running node asks the next start for a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Marker {
-    /// The start verifies the files, and repairs them if they are corrupt.
+    /// Corruption was detected. The next start verifies the files, and repairs them if they are
+    /// corrupt.
     Damaged,
-    /// The files are intact, but their content is wrong: the start resyncs.
+    /// The files are intact, but their content is wrong: the next start resyncs from the other
+    /// members.
     Diverged,
 }
 

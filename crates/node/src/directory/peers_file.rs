@@ -1,8 +1,8 @@
 //! The `peers` file: the last known members and their peer addresses.
 //!
-//! It is only a hint that lets a member with corrupt data find the others for a repair; the cluster
-//! checks every decision again. The file has `key=value` lines with a checksum, and is replaced at
-//! every membership change.
+//! The file is only a hint that lets a member with corrupt data find the others for a repair; the
+//! cluster still validates the repair request. It has `key=value` lines with a checksum, and is
+//! replaced at every membership change.
 
 use std::path::Path;
 
@@ -20,9 +20,9 @@ pub const FILE: &str = "peers";
 /// A member's last known view of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KnownPeers {
-    /// The cluster.
+    /// The cluster's id.
     pub cluster_id: [u8; 16],
-    /// This member.
+    /// This member's id.
     pub me: NodeId,
     /// The id and peer address of every member, including this one; an address may be empty.
     pub members: Vec<(NodeId, String)>,
@@ -42,7 +42,7 @@ impl KnownPeers {
         }
     }
 
-    /// The peer addresses of the others.
+    /// The peer addresses of the other members.
     pub fn others(&self) -> impl Iterator<Item = &str> {
         let others = self.members.iter().filter(|(id, _)| *id != self.me);
         others

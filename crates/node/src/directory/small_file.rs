@@ -66,7 +66,8 @@ pub fn seal(text: &str) -> String {
     )
 }
 
-/// The text that [`seal`] was given; `None` if the checksum does not match.
+/// Verifies and strips the checksum line that [`seal`] added; `None` if the checksum does not
+/// match.
 pub fn unseal(sealed: &str) -> Option<&str> {
     let at = sealed.rfind(CHECKSUM_KEY)?;
     let text = &sealed[..at];

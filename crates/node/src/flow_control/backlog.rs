@@ -13,7 +13,8 @@ use consensus::{LogIndex, PersistPosition};
 
 use crate::flow_control::memory::{QueueLimits, SEALED_MEMTABLES_MAX};
 
-/// Outstanding work: the size of each item, and the position whose report completes it.
+/// A queue of outstanding work items, each a position and a size. An item is done once its thread
+/// reports that position.
 #[derive(Default)]
 struct Pieces {
     waiting: VecDeque<(u64, usize)>,
@@ -38,7 +39,7 @@ impl Pieces {
 pub(crate) struct Backlog {
     unsynced: Pieces,
     unapplied: Pieces,
-    /// Memtables that wait to be flushed.
+    /// Memtables that wait to be flushed. Each has size 1, so `bytes` is their number.
     sealed: Pieces,
     limits: QueueLimits,
 }
@@ -57,17 +58,17 @@ impl Backlog {
         (self.unsynced.bytes, self.unapplied.bytes)
     }
 
-    /// Handed to the log thread.
+    /// Records `bytes` of entries queued for the log thread.
     pub fn persisting(&mut self, position: PersistPosition, bytes: usize) {
         self.unsynced.add(position.0, bytes);
     }
 
-    /// The log thread has synced up to here.
+    /// Records that the log thread has synced up to `position`.
     pub fn durable(&mut self, position: PersistPosition) {
         self.unsynced.done(position.0);
     }
 
-    /// Handed to the apply thread.
+    /// Records an entry queued for the apply thread.
     pub fn applying(&mut self, index: LogIndex, bytes: usize) {
         self.unapplied.add(index.0, bytes);
     }
@@ -77,7 +78,7 @@ impl Backlog {
         self.unapplied.done(index.0);
     }
 
-    /// The engine has begun another memtable after `index`.
+    /// Records that the engine has sealed a memtable that ends at `index`.
     pub fn sealed(&mut self, index: LogIndex) {
         self.sealed.add(index.0, 1);
     }
@@ -93,8 +94,8 @@ impl Backlog {
             || self.sealed.bytes >= SEALED_MEMTABLES_MAX
     }
 
-    /// Whether a leader should take no more proposals for now: its own disk may be slower than
-    /// those of a majority.
+    /// Whether a leader should reject proposals for now. Unsynced bytes count too, because a
+    /// majority can keep committing while the leader's own disk falls behind.
     pub fn is_full_for_a_leader(&self) -> bool {
         self.is_full() || self.unsynced.bytes >= self.limits.unsynced_bytes
     }

@@ -7,20 +7,20 @@
 
 const MIB: u64 = 1 << 20;
 
-/// The smallest budget. A message or entry that is larger than its part is processed alone, and
-/// exceeds the part for that time.
+/// The smallest budget. A message or entry that is larger than its component's share is processed
+/// alone, and temporarily exceeds that share.
 pub const MEMORY_BYTES_MIN: u64 = 128 * MIB;
 /// The budget where the size of the machine is unknown or irrelevant.
 pub const MEMORY_BYTES_DEFAULT: u64 = 1024 * MIB;
 
-/// Shares in percent.
+/// The memtables' share. This and the following shares are percentages of the budget.
 const MEMTABLES: u64 = 12;
-/// The locations of the entries in the WAL.
+/// The in-memory index of the entries' locations in the WAL.
 const LOG_INDEX: u64 = 2;
 /// SSTable indexes and filters, which stay in memory. They grow with the data, by a few KiB per
 /// table.
 const TABLES: u64 = 4;
-/// Entries that wait for a disk: those of a majority, then a leader's own.
+/// Entries that are not synced yet, either by a majority or by the leader itself.
 const UNSYNCED: u64 = 12;
 const UNAPPLIED: u64 = 6;
 const ENTRY_CACHE: u64 = 2;
@@ -40,7 +40,8 @@ const _: () = assert!(MEMTABLES + QUEUES + MESSAGES + UNCAPPED <= 80);
 const QUEUES_BUDGET_MAX: u64 = 2048 * MIB;
 /// The budget at which the share of messages stops growing.
 const MESSAGES_BUDGET_MAX: u64 = 8192 * MIB;
-/// Client threads that any budget allows, and the most that are started by default.
+/// Bounds of the cap on client threads: even the smallest budget allows the minimum, and no more
+/// than the maximum are started by default.
 const WORKER_THREADS_MIN: usize = 4;
 const WORKER_THREADS_MAX: usize = 64;
 /// The budget per client thread, each of which may hold copies of a 16 MiB document.
@@ -48,16 +49,18 @@ const BYTES_PER_WORKER_THREAD: u64 = 128 * MIB;
 
 /// Full memtables that may wait to be flushed, besides the active one.
 pub const SEALED_MEMTABLES_MAX: usize = 8;
-/// Larger memtables would lengthen replay after a crash. Small budgets use smaller ones.
+/// The maximum memtable size, which bounds the WAL replay after a crash. Small budgets use smaller
+/// memtables.
 const MEMTABLE_BYTES_MAX: u64 = 8 * MIB;
-/// A memtable's real memory use as a percentage of its counted bytes. The overhead is each entry's
-/// node and the allocator's rounding.
+/// A memtable's real memory use as a percentage of the size that the engine counts. The overhead is
+/// each entry's node and the allocator's rounding.
 const MEMTABLE_OVERHEAD: u64 = 135;
 /// The maximum number of voting followers.
 const FOLLOWERS_MAX: u64 = (consensus::VOTERS_MAX - 1) as u64;
-/// Bytes of entries the leader sends in one append.
+/// The maximum bytes of entries that the leader sends in one append.
 pub const APPEND_BYTES_MAX: usize = 1 << 20;
-/// Bytes in flight to one follower that keep replication pipelined, whatever the budget.
+/// The lower bound of the in-flight limit per follower. It keeps replication pipelined even with a
+/// small budget.
 const INFLIGHT_BYTES_MIN: usize = 2 * APPEND_BYTES_MAX;
 
 const fn share(bytes: u64, percent: u64) -> u64 {
@@ -70,7 +73,8 @@ const _: () = {
     assert!(share(least, QUERIES) > state_machine::limits::DOCUMENT_BYTES_MAX as u64);
     // The smallest budget covers the two followers of a usual cluster.
     assert!(share(least, PEERS) >= 2 * INFLIGHT_BYTES_MIN as u64);
-    // The largest memtables fit the default budget: a larger one does not make replay longer.
+    // Memtables reach their maximum size with the default budget, so a larger budget does not make
+    // replay longer.
     let tables = SEALED_MEMTABLES_MAX as u64 + 1;
     let all = MEMTABLE_BYTES_MAX * tables / 100 * MEMTABLE_OVERHEAD;
     assert!(all <= share(MEMORY_BYTES_DEFAULT, MEMTABLES));
@@ -112,7 +116,8 @@ impl MemoryBudget {
     }
 
     /// The default for a machine or cgroup with this much memory: a quarter, so that three members
-    /// fit on one machine and the page cache has room. A small machine gives up to half.
+    /// fit on one machine and the page cache has room. On a small machine the budget is up to half
+    /// of the memory.
     pub fn for_machine(limit_bytes: Option<u64>) -> Self {
         MemoryBudget::new(limit_bytes.map_or(MEMORY_BYTES_DEFAULT, |limit| {
             (limit / 2).min(MEMORY_BYTES_DEFAULT).max(limit / 4)
@@ -210,7 +215,7 @@ impl MemoryBudget {
         self.cache_bytes.unwrap_or(self.cache_share())
     }
 
-    /// The entries that the WAL can index.
+    /// The maximum number of entries that the WAL's in-memory index may hold.
     pub fn log_entries_max(self) -> u64 {
         share(self.bytes, LOG_INDEX) / write_ahead_log::INDEX_BYTES_PER_ENTRY
     }
@@ -246,15 +251,16 @@ impl MemoryBudget {
 /// Bounds of the queues between a node's threads, in bytes of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// Proposed and not committed yet.
+    /// The limit on entries that are proposed but not committed.
     pub uncommitted_bytes: usize,
-    /// Waiting for the leader's own sync, while faster members keep committing.
+    /// The limit on entries that the leader has not synced yet, while faster members keep
+    /// committing.
     pub unsynced_bytes: usize,
-    /// Waiting to be applied here; a member with more takes no new ones.
+    /// The limit on entries that wait to be applied. A member at this limit accepts no new entries.
     pub unapplied_bytes: usize,
-    /// Kept in memory for followers.
+    /// The size of the leader's cache of entries for followers.
     pub entry_cache_bytes: usize,
-    /// In flight to one follower.
+    /// The limit on entries in flight to one follower.
     pub inflight_bytes: usize,
 }
 
@@ -294,7 +300,7 @@ mod tests {
         assert_eq!(own.queues(), budget.queues());
         let memtables = MemoryBudget::memtables_bytes(9 * MIB);
         assert_eq!(own.parts()[0], ("memtables", memtables));
-        // The other parts and the program have 66%.
+        // The remaining shares, including `PROGRAM`, add up to 66%.
         assert_eq!(own.bytes(), (660 + 2048) * MIB + memtables);
     }
 

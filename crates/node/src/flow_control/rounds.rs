@@ -12,18 +12,18 @@ use std::time::Duration;
 
 /// After a round with more proposals than this, the next one waits to gather a similar number.
 const FEW: usize = 4;
-/// The interval between such rounds.
+/// The interval between rounds with more than `FEW` proposals.
 const INTERVAL: Duration = Duration::from_millis(2);
 /// The longest interval under CPU contention.
 const INTERVAL_MAX: Duration = Duration::from_millis(5);
 /// The step by which the interval is adjusted.
 const INTERVAL_STEP: Duration = Duration::from_micros(250);
-/// A mean scheduling delay of the proposing thread above this indicates CPU contention. It is a few
-/// microseconds when a CPU is idle.
+/// A mean scheduling delay of the proposing thread above this indicates CPU contention. The delay
+/// is a few microseconds when a CPU is idle.
 const SHORT_WAIT: Duration = Duration::from_micros(50);
 /// The next round starts after this many intervals even if the previous one is not committed.
 const INTERVALS_HELD_MAX: u32 = 2;
-/// The estimate of concurrent writers decays by one part in this many with each smaller round.
+/// The decay of `crowd`: it shrinks by `1 / FORGETTING` with each smaller round.
 const FORGETTING: usize = 8;
 
 /// The state of recent rounds.
@@ -53,7 +53,7 @@ impl Default for Rounds {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hold {
     pub time: Duration,
-    /// This many more proposals end the wait early.
+    /// The number of further proposals that ends the wait early.
     pub until_more: usize,
 }
 

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 const STALL_BEGINS_RUNS: u64 = 20;
 /// From this many runs on, writes are limited to the lowest rate.
 const STALL_WORST_RUNS: u64 = 44;
-/// Bytes of commands per second.
+/// The highest and the lowest rate limit, in bytes of commands per second.
 const RATE_MAX: f64 = (32 << 20) as f64;
 const RATE_MIN: f64 = (1 << 20) as f64;
 /// The longest delay of a write.
@@ -20,7 +20,7 @@ const DELAY_MAX: Duration = Duration::from_millis(250);
 
 const _: () = assert!(STALL_BEGINS_RUNS < STALL_WORST_RUNS);
 
-/// Shared by all writers of a node.
+/// The write rate limiter, shared by all writers of a node.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
     next_turn: Mutex<Option<Instant>>,

@@ -1,7 +1,7 @@
-//! Bootstraps a cluster, at startup or without running it.
+//! Bootstraps a cluster, either at startup or offline, without starting a node.
 //!
 //! A node that is started with addresses to join never bootstraps a cluster by itself, so a first
-//! member that returns with an empty disk rejoins instead of starting a second history. If all
+//! member that returns with an empty disk rejoins instead of creating a second cluster. If all
 //! nodes are started that way, [`bootstrap`] initializes the cluster once.
 
 use consensus::NodeId;
@@ -20,7 +20,7 @@ use crate::startup::new_log::{begin_log, refuse_used_log};
 /// The result of initializing a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bootstrapped {
-    /// The cluster that it belongs to.
+    /// The cluster that the directory belongs to.
     pub cluster_id: [u8; 16],
     /// False if the directory already belonged to a member; nothing was changed then.
     pub is_new: bool,

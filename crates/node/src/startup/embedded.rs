@@ -1,8 +1,9 @@
 //! A node inside an application: the only member of its cluster, with no network.
 //!
-//! It uses the directory format of a server, so either can open what the other wrote. It binds no
-//! port, never asks other members for a repair, and writes nothing while idle. A storage fault or a
-//! panic on one of its threads stops the node, not the process; [`Node::exit_reason`] reports it.
+//! It uses the directory format of a server, so a server and an application can open each other's
+//! directories. It binds no port, never asks other members for a repair, and writes nothing while
+//! idle. A storage fault or a panic on one of its threads stops the node, not the process;
+//! [`Node::exit_reason`] reports it.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -38,7 +39,7 @@ const PREFETCH_THREADS: usize = 2;
 const START_POLL: Duration = Duration::from_millis(20);
 
 impl MemoryBudget {
-    /// The budget of an embedded node: a small cache and small memtables. The other parts are
+    /// The budget of an embedded node: a small cache and small memtables. The other shares are
     /// limits that only large operations reach.
     pub fn embedded() -> Self {
         MemoryBudget::new(MEMORY_BYTES)
@@ -93,7 +94,8 @@ impl EmbeddedNode {
             is_embedded: true,
         };
         let (node, workers) = parts::build(config, machine, lock, |_, _| Ok(Arc::new(NoPeers)))?;
-        // Before the threads run: an election or a membership entry would change the member's log.
+        // Check before the threads start: an election or a membership entry would modify the log of
+        // a cluster member.
         if let Err(error) = reject_cluster_member(&node.status(), path) {
             workers.apply.worker.engine.close();
             return Err(error);
@@ -107,7 +109,7 @@ impl EmbeddedNode {
     }
 
     /// Waits for the election and the replay, and records this program's feature level in the
-    /// membership, as a server's announcement does.
+    /// membership, as a server does when it announces itself to the leader.
     fn wait_until_ready(&self, path: &Path) -> Result<(), StartError> {
         let not_ready = |what: String| StartError::NotReady {
             path: path.to_owned(),

@@ -1,7 +1,7 @@
 //! Passes the current engine's full-disk reports to the core.
 //!
-//! A snapshot replaces the engine. The replaced one may never flush again, so it would never
-//! withdraw its report.
+//! Installing a snapshot replaces the engine. The old engine may never flush again, and so would
+//! never withdraw its report; this module withdraws it instead.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use storage_engine::OnFull;
 
 /// The full-disk state of a member's successive engines.
 pub(super) struct EngineSpace {
-    /// Called with the lock held, so that reports keep their order.
+    /// Forwards a report to the core. Called with `current` locked, so that reports keep their
+    /// order.
     report: OnFull,
     current: Mutex<CurrentEngine>,
 }
@@ -29,8 +30,8 @@ impl EngineSpace {
         })
     }
 
-    /// The callback for a new engine. Withdraws the report of its predecessor, and ignores that one
-    /// from now on.
+    /// Returns the full-disk callback for a new engine. Withdraws the previous engine's report, and
+    /// ignores its reports from now on.
     pub fn next_engine(self: &Arc<Self>) -> OnFull {
         let mut current = self.current.lock();
         current.generation += 1;

@@ -1,9 +1,11 @@
-//! A directory that waits for a configuration, and how it becomes a member of another cluster.
+//! Invitations: how a data directory that has no replica set configuration yet becomes a member of
+//! another cluster.
 //!
 //! Such a directory is a cluster of one with the marker file `uninitiated`. The leader of another
-//! cluster first adds a learner for it, and then sends an [`Invitation`]. Once that is stored in the
-//! file `invited`, the next start moves the directory's contents to `former-<n>/` and begins an empty
-//! one with the new identity. Nothing is deleted, and after a crash the next start continues.
+//! cluster first adds a learner for it, and then sends an [`Invitation`]. Once the invitation is
+//! stored in the file `invited`, the next start moves the directory's contents to `former-<n>/` and
+//! creates an empty member with the new identity. Nothing is deleted, and after a crash the next
+//! start resumes these steps.
 
 use std::path::Path;
 
@@ -25,15 +27,15 @@ use crate::startup::repair;
 pub struct Invitation {
     /// The inviting cluster.
     pub cluster_id: [u8; 16],
-    /// The learner that it has added.
+    /// The id of the learner that the inviting cluster has added.
     pub node_id: NodeId,
     /// The directory identity in that learner's record.
     pub directory: [u8; 16],
 }
 
 impl Invitation {
-    /// Durably accepts it; the caller then restarts the node. The caller must have checked that the
-    /// directory holds no data that would be missed.
+    /// Durably stores the invitation; the caller then restarts the node. The caller must have
+    /// checked that the directory holds no data that is still needed.
     pub fn accept<D: Disk>(&self, disk: &D, data_dir: &Path) -> Result<(), StartError> {
         let text = format!(
             "cluster_id={}\nnode_id={}\ndirectory={}\naside={}\n",
@@ -46,7 +48,8 @@ impl Invitation {
     }
 }
 
-/// Marks a directory that is about to become a cluster of one, unless that needs no initiation.
+/// Writes the `uninitiated` marker into a directory that is about to become a cluster of one.
+/// `StartMode::Automatic` needs no initiation, and so no marker.
 pub(crate) fn mark_new<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
     if config.start_mode == StartMode::Automatic {
         return Ok(());
@@ -63,7 +66,8 @@ pub(crate) fn requires_initiation<D: Disk>(
     Ok(config.start_mode == StartMode::ReplicaSet && small_file::read(disk, &marker)?.is_some())
 }
 
-/// Follows an accepted invitation, if there is one.
+/// If an invitation was accepted, moves the directory's contents aside and takes on the new
+/// identity.
 pub(crate) fn follow<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
     let data_dir = &config.data_dir;
     let path = data_dir.join(layout::INVITED);
@@ -139,7 +143,7 @@ mod tests {
                 std::fs::rename(path.join(name), former.join(name)).expect("present");
             }
             if done > renames.len() {
-                // Only the removal of `invited` is lost.
+                // Simulate a crash that lost only the last step, the removal of `invited`.
                 follow(&OsDisk, &config).expect("joins");
                 std::fs::write(path.join("invited"), accepted).expect("writable");
             }

@@ -97,7 +97,8 @@ fn ask_to_join(
             last: reason,
         }
         .into()),
-        // An older leader blames this node's version; see `MemberContext::encode_for_admission`.
+        // An older leader rejects a non-voting member with a misleading error about this node's
+        // version; see `MemberContext::encode_for_admission`.
         JoinReply::Refused { .. } if config.non_voting => Err(StartError::NotAdmitted {
             reason: format!(
                 "--learner requires feature level {FEATURE_LEVEL_NON_VOTING} on every member and on \
@@ -110,7 +111,8 @@ fn ask_to_join(
     }
 }
 
-/// The directory's identity, which is stored before it is sent in a join request.
+/// Loads or generates the directory's random id. The id is stored before it is sent in a join
+/// request, so that a retry after a crash uses the same id.
 fn joining_directory<D: Disk>(
     disk: &D,
     config: &NodeConfig,

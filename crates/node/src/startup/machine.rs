@@ -1,4 +1,5 @@
-//! What startup needs from the environment, whether the node runs on threads or is stepped.
+//! What startup needs from the environment, whether the node runs on threads or is stepped by its
+//! caller, as in the simulator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ pub(crate) struct Machine<D, C> {
     pub entropy: Arc<dyn Entropy + Send + Sync>,
     pub engines: Arc<dyn Engines>,
     pub joiner: Joiner,
-    /// No other member can repair the directory, and the node writes nothing while idle.
+    /// True for an embedded node: no other member can repair its directory, and it writes nothing
+    /// while idle.
     pub is_embedded: bool,
 }

@@ -11,7 +11,8 @@ use crate::directory::layout::{self, log_dir};
 use crate::error::StartError;
 use crate::recovery::log_options;
 
-/// A WAL with more than its first record has belonged to a member whose identity is lost.
+/// Fails if the WAL has more than its first record. In a directory without an identity, such a WAL
+/// belonged to a member whose identity file was lost.
 pub(crate) fn refuse_used_log<D: Disk>(disk: &D, config: &NodeConfig) -> Result<(), StartError> {
     if !is_fresh_log(disk, config)? {
         return Err(StartError::Inconsistent {
@@ -39,12 +40,14 @@ pub(crate) fn begin_log<D: Disk>(
     config: &NodeConfig,
     directory: &[u8; 16],
 ) -> Result<(), StartError> {
-    // Every new identity passes here: bootstrap, join, resync and invitation.
+    // Search indexes are invalid under a new identity, and every way to get one calls this
+    // function: bootstrap, join, resync and invitation.
     layout::discard_search_indexes(disk, &config.data_dir)?;
     let options = log_options(config, directory);
     let wal = log_dir(&config.data_dir);
     let opened = match WriteAheadLog::open(disk.clone(), &wal, options.clone()) {
-        // Left by a crash before its identity was written.
+        // An unused WAL with another directory id was left by a crash before the identity file was
+        // written.
         Err(WalError::Foreign { .. }) if is_fresh_log(disk, config)? => {
             disk.remove_dir_all(&wal)
                 .map_err(|source| StartError::io("remove", &wal, source))?;

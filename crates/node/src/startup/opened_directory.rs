@@ -30,7 +30,7 @@ use crate::startup::machine::Machine;
 use crate::startup::{invitation, repair};
 use crate::workers::apply_worker::OpenEngine;
 
-/// A slower opening is logged with the duration of each phase.
+/// If opening takes at least this long, the duration of each phase is logged.
 const LONG_OPENING: Duration = Duration::from_millis(50);
 
 /// The contents of an opened directory.
@@ -49,13 +49,14 @@ pub(crate) struct OpenedState<D: Disk> {
     pub engine: Arc<dyn Engine>,
     /// The directory of the engine's generation.
     pub directory: PathBuf,
-    /// Opens the engine of a snapshot that replaces it.
+    /// Opens the engine of a snapshot that replaces this state.
     pub open_engine: OpenEngine,
-    /// To be filled with the change history, once that is open.
+    /// Receives the change history once that has been opened.
     pub history: HistorySlot<D>,
 }
 
-/// The engine is opened before the change history, but each flush must sync that history first.
+/// Gives the engine's flush callback access to the change history. Each flush must sync the history
+/// first, but the engine is opened before the history.
 pub(crate) type HistorySlot<D> = Arc<OnceLock<Arc<ChangeHistory<D>>>>;
 
 /// Opens a directory, repairing it first if it is corrupt and the other members readmit it.
@@ -175,7 +176,8 @@ fn open_state<D: Disk>(
     })
 }
 
-/// Opens engines that report flushes, faults and a full disk to the core.
+/// Returns a function that opens an engine whose flushes, faults and full disk are reported to the
+/// core.
 fn engine_opener<D: Disk>(
     engines: Arc<dyn Engines>,
     core: Arc<Mailbox<Event>>,

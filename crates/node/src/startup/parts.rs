@@ -1,7 +1,8 @@
 //! Assembles a node, for both production and simulation. The caller supplies threads, sockets and
 //! the engine's files.
 //!
-//! [`build`] defines the order; [`Wiring`] builds each component from the shared state.
+//! [`build`] defines the order of construction; [`Wiring`] builds each component from the shared
+//! state.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,7 +73,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
     let engine_root = engine_root(&config.data_dir);
     let pins = Pins::open(machine.disk.clone(), engine_root.clone(), &state.machine)?;
 
-    // Consensus, from where the log ends.
+    // Consensus, restored from the recovered log.
     let gauges = initial_gauges(&recovered);
     gauges.checksums.lock().restart(&state.machine);
     let written_ms = written_ms(&log.reader(), recovered.applied);
@@ -97,7 +98,7 @@ pub(crate) fn build<D: Disk, C: Clock>(
         identity.clone(),
     ));
 
-    // The transport to the other members. The flag starts set, so that the leftovers of an earlier
+    // The transport to the other members. `upkeep` starts set, so that the leftovers of an earlier
     // run are cleaned up soon.
     let upkeep = Arc::new(AtomicBool::new(true));
     let floor = feature_floor.clone();
@@ -271,7 +272,8 @@ impl<D: Disk, C: Clock> Wiring<'_, D, C> {
         }
     }
 
-    /// A failed write is repeated with the next change of status.
+    /// Returns the callback that stores the feature floor. A failed write is retried at the next
+    /// change of status.
     fn feature_floor_writer(&self) -> Box<dyn FnMut(u32) + Send> {
         let floor = self.feature_floor.clone();
         Box::new(move |level| {

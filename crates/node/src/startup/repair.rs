@@ -1,10 +1,11 @@
 //! Repairs a corrupt member by replacing it with a new one.
 //!
-//! Its acknowledgements and votes may be lost, so it never uses its old id again. It asks the
-//! others to replace the old member with a new directory, in one membership change. Only after they
-//! agree are `wal/`, `engine/` and the identity moved to `damaged-<n>/`; the empty directory gets
-//! the new identity and catches up like any joining member. A majority of the old members must
-//! agree without it, so no committed entry can be lost.
+//! The member may have lost votes and entries that it had acknowledged, so it never uses its old id
+//! again. It asks the other members to replace the old member with a new directory, in one
+//! membership change. Only after they agree are `wal/`, `engine/` and the identity moved to
+//! `damaged-<n>/`; the empty directory gets the new identity and catches up like any joining
+//! member. A majority of the old members must agree without the corrupt member's vote, so no
+//! committed entry can be lost.
 //!
 //! The file `repairing` records the progress. A crash may interrupt any step, and the next start
 //! resumes. Nothing else in the directory changes until the others have agreed.
@@ -31,7 +32,7 @@ use crate::startup::new_log::begin_log;
 
 /// How long startup waits for readmission before it logs that it is waiting.
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the request to each single member that follows.
+/// The timeout per member when, after `ASK_TIMEOUT`, each member is asked individually.
 const EACH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A repair in progress.
@@ -43,7 +44,7 @@ struct Repair {
     was: Option<(NodeId, [u8; 16])>,
     /// The new directory's identity.
     directory: [u8; 16],
-    /// The quarantine directory.
+    /// The name of the quarantine directory.
     aside: String,
     /// The new member id and the cluster id, once admitted.
     admitted: Option<(NodeId, [u8; 16])>,
@@ -206,8 +207,8 @@ fn ask(
         cause: repair.cause.clone(),
         why,
     };
-    // Try all of them first, following redirects to the leader; then each one alone, to report its
-    // individual reply.
+    // Try all addresses together first, following redirects to the leader. Then ask each member
+    // alone, to report its individual reply.
     let each = others
         .iter()
         .map(|other| (std::slice::from_ref(other), EACH_TIMEOUT));
@@ -323,7 +324,8 @@ pub(crate) fn free_aside<D: Disk>(disk: &D, data_dir: &Path) -> Result<String, S
     free_name(disk, data_dir, ASIDE_PREFIX)
 }
 
-/// `prefix` and a number above all that are in use with it.
+/// An unused name in `data_dir`: `prefix`, followed by a number that is higher than any in use with
+/// that prefix.
 pub(crate) fn free_name<D: Disk>(
     disk: &D,
     data_dir: &Path,

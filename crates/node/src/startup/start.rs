@@ -1,7 +1,8 @@
 //! From a directory to a running replica: lock, identity, recovery of log and engine, threads.
 //!
 //! Corruption is repaired from the other members (`repair`), or startup fails with the cause and
-//! the remedy. While the others do not answer, startup keeps retrying and logs that.
+//! the remedy. While the others do not answer, startup keeps retrying and logs a warning after each
+//! attempt.
 
 use std::net::TcpListener;
 use std::sync::{Arc, Once, Weak};
@@ -104,7 +105,7 @@ impl Node {
     }
 }
 
-/// Has the transport advertise the peer host that the cluster has assigned to this member.
+/// Makes the transport advertise the peer host that the cluster has assigned to this member.
 fn follow_configuration(node: &Node, transport: Weak<Transport>) {
     let own_address = node.parts().context.addresses.peer.clone();
     node.on_change(Box::new(move |status| {
@@ -117,7 +118,8 @@ fn follow_configuration(node: &Node, transport: Weak<Transport>) {
     }));
 }
 
-/// `--learner` applies at admission only: a restart or a new disk must not change the quorum.
+/// Warns if a voter is started with `--learner`. The flag applies at admission only, because a
+/// restart or a new disk must not change the quorum.
 fn warn_if_voter_despite_flag(node: &Node, config: &NodeConfig) {
     if !config.non_voting {
         return;
@@ -165,8 +167,8 @@ fn start_transport<D: Disk>(
     Ok(Transport::start(config, Arc::new(inbound))?)
 }
 
-/// Makes the transport enforce keyfile authentication as long as no other member is recorded
-/// without a key file, and logs when that changes.
+/// Makes the transport enforce keyfile authentication while the membership shows that every other
+/// member has a key file, and logs when that changes.
 fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
     if !config.security.has_key_file() {
         return;
@@ -180,10 +182,12 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
         let mut members = status.membership.members.iter();
         let all_can = members.all(|(id, member)| {
             let said = MemberContext::decode(&member.context);
-            // The bootstrap record has neither this flag nor an address yet.
+            // The membership record written at bootstrap has neither `has_key_file` nor an address
+            // yet, so it does not count as lacking a key file.
             *id == status.id || said.has_key_file || said.addresses.peer.is_empty()
         });
-        // A removed member never learns of the others' key files, and accepts invitations.
+        // A removed member always enforces authentication: it no longer learns of the others' key
+        // files, and it accepts invitations to other clusters.
         transport.demand_proof(all_can || status.removed);
         if said.lock().replace(all_can) != Some(all_can) {
             let sentence = match all_can {

@@ -25,7 +25,7 @@ pub(crate) struct AppliedWaiters {
 struct ReadQueue {
     by_index: BTreeMap<u64, Vec<Waiting>>,
     count: usize,
-    /// How many of them wait only while this member leads.
+    /// The number of waiters that must fail if this member loses leadership.
     of_leader: usize,
 }
 
@@ -47,7 +47,8 @@ impl AppliedWaiters {
         self.wait_for(index, done, false);
     }
 
-    /// The same for an index that this member has in its log as the leader, or will have.
+    /// Like `wait`, for an index that this leader has appended or will append. Fails if leadership
+    /// is lost.
     pub fn wait_as_leader(&self, index: u64, done: ReadDone) {
         self.wait_for(index, done, true);
     }
@@ -72,7 +73,7 @@ impl AppliedWaiters {
         done(Ok(index));
     }
 
-    /// The state machine has applied up to `index`.
+    /// Publishes `index` as the applied index, and answers the waiters up to it.
     pub fn release(&self, index: u64) {
         let before = self.gauges.applied.swap(index, Ordering::AcqRel);
         assert!(

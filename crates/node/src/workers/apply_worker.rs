@@ -47,7 +47,7 @@ pub(crate) struct ApplyWorker<D: Disk> {
     pub disk: D,
     pub feature_floor: Arc<FeatureFloor<D>>,
     pub engine_root: PathBuf,
-    /// The generation in use.
+    /// The directory of the engine generation in use.
     pub directory: PathBuf,
     pub background: Arc<Mailbox<BackgroundWork>>,
     pub cluster_id: [u8; 16],
@@ -88,9 +88,11 @@ impl<D: Disk> ApplySide<D> {
     fn fail(&self, reason: ExitReason) {
         self.worker.core.push(Event::End(reason.clone()));
         self.inbox.close();
-        // The core waits for a queued install until it is answered or dropped.
+        // Drop the queued work, because the core blocks until a queued install is answered or
+        // dropped.
         self.inbox.take(&mut Vec::new());
-        // If the core has already exited, only this reports the fault.
+        // If the core has already exited, the event above is lost, so record the fault directly
+        // too.
         self.exit.set(reason);
     }
 }
@@ -152,7 +154,8 @@ impl<D: Disk> ApplyWorker<D> {
                     }
                 }
                 ApplyWork::Install { staged, done } => {
-                    // The snapshot contains later writes, whose times are unknown.
+                    // The time of the last write is now unknown, because the snapshot contains
+                    // later writes.
                     last_command = None;
                     self.gauges.written_ms.store(0, Ordering::Release);
                     Gauges::set(&self.gauges.installed, staged.meta.position.index);
@@ -175,8 +178,8 @@ impl<D: Disk> ApplyWorker<D> {
         Ok(())
     }
 
-    /// Releases the waiters up to `index`. The core learns first what the entries wrote, because a
-    /// waiting transaction asks it next.
+    /// Releases the waiters up to `index`. The entries' write sets are reported to the core first,
+    /// because a released transaction will at once ask the core to check for conflicts.
     fn release(&self, index: u64, written: &mut Vec<(LogIndex, WriteSet)>) {
         self.report(written);
         self.waiters.release(index);
@@ -208,7 +211,8 @@ impl<D: Disk> ApplyWorker<D> {
     }
 
     fn rotate(&mut self) {
-        // The cluster may have reached the level without a command of its format.
+        // Check the membership, because the cluster may have reached the feature level of the
+        // current table format before any command of that level was applied.
         let membership = decode_membership(&self.machine.applied().membership);
         if membership.is_ok_and(|it| self.feature_floor.table_format(&it) == TableFormat::Current) {
             self.engine.upgrade_format();
@@ -244,7 +248,8 @@ impl<D: Disk> ApplyWorker<D> {
                 waiter.membership_applied(index, &membership, self.cluster_id);
             }
             EntryKind::Command(payload) => {
-                // The first such command upgrades the table format.
+                // The first command of format 7 (`Edition::Fourth`) upgrades the table format, so
+                // the feature floor must be stored before it is applied.
                 if self.machine.checksum().is_none()
                     && Command::edition(&payload) >= Edition::Fourth
                 {
@@ -256,8 +261,8 @@ impl<D: Disk> ApplyWorker<D> {
                 if let Some(changed) = self.machine.take_written() {
                     let changes_collections = !changed.collections.is_empty();
                     written.push((position.index, changed));
-                    // A drop does not name its collections in advance, so the core must learn of
-                    // them before the client can send a statement that conflicts with it.
+                    // A drop's write set is not known in advance, so the core must learn of the
+                    // dropped collections before the client can send a conflicting statement.
                     if changes_collections {
                         self.report(written);
                     }
@@ -282,7 +287,7 @@ impl<D: Disk> ApplyWorker<D> {
         let mut machine = StateMachine::open(engine.clone())?;
         machine.planned_before(self.machine.planned_ms());
         let applied = machine.applied();
-        // Staging has rejected a snapshot whose content differs from its announcement.
+        // Staging has already verified that the content matches the announced position.
         assert_eq!(
             (applied.index, applied.term),
             (index.0, staged.meta.position.term.0),

@@ -37,7 +37,7 @@ pub(crate) struct BackgroundWorker<D: Disk> {
     pub peers: Arc<dyn Peers>,
     pub core: Arc<Mailbox<Event>>,
     pub apply: Arc<Mailbox<ApplyWork>>,
-    /// Its own inbox, for work that is done in steps.
+    /// This worker's own inbox, in which it queues the next step of long tasks.
     pub inbox: Arc<Mailbox<BackgroundWork>>,
     pub disk: D,
     pub data_dir: PathBuf,
@@ -123,9 +123,9 @@ impl<D: Disk> BackgroundWorker<D> {
         self.core.push(Event::OlderLogIndexed(older.ok()));
     }
 
-    /// Whether an empty member must copy the state instead. Statements that another program or
-    /// platform has applied may replay differently, and two new members could then outvote the
-    /// correct copy when checksums are compared.
+    /// Whether an empty member must get a snapshot instead of `entries`. Statements that another
+    /// release or platform has applied may replay with a different result. Two new members could
+    /// then outvote the correct copy when state checksums are compared.
     fn are_unsafe_to_replay(&self, entries: &[Entry]) -> bool {
         let has_statements = |entry: &Entry| matches!(&entry.kind, consensus::EntryKind::Command(command) if state_machine::Command::has_statements(command));
         self.reader.read().checksum().is_some() && entries.iter().any(has_statements)
@@ -158,7 +158,8 @@ impl<D: Disk> BackgroundWorker<D> {
         Ok(())
     }
 
-    /// Removes the engine generations that have no readers. The next start removes any that fail.
+    /// Removes the engine generations that have no readers. If a removal fails, the next start
+    /// retries it.
     fn remove_retired(&mut self) {
         let disk = &self.disk;
         self.retired.retain_mut(|retired| {
@@ -166,7 +167,8 @@ impl<D: Disk> BackgroundWorker<D> {
                 return true;
             }
             if !retired.seen_closed {
-                // The last holder may still be closing it, so remove it on the next pass.
+                // The thread that dropped the last reference may still be closing the engine, so
+                // remove the directory on the next pass.
                 retired.seen_closed = true;
                 return true;
             }

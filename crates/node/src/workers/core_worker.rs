@@ -1,8 +1,8 @@
 //! Drives the core: delivers due ticks, runs housekeeping, and dispatches the core's outputs in
 //! order.
 //!
-//! It is independent of threads: the caller invokes [`CoreWorker::wake`] when an event is queued or
-//! a tick is due.
+//! The worker works with or without threads: the caller invokes [`CoreWorker::wake`] when an event
+//! is queued or a tick is due.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +33,8 @@ use crate::workers::housekeeping::Housekeeping;
 const TICKS_PER_WAKE_MAX: u32 = 2;
 /// Ticks between housekeeping passes, in which the leader proposes background commands.
 const HOUSEKEEPING_TICKS: u32 = 10;
-/// The minimum number of times that the thread must be scheduled for a sample of its CPU wait.
+/// The minimum number of times that the thread must have been scheduled before its mean scheduling
+/// delay is sampled.
 const TURNS: u64 = 8;
 /// Housekeeping passes without a new command after which a node counts as idle: half a minute.
 const IDLE_LOOKS: u32 = 300;
@@ -64,10 +65,11 @@ pub(crate) struct CoreWorker<C: Clock> {
     pub let_apply_work: Box<dyn FnMut() + Send>,
     /// Writes a marker file with the cause, so that the next start repairs the directory.
     pub record_damage: RecordDamage,
-    /// The last applied command at the previous pass, and for how many passes it has not changed.
+    /// The index of the last applied command at the previous housekeeping pass, and the number of
+    /// passes for which it has not changed.
     pub idle_at: (u64, u32),
     pub replication: ReplicationClock,
-    /// This thread's total CPU wait at the last sample.
+    /// This thread's total scheduling delay at the last sample.
     pub processor_wait: ProcessorWait,
     /// The server log.
     pub notices: Notices,
@@ -140,7 +142,8 @@ impl<C: Clock> CoreWorker<C> {
         (ticks, skipped)
     }
 
-    /// Logs new mismatches. Returns an exit reason if this member is the one that has diverged.
+    /// Compares state checksums with the other members, and logs new mismatches. Returns an exit
+    /// reason if this member is the one that has diverged.
     fn compare_checksums(&self) -> Option<ExitReason> {
         let replica = self.core.replica();
         let (id, membership) = (replica.id(), replica.membership());
@@ -187,7 +190,8 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    /// Frees old versions and dropped data, however few entries arrive.
+    /// Frees old versions and dropped data by elapsed time, so that they are reclaimed even if few
+    /// entries arrive.
     fn expire_versions(&self) {
         let reader = self.reader.read().clone();
         reader.expire_versions(self.clock.monotonic());
@@ -201,7 +205,8 @@ impl<C: Clock> CoreWorker<C> {
             return None;
         }
         let level = self.core.feature_level().0;
-        // Time marks measure replication lag, so they need other members.
+        // Time marks (no-op entries with a timestamp) only measure replication lag, so a single
+        // member needs none.
         let marks = level >= Command::time_mark(0).feature_level()
             && self.core.replica().membership().members.len() > 1;
         let written_ms = marks.then(|| self.gauges.written_ms());
@@ -224,8 +229,8 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    /// Processes events. A staged snapshot is stepped on its own, to separate the entries that are
-    /// applied before and after it.
+    /// Processes events. A staged snapshot gets its own call of `Core::process`, to separate the
+    /// entries that are applied before and after it.
     pub fn round(&mut self, events: &mut Vec<Event>, ticks: u32) {
         while let Some(at) = events
             .iter()
@@ -270,12 +275,14 @@ impl<C: Clock> CoreWorker<C> {
         if let Some(staged) = out.install
             && !self.install(staged)
         {
-            // Until the fault's event arrives, consensus continues from the snapshot. Its entries
-            // must not be appended to a WAL that was never reset.
+            // Consensus assumes that the snapshot was installed until the fault's event arrives.
+            // Close the log inbox, so that later entries are not appended to a WAL that was never
+            // reset.
             self.inboxes.log.close();
             return;
         }
-        // Before a follower learns the commit index: see `Node::leader_position`.
+        // Publish the commit index before any follower can learn it; `Node::leader_position` relies
+        // on that.
         self.measure();
         self.inboxes.log.push_all(out.log);
         if !out.send_now.is_empty() {
@@ -403,7 +410,7 @@ impl<C: Clock> CoreWorker<C> {
             ExitReason::Diverged(what) => (self.record_damage)(Marker::Diverged, what),
             _ => {}
         }
-        // Set before the apply worker finishes and reports a clean shutdown.
+        // Record the reason now, before the apply worker finishes and reports a clean shutdown.
         if reason != ExitReason::Stopped {
             self.exit.set(reason);
         }

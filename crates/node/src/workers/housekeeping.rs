@@ -1,7 +1,8 @@
 //! Background commands that the leader proposes: index build steps, reclamation of dropped data,
-//! expiry of sessions idle for 30 minutes, array path scans of older indexes, and a periodic
-//! timestamp on an idle cluster, from which replication lag is measured. They are replicated like any
-//! other command, so that all members apply them alike.
+//! expiry of sessions idle for 30 minutes, scans that find the array (multikey) paths of older
+//! indexes, and *time marks*. A time mark is a periodic no-op with a timestamp, from which
+//! replication lag is measured on an idle cluster. All are replicated like any other command, so
+//! that all members apply them alike.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -17,9 +18,9 @@ use super::session_horizon::SessionHorizon;
 use crate::core::Outputs;
 use crate::events::{Event, LogWork, ProposeOutcome};
 
-/// Sessions that one expiry command examines: the initial and the maximum number. An active session
-/// has thousands of versions to skip, which blocks apply on every member, so the number adapts to
-/// the command's latency.
+/// Sessions that one expiry command examines: the initial and the maximum number. An active
+/// session's record has thousands of old versions, and skipping them blocks apply on every member,
+/// so the number adapts to the command's latency.
 const SESSIONS_PER_COMMAND: u32 = 8;
 const SESSIONS_PER_COMMAND_MAX: u32 = 1_000;
 /// The target latency of an expiry command, from proposal to apply.
@@ -30,7 +31,8 @@ const SESSION_EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 /// The interval between time marks. Drivers rely on it (`idleWritePeriodMS` in their
 /// specifications).
 const MARK_PERIOD: Duration = Duration::from_secs(10);
-/// No step of an index build is longer than this, so longer commands need not be decoded.
+/// The maximum encoded size of an index build step. Longer commands need not be decoded to rule
+/// that out.
 const BUILD_STEP_BYTES_MAX: usize = 64;
 
 /// Chooses the next background command; at most one is in flight.
@@ -43,13 +45,15 @@ pub(crate) struct Housekeeping<C: Clock> {
     under_way: Arc<AtomicBool>,
     /// Set when a step of an index build that was proposed here has been applied.
     has_built: Arc<AtomicBool>,
-    /// The steps of index builds that have entered the log since the last proposal.
+    /// The number of index build steps that have entered the log since the last proposal, capped at
+    /// 2.
     build_steps: u32,
     /// The last session that the expiry scan has examined; `None` between scans.
     session_expiry_after: Arc<Mutex<Option<Vec<u8>>>>,
     /// How many sessions the next command examines.
     sessions_limit: Arc<AtomicU32>,
-    /// The planning time of the last write, and the monotonic time when it was first observed.
+    /// The last write's planning time (the leader's wall clock when it planned the write), and the
+    /// monotonic time when it was first observed.
     last_write: (Option<i64>, Duration),
 }
 
@@ -87,15 +91,16 @@ impl<C: Clock> Housekeeping<C> {
         }
     }
 
-    /// Session expiry writes a log entry every minute, also on an idle node.
+    /// Enables or disables session expiry, which writes a log entry every minute even on an idle
+    /// node.
     pub fn with_session_expiry(mut self, expires_sessions: bool) -> Self {
         self.expires_sessions = expires_sessions;
         self
     }
 
-    /// Whether to call [`Housekeeping::next`] now instead of at the next period: a step of an index
-    /// build is applied, and no client drives the build, as after a failover. Beside a client, a
-    /// second step in flight would only make writes wait longer.
+    /// Whether to call [`Housekeeping::next`] now instead of at the next period. True when an index
+    /// build step has been applied and no client is driving the build, as after a failover. If a
+    /// client is driving it, a second step in flight would only make writes wait longer.
     pub fn continues_build(&self) -> bool {
         self.build_steps == 1
             && !self.under_way.load(Ordering::Acquire)
@@ -103,8 +108,8 @@ impl<C: Clock> Housekeeping<C> {
     }
 
     /// The next proposal for a cluster at `feature_level`; `None` if there is nothing to do or the
-    /// previous one is in flight. `written_ms` is the time of the last write, or `None` to disable
-    /// time marks.
+    /// previous one is in flight. `written_ms` is the time of the last write (`Some(None)` if
+    /// unknown), or `None` to disable time marks.
     pub fn next(&mut self, feature_level: u32, written_ms: Option<Option<i64>>) -> Option<Event> {
         if self.under_way.load(Ordering::Acquire) {
             return None;
@@ -157,7 +162,8 @@ impl<C: Clock> Housekeeping<C> {
         due.then(|| Command::time_mark(self.clock.wall_ms()))
     }
 
-    /// Notes what enters the log and the state, in any role: a later expiry must spare its sessions.
+    /// Records the entries and snapshots that this member receives or appends. Followers do so too,
+    /// because as a future leader they must not expire the sessions that those entries used.
     pub fn observe(&mut self, out: &Outputs) {
         let entries = out.log.iter().flat_map(|work| match work {
             LogWork::Persist {
@@ -166,7 +172,7 @@ impl<C: Clock> Housekeeping<C> {
             } => &persist.entries[..],
             _ => &[],
         });
-        // Up to the second step, which shows that a client proposes them too.
+        // Count build steps up to two: a second one shows that a client is proposing steps too.
         if self.under_way.load(Ordering::Acquire) || self.has_built.load(Ordering::Acquire) {
             let steps = entries.clone().filter(|entry| is_build_step(&entry.kind));
             self.build_steps = steps.fold(self.build_steps, |count, _| (count + 1).min(2));
@@ -347,7 +353,8 @@ mod tests {
         assert_eq!(watch(&mut house, &hands, 120), None);
     }
 
-    /// A write whose reply was lost is retried a minute later, so its session must still exist.
+    /// A write whose reply was lost is retried a minute later, so its session must survive a jump
+    /// of the wall clock.
     #[test]
     fn a_clock_put_forward_makes_no_session_old() {
         let hands = Hands::default();

@@ -7,8 +7,9 @@
 //! would prove nothing. A full disk is not a fault: the worker reports it to the core, and
 //! completes the pending writes once there is free space.
 //!
-//! Asserts: no persist is skipped, because reporting one as durable covers all earlier ones; the
-//! synced WAL ends at the index that is reported; truncation stays within the synced entries.
+//! Asserts: no `Persist` is skipped, because reporting one as durable implies that all earlier ones
+//! are; the synced WAL ends at the index that is reported; truncation stays within the synced
+//! entries.
 
 use std::sync::Arc;
 
@@ -34,19 +35,19 @@ pub(crate) struct LogWorker<D: Disk> {
     pub core: Arc<Mailbox<Event>>,
     pub peers: Arc<dyn Peers>,
     pub gauges: Arc<Gauges>,
-    /// The last persist that was appended.
+    /// The position of the last `Persist` that was appended.
     pub appended: PersistPosition,
     /// The work that waits for the next sync.
     pub pending: PendingSync,
-    /// Reports a full disk in a sync.
+    /// Reports a full disk that a sync runs into.
     pub sync_report: FullDiskReporter,
-    /// Reports a full disk in the preallocation of a segment or reserve.
+    /// Reports a full disk that the preallocation of a segment or of reserved space runs into.
     pub segments_report: FullDiskReporter,
     /// Called when the WAL has been durably reset to an installed snapshot.
     pub installed: Box<dyn Fn(LogIndex) -> Result<(), Fault> + Send>,
 }
 
-/// The effects of the next sync.
+/// The work that is completed once the next sync succeeds.
 #[derive(Default)]
 pub(crate) struct PendingSync {
     entries: u64,
@@ -133,7 +134,7 @@ impl<D: Disk> LogWorker<D> {
             return Ok(looks);
         }
         self.synced()?;
-        // The next sync would do this, but there may be none before segments are freed.
+        // Retry buffered writes now, because no other sync may come before segments are freed.
         if looks && self.log.is_dirty() {
             self.sync()?;
         }
@@ -150,7 +151,7 @@ impl<D: Disk> LogWorker<D> {
             );
             self.gauges.log.synced(done.entries);
             self.gauges.log.set(self.log.stats());
-            // Before anything that builds on the snapshot is acknowledged.
+            // Remove the install marker before any entry after the snapshot is acknowledged.
             if let Some(snapshot) = done.reset_to {
                 (self.installed)(snapshot.index)?;
             }
@@ -166,7 +167,8 @@ impl<D: Disk> LogWorker<D> {
         if !done.then_send.is_empty() {
             self.peers.send(done.then_send);
         }
-        // After the acknowledgements, because the core may run on this thread.
+        // Report only after the acknowledgements are sent, because `report` may run the core on
+        // this thread, which would delay them.
         if let Some(position) = done.synced_up_to {
             self.core.report(Event::Durable(position));
         }

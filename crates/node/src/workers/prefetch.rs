@@ -20,15 +20,17 @@ use state_machine::{PrefetchKey, Reader};
 use crate::events::ApplyWork;
 use crate::monitoring::status::Gauges;
 
-/// Prefetch threads. More concurrent reads gain little on the disks of one machine.
+/// The number of prefetch threads (*helpers*). More concurrent reads gain little on the disks of
+/// one machine.
 pub(crate) const HELPERS: usize = 8;
-/// Keys that a helper looks up itself; it queues the rest of a command for other helpers.
+/// The maximum number of a command's keys that one helper looks up; it queues the rest for other
+/// helpers.
 const KEYS_AT_ONCE: usize = 16;
-/// Commands that a helper takes at once.
+/// The number of jobs that a helper takes from the queue at once.
 const COMMANDS_AT_ONCE: usize = 4;
-/// Commands per woken helper.
+/// One sleeping helper is woken for every this many queued commands.
 const COMMANDS_PER_HELPER: usize = 12;
-/// Entries between decisions whether to prefetch.
+/// The number of entries after which the decision to prefetch is reevaluated.
 const DECIDE_EVERY: u64 = 256;
 /// Prefetching pays off when apply reads this many bytes per entry from disk on average: one block
 /// for every 16 entries.
@@ -75,7 +77,7 @@ impl Prefetcher {
         let mut before = platform::bytes_from_disk();
         let mut jobs = Vec::with_capacity(COMMANDS_AT_ONCE);
         while self.next(&mut jobs) {
-            // Held only for this batch, because it pins the engine's files.
+            // The reader is held only for this batch, because it pins the engine's files.
             let reader = reader.read().clone();
             for job in jobs.drain(..) {
                 self.look_up(&reader, job);
@@ -109,7 +111,7 @@ impl Prefetcher {
             if reader.applied_index() >= index {
                 return;
             }
-            // The apply thread hits the same fault again.
+            // Ignore a fault: the apply thread will hit it too, and report it.
             let _ = reader.prefetch(key);
             self.gauges.prefetched.fetch_add(1, Ordering::Relaxed);
         }
@@ -217,7 +219,7 @@ impl Need {
         self.entries >= DECIDE_EVERY
     }
 
-    /// `bytes_from_disk` were read since the last decision.
+    /// Decides whether to prefetch, given the bytes read from disk since the last decision.
     fn decide(&mut self, bytes_from_disk: u64) {
         self.is_there = bytes_from_disk >= self.entries * BYTES_PER_ENTRY;
         self.entries = 0;

@@ -7,7 +7,8 @@ use crate::notices::{Notices, Part};
 /// Entries between two log lines; a shorter replay logs nothing.
 const STEP_ENTRIES: u64 = 100_000;
 
-/// Entries that were in the log when the node started and not in the engine.
+/// Tracks the replay of the entries that were in the WAL, but not in the engine, when the node
+/// started.
 pub(crate) struct Replay {
     from: u64,
     until: u64,
@@ -26,7 +27,7 @@ impl Replay {
         }
     }
 
-    /// `index` has been applied.
+    /// Records that `index` has been applied, and logs the progress if a line is due.
     pub fn applied(&mut self, index: u64) {
         if index < self.next || self.until - self.from < STEP_ENTRIES || index > self.until {
             return;

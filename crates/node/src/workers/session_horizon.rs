@@ -1,10 +1,10 @@
 //! Chooses the cut-off for session expiry without assuming that any two wall clocks agree.
 //!
-//! A session's record holds the planning time of its last command, read from the wall clock of
-//! whichever member led then. So every member notes the planning times that enter its log, and when
-//! they do by its monotonic clock. A cut-off that is no later than any of those from the last
-//! [`SESSION_TIMEOUT`] spares every session that was used in that time. A wrong wall clock can only
-//! delay an expiry.
+//! A session's record holds the *planning time* of its last command: the wall clock time on the
+//! member that was the leader then. Every member therefore records the planning times of the
+//! commands that enter its log, together with their arrival times on its own monotonic clock. If
+//! the cut-off is no later than any planning time that arrived within the last [`SESSION_TIMEOUT`],
+//! no session that was used in that period expires. A wrong wall clock can only delay an expiry.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Observations within this time share one [`Period`].
 const PERIOD: Duration = Duration::from_secs(60);
-/// Stands for planning times that this member has not seen.
+/// The placeholder for planning times that this member has not seen. It suspends expiry.
 const UNKNOWN_MS: i64 = i64::MIN;
 
 /// The earliest planning times of the last [`SESSION_TIMEOUT`].
@@ -23,13 +23,14 @@ pub(super) struct SessionHorizon {
 }
 
 struct Period {
-    /// By the monotonic clock.
+    /// The start of the period, on the monotonic clock.
     start: Duration,
     earliest_ms: i64,
 }
 
 impl SessionHorizon {
-    /// For a member that starts at `now`, when any stored session may just have been used.
+    /// Creates the horizon of a member that starts at `now`. Any stored session may just have been
+    /// used, so nothing expires for a full timeout.
     pub fn new(now: Duration) -> Self {
         let periods = VecDeque::new();
         let mut horizon = SessionHorizon { periods };
@@ -37,7 +38,7 @@ impl SessionHorizon {
         horizon
     }
 
-    /// A command with this planning time entered the log at `now`.
+    /// Records that a command with the planning time `planned_ms` entered the log at `now`.
     pub fn observe(&mut self, now: Duration, planned_ms: i64) {
         match self.periods.back_mut() {
             Some(last) if now < last.start + PERIOD => {
@@ -54,14 +55,17 @@ impl SessionHorizon {
         }
     }
 
-    /// The state has changed by commands that this member has not seen.
+    /// Records that commands which this member has not seen have changed the state, as after a
+    /// snapshot install.
     pub fn observe_unknown(&mut self, now: Duration) {
         self.observe(now, UNKNOWN_MS);
     }
 
-    /// Sessions whose record has an earlier time have expired; `None` if that is known of none.
+    /// The planning time before which sessions count as expired; `None` while no session is known
+    /// to have expired.
     pub fn cut_off_ms(&mut self, now: Duration, wall_ms: i64) -> Option<i64> {
-        // This member's own clock bounds the commands that it has planned but not yet appended.
+        // Include this member's own wall clock, to cover commands that it has planned but not yet
+        // appended.
         self.observe(now, wall_ms);
         let earliest_ms = self.periods.iter().map(|it| it.earliest_ms).min()?;
         let timeout_ms = SESSION_TIMEOUT.as_millis() as i64;
@@ -75,7 +79,8 @@ mod tests {
 
     const MINUTE_MS: i64 = 60_000;
 
-    /// The cut-off at a minute of a member whose wall clock agrees with its monotonic one.
+    /// The cut-off at the given minute, on a member whose wall clock agrees with its monotonic
+    /// clock.
     fn cut_off(horizon: &mut SessionHorizon, minute: u32) -> Option<i64> {
         horizon.cut_off_ms(PERIOD * minute, i64::from(minute) * MINUTE_MS)
     }

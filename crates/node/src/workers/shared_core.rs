@@ -1,11 +1,13 @@
-//! Runs the core on its own thread, or on the thread that submits an event while that one sleeps.
+//! Runs the core on the core thread or, while that thread sleeps, on the thread that submits an
+//! event (the *sender*).
 //!
 //! A step of the core takes a few microseconds, less than waking a thread. A linearizable read on
 //! three members would otherwise wake a core thread three times, and a write five times.
 //!
-//! Promises: events are processed in the order of the inbox, by one thread at a time. Only the core
-//! thread processes ticks, and the events that block or end the node, which are never submitted. A
-//! sender never waits for the core, and runs at most one round.
+//! Guarantees: events are processed in the order of the inbox, by one thread at a time. Only the
+//! core thread processes ticks and the events that block or stop the node; those events are never
+//! queued with `Mailbox::submit`. A sender never waits for the core, and processes at most one
+//! batch of events.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -51,12 +53,12 @@ struct Running<C: Clock> {
 }
 
 impl<C: Clock> SharedCore<C> {
-    /// One round on the core thread. Returns how long it may sleep, and how many patient events end
-    /// that sleep.
+    /// Processes the queued events on the core thread. Returns how long the thread may sleep, and
+    /// how many non-urgent events end that sleep early; `None` once the node has exited.
     fn turn(&self) -> Option<(Duration, usize)> {
         let mut slot = self.running.lock();
         let running = slot.as_mut()?;
-        // Taken under the lock, or a sender could process later events first.
+        // Take the events under the lock, or a sender could process later events first.
         self.inbox.take(&mut running.events);
         if !running.worker.wake(&mut running.events) {
             *slot = None;
@@ -68,11 +70,13 @@ impl<C: Clock> SharedCore<C> {
         Some((rest.time, rest.until_more))
     }
 
-    /// One round on a sender's thread.
+    /// Processes the queued events on a sender's thread. Returns false if the core thread must
+    /// process them instead.
     fn substitute(&self, running: &mut Running<C>) -> bool {
         let worker = &mut running.worker;
-        // After a pause, a lease must expire before a read relies on it. So the clock is read after
-        // the events are taken; if a tick is due, they stay here for the core thread.
+        // After a process pause, the due ticks must expire the lease before a read relies on it. So
+        // the clock is read after the events are taken; if a tick is due, the events stay in
+        // `running.events` for the core thread.
         if !self.inbox.take_while_reader_sleeps(&mut running.events)
             || worker.clock.monotonic() >= worker.next_tick
         {
@@ -86,7 +90,8 @@ impl<C: Clock> SharedCore<C> {
         } else if worker.core.has_held_work() {
             self.inbox.wake_reader();
         } else {
-            // No timer is needed until a proposal is held, so the next one must not be queued unseen.
+            // Nothing is held, so the core thread may keep sleeping. But the next proposal may need
+            // an earlier wake-up, so it must be processed at once instead of just queued.
             self.inbox.set_enough(0);
         }
         true
@@ -101,7 +106,8 @@ impl<C: Clock> Substitute for SharedCore<C> {
         let Some(running) = slot.as_mut() else {
             return false;
         };
-        // The sender may be a command whose panics are contained; those of the core must not be.
+        // The sender may be running a client command, whose panics are caught and survived. A panic
+        // of the core must still stop the node.
         let round = AssertUnwindSafe(|| panics::uncontained(|| self.substitute(running)));
         catch_unwind(round).unwrap_or_else(|_| {
             if let Some(Running { worker, .. }) = slot.take() {

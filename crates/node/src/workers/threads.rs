@@ -41,7 +41,7 @@ pub(crate) fn spawn<D: Disk, C: Clock>(
     let Err(error) = threads.spawn_all(workers, prefetch_threads) else {
         return Ok(threads.started);
     };
-    // The caller is about to unlock the directory.
+    // Stop the threads that did start, because the caller is about to unlock the directory.
     threads.exit.set(ExitReason::Stopped);
     threads.inboxes.close();
     for thread in threads.started {
@@ -128,7 +128,8 @@ impl Threads {
         })
     }
 
-    /// Starts a thread whose panic stops the node. A server's panic hook aborts the process first.
+    /// Starts a thread whose panic stops the node. In a server, the panic hook aborts the process
+    /// before that.
     fn spawn(
         &mut self,
         name: &str,
@@ -146,7 +147,7 @@ impl Threads {
             if catch_unwind(AssertUnwindSafe(body)).is_err() {
                 exit.set(reason.clone());
                 inboxes.core.push(Event::End(reason));
-                // The core may be the thread that panicked, so it cannot be left to close them.
+                // The core may be the thread that panicked, so close the inboxes here.
                 inboxes.close();
             }
         })?);
@@ -168,7 +169,8 @@ fn run_apply<D: Disk>(mut side: ApplySide<D>) {
             side.finish();
         }
     }));
-    // Clones of the node keep the engine alive after the directory lock is released.
+    // Close the engine explicitly, because clones of the `Node` keep it alive after the directory
+    // lock is released.
     side.worker.engine.close();
     if let Err(panic) = outcome {
         resume_unwind(panic);

@@ -13,10 +13,11 @@ use state_machine::{CHUNK_HEADER_BYTES, chunk_bytes};
 
 const MAGIC: [u8; 8] = *b"CSTORSNP";
 const VERSION: u32 = 1;
-/// Magic, version, checksum of the rest, index, term.
+/// The header's size: magic (8 bytes), version (u32), checksum of the other fields (u32), index
+/// (u64), term (u64).
 pub(super) const HEADER_BYTES: usize = 32;
-/// Bytes of chunks that a power failure may lose. Small syncs interfere least with other I/O on the
-/// same disk.
+/// The number of appended bytes after which the file is synced, and so the most that a power
+/// failure can lose. Small syncs interfere least with other I/O on the same disk.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 const WRITE: OpenOptions = OpenOptions {
@@ -25,7 +26,7 @@ const WRITE: OpenOptions = OpenOptions {
     write: true,
 };
 
-/// The open file.
+/// The `incoming` file, open for appending chunks.
 pub(super) struct IncomingFile<D: Disk> {
     file: D::File,
     /// The length of the header and the accepted chunks.
@@ -42,12 +43,12 @@ impl<D: Disk> IncomingFile<D> {
         let file = disk.open(path, OpenOptions::default())?;
         let mut header = [0; HEADER_BYTES];
         let is_complete = file.read_at(&mut header, 0)? == HEADER_BYTES;
-        // No snapshot has the default position.
+        // An invalid header yields the default position, which matches no snapshot.
         let position = decode_header(&header).filter(|_| is_complete);
         Ok(Some(position.unwrap_or_default()))
     }
 
-    /// Creates the file, which must not exist. The caller syncs its name.
+    /// Creates the file, which must not exist. The caller must sync the directory.
     pub fn create(disk: &D, path: &Path, position: LogPosition) -> io::Result<Self> {
         let options = OpenOptions {
             create_new: true,

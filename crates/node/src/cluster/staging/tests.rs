@@ -380,7 +380,8 @@ fn of_two_senders_the_newer_leader_wins_and_goes_on_where_the_other_was() {
     drop(first);
     let rest = sender.chunks(&second.progress());
     assert_eq!(rest.len(), chunks.len() - 2);
-    // The same leader's own new stream takes over too: the old one is a dead connection.
+    // A new stream from the same leader takes over too, because the old stream's connection must be
+    // dead.
     drop(rest);
     let mut third = receiver
         .staging
@@ -521,7 +522,7 @@ fn a_pin_outlives_its_process_but_not_its_time_nor_its_engine() {
     assert!(other.is_empty(), "generation 7 is another engine");
 }
 
-/// A generator of choices; the seed is in the test's message.
+/// A xorshift random number generator; a failure message includes the seed.
 struct Choices(u64);
 
 impl Choices {
@@ -555,8 +556,8 @@ fn a_stream_interrupted_at_random_while_writes_go_on_yields_the_state_at_its_ver
                         continue 'streams;
                     }
                     1 => {
-                        // The stream holds the engine, and two of them must not have one directory
-                        // open.
+                        // Drop the export first: it keeps the engine open, and two engines must not
+                        // open the same directory.
                         drop((sink, export));
                         sender = sender.restart();
                         term += choices.below(2);

@@ -44,7 +44,7 @@ fn answers(core: &mut Core, from: NodeId, disk_full: bool) {
     drop(step(core, Event::Received(envelopes), 0));
 }
 
-/// A tick on which everything is applied.
+/// Reports all entries as applied, and advances by one tick.
 fn tick(core: &mut Core) -> Outputs {
     let applied = core.replica.applied();
     step(core, Event::Applied(applied), 1)
@@ -95,7 +95,7 @@ fn a_lone_leader_refuses_while_log_or_engine_finds_the_disk_full_and_looks_for_s
         "{what}"
     );
     assert!(core.writable(), "reads go on");
-    // It keeps checking for free space, with backoff.
+    // The core keeps checking for free space, with backoff.
     let mut looks = Vec::new();
     for tick in 0..1_000 {
         let out = core.process(&mut Vec::new(), 1, LATER);
@@ -198,7 +198,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
     let event = append(&core, &[command(), EntryKind::Noop]);
     step(&mut core, event, 0);
     assert_eq!(core.replica.last().index.0, taken + 2);
-    // It reports the full disk in its heartbeat reply.
+    // The follower reports the full disk in its heartbeat reply.
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
         read_round: 7,

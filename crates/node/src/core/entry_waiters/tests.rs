@@ -14,7 +14,7 @@ fn at(term: u64, index: u64) -> LogPosition {
     }
 }
 
-/// Waiters for entries at `positions`; each reports its place in the list when it is answered.
+/// Waiters for entries at `positions`; each sends its index in `positions` when it is answered.
 fn waiting(positions: &[LogPosition]) -> (EntryWaiters, mpsc::Receiver<usize>) {
     let (report, answered) = mpsc::channel();
     let mut awaited = EntryWaiters::default();
@@ -56,7 +56,7 @@ fn an_entry_of_a_newer_term_rules_out_all_that_follow_it_in_an_older_one() {
     assert!(matches!(settled.own, Waiter::Nobody));
 }
 
-/// Led in term 1, deposed, leading again in term 3 with a shorter log.
+/// The member led in term 1, was deposed, and leads again in term 3 with a shorter log.
 #[test]
 fn an_earlier_leadership_does_not_stand_in_the_way_of_a_later_one() {
     let (mut awaited, answered) = waiting(&[at(1, 9), at(1, 10), at(3, 8), at(3, 9)]);

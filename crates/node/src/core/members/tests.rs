@@ -146,7 +146,7 @@ fn a_directory_that_names_whose_place_it_takes_gets_it() {
 
 #[test]
 fn a_removed_member_is_told_so_by_whoever_knows_and_stays_out() {
-    // Two members are left of three; this one follows.
+    // Member 3 has been removed, and this member is a follower.
     let mut left = members(2, &[context(1, "a:1"), context(2, "b:1")]);
     left.next_node_id = 4;
     let mut core = core_with(5, left);
@@ -211,7 +211,8 @@ fn a_directory_of_another_cluster_or_a_copied_one_is_refused() {
     }
 }
 
-/// This lets members that all restarted on new addresses find each other without a leader.
+/// Using an announced address at once lets members that all restarted on new addresses find each
+/// other without a leader.
 #[test]
 fn a_member_that_says_where_it_is_now_is_reached_there_whoever_leads() {
     let both = members(2, &[context(1, "a:1"), context(2, "b:1")]);
@@ -333,7 +334,8 @@ fn a_member_reads_of_itself_what_it_wrote() {
     assert_eq!((old.feature_level, old.priority), (1, DEFAULT_PRIORITY));
 }
 
-/// Otherwise a wiped machine would wait forever for the upgrade of the member that it replaces.
+/// The replaced member's feature level is ignored. Otherwise a wiped machine would wait forever for
+/// that member's upgrade.
 #[test]
 fn what_a_lost_member_could_read_does_not_keep_its_machine_out() {
     let old = |directory, peer| MemberContext {
@@ -364,7 +366,8 @@ fn a_voter_that_died_a_moment_ago_is_not_counted_on() {
     let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
     lead(&mut core);
     acknowledge(&mut core);
-    // It has caught up and then dies; its vote would be needed for a quorum.
+    // The learner has caught up and then dies. Once promoted, its vote would be needed for a
+    // quorum.
     let (outcome, _) = change(&mut core, MembershipChange::Promote(OTHER));
     pass(&mut core, 10);
     assert_eq!(*outcome.lock().expect("one thread"), None, "it waits");

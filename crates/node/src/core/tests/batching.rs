@@ -1,4 +1,4 @@
-//! What ends the wait for the next batch, and proposals that are restricted to a term.
+//! Tests of when the next batch starts, and of proposals that are restricted to a term.
 
 use super::*;
 use crate::events::TransactionId;

@@ -1,11 +1,11 @@
-//! Holding the log for members that are behind.
+//! Tests of WAL retention for members that are behind.
 
 use platform::FileSystemSpace;
 
 use super::*;
 
 const ABSENT: NodeId = NodeId(3);
-/// More than the tail that is always kept.
+/// More entries than are always retained (`TAIL_ENTRIES`).
 const MANY: u64 = 60_000;
 const AUTOMATIC: RetentionLimits = RetentionLimits {
     entries: None,

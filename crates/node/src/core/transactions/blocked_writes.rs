@@ -1,7 +1,7 @@
 //! Writes outside transactions that wait for a lock.
 //!
 //! A waiting write is proposed in the same step that releases the lock, so a series of transactions
-//! cannot starve a write of one document. It reserves nothing meanwhile and so delays no other
+//! cannot starve a write of one document. A waiting write holds no locks and so delays no other
 //! client. Each connection has at most one write here, and each write has a timeout.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ struct Waiting {
     payload: Payload,
     write: BlockedWrite,
     done: ProposeDone,
-    /// Set at the first tick.
+    /// When the write times out. Computed at the first tick after it was queued.
     deadline: Option<Duration>,
 }
 

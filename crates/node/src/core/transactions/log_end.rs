@@ -1,8 +1,8 @@
-//! Answers that name a log index at or after every write admitted so far.
+//! Delays replies that carry a `log_end`: a log index at or after every write admitted so far.
 //!
 //! The index of a proposal that waits for its batch cannot be predicted: a membership entry may
-//! come before it, and consensus may reject it. So these answers wait for that batch. This adds no
-//! latency, because the caller then waits until the index is applied.
+//! come before it, and consensus may reject it. So these replies are delayed until that batch is
+//! appended. This adds no latency, because the caller then waits until the index is applied.
 
 use super::{Core, Outputs};
 use crate::events::{HoldDone, HoldOutcome, ProposeDone, ProposeOutcome};

@@ -1,5 +1,5 @@
-//! Writes that are proposed but not applied yet. Each may change any of the documents that it
-//! names, or none: only apply decides.
+//! Writes that are proposed but not applied yet. Each may change any or none of the documents in
+//! its write set; which ones is known only after apply.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -32,7 +32,7 @@ impl PendingWrites {
         self.unplaced.insert(id, hashes);
     }
 
-    /// A proposal got its log index, or was rejected.
+    /// Records a proposal's log index, or its rejection if `index` is `None`.
     pub fn place(&mut self, id: ProposalId, index: Option<LogIndex>) {
         let Some(hashes) = self.unplaced.remove(&id) else {
             return;
@@ -48,7 +48,7 @@ impl PendingWrites {
         self.placed.keys().next().copied()
     }
 
-    /// Removes the write at this index, if there is one, and returns what it named.
+    /// Removes the write at this index, if there is one, and returns the hashes of its write set.
     pub fn remove(&mut self, index: LogIndex) -> Vec<u64> {
         let hashes = self.placed.remove(&index).unwrap_or_default();
         self.uncount(&hashes);

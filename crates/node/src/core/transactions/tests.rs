@@ -106,7 +106,8 @@ fn proposal(written: WriteSet) -> (Told<ProposeOutcome>, Event) {
     (told, event)
 }
 
-/// Applies the committed entries without a report, so each counts as changing all that it names.
+/// Marks the committed entries as applied without an `Event::Written`, so each counts as having
+/// changed its whole write set.
 fn apply(core: &mut Core) {
     turn(core, vec![Event::Applied(core.replica.commit())]);
 }
@@ -134,7 +135,8 @@ fn commit_if(id: TransactionId, condition: Option<ReadCondition>) -> (Told<Propo
     (told, event)
 }
 
-/// One round without a sync, so that of two proposals the second waits for the next batch.
+/// Processes `events` without completing the sync, so that a later proposal waits for the next
+/// batch.
 fn turn(core: &mut Core, mut events: Vec<Event>) -> Outputs {
     let mut out = core.process(&mut events, 0, Duration::from_secs(1));
     for answer in std::mem::take(&mut out.answers) {
@@ -199,7 +201,7 @@ fn a_write_that_waits_for_its_round_counts_already() {
     let last = core.replica.last().index.0;
     let pending = [read_index, last, last + 1]
         .map(|read_index| ask_to_hold(&mut core, ONE, Some(read_index), documents(&[7])));
-    // A transaction without a snapshot takes one after that write.
+    // A transaction that has no snapshot yet gets a `log_end` that includes the waiting write.
     let held = ask_to_hold(&mut core, ONE, None, documents(&[7]));
     let position = synced(&out).expect("the first round is to be synced");
     step(&mut core, Event::Durable(position), 0);
@@ -214,8 +216,9 @@ fn a_write_that_waits_for_its_round_counts_already() {
     assert!(is_held(hold(&mut core, ONE, last + 1, &[7])));
 }
 
-/// A leader with one write in its log and a second one, of document 7 in collection 100, that waits
-/// for its round. The transaction has asked for that collection, and to commit after reading it.
+/// A leader with one write in its log, and a second write (document 7 in collection 100) that waits
+/// for the next batch. The transaction has requested a lock on that collection, and a commit that
+/// depends on a scan of it.
 fn behind_a_waiting_write() -> (Core, Told<HoldOutcome>, Told<ProposeOutcome>) {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
@@ -446,7 +449,8 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
     ));
 }
 
-/// A deadlock: each has locked one collection and written to the other's.
+/// A deadlock: each transaction has locked one collection, and written to the collection that the
+/// other has locked.
 #[test]
 fn two_that_keep_each_other_from_ending_do_not_both_wait() {
     const PLACES: [u64; 2] = [100, 200];
@@ -550,7 +554,7 @@ fn no_transaction_outlives_the_leadership_it_began_under() {
     }
     assert!(is_held(hold(&mut core, ONE, last.0, &[7])));
 
-    // A leader of a newer term appears. A commit in the same round fails too.
+    // A leader of a newer term appears. A commit in the same batch of events fails too.
     let (committed, commit_one) = commit(ONE);
     let newer = Envelope {
         from: OTHER,

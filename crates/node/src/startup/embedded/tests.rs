@@ -67,7 +67,7 @@ fn a_panic_on_a_node_thread_ends_only_the_node() {
     for thread in ["apply", "core"] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let node = open(directory.path()).expect("opens");
-        // Callbacks run on the node's threads: a proposal's on apply, an observer on the core.
+        // A proposal's callback runs on the apply thread, and a status observer on the core thread.
         if thread == "apply" {
             node.propose(insert(1), Box::new(|_| panic!("planted")));
         } else {

@@ -36,7 +36,8 @@ fn stopped(size: usize, written: i32) -> Stopped {
     let (nodes, mut configs) = cluster(&paths[..size]);
     let last = (0..written).fold(0, |_, id| write(&nodes, id));
     for node in &nodes {
-        // A majority has it; the others get it a moment later.
+        // Only a majority is known to have the last write, so wait until every member has applied
+        // it.
         hash_at(node, last);
     }
     for node in nodes {
@@ -306,7 +307,8 @@ fn a_lone_member_with_a_damaged_identity_says_which_file_it_is() {
     }
 }
 
-/// No majority can admit them, so each start logs what it waits for and keeps retrying.
+/// No majority is left to readmit the corrupt members, so their startup logs what it waits for and
+/// keeps retrying.
 #[test]
 fn when_a_majority_is_damaged_nobody_is_taken_in() {
     let run = stopped(3, 30);

@@ -2,8 +2,8 @@
 //! consensus repeats it after a failure.
 //!
 //! From feature level 9 a snapshot is a checkpoint of the engine's files. Below that level the
-//! receiver may be an older release, so it is an export of the entries at a pinned version. An
-//! export also serves if the files are outdated and the engine cannot flush.
+//! receiver may be an older release, so the snapshot is an export of the keys and values at a
+//! pinned version. An export is also used if the files are outdated and the engine cannot flush.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,10 +30,11 @@ struct Offer {
     start: StartStream,
 }
 
-/// Takes the receiver's progress report.
+/// Starts the stream, resuming after the progress that the receiver reports.
 type StartStream = Box<dyn FnOnce(&[u8]) -> Result<Stream, String> + Send>;
 
-/// Progress is in the unit of the [`SnapshotContent`].
+/// The chunks of a snapshot. Progress is counted in keys or in bytes, depending on the
+/// [`SnapshotContent`].
 struct Stream {
     /// The progress that the receiver has already made.
     progress: u64,
@@ -57,7 +58,8 @@ impl<D: Disk> BackgroundWorker<D> {
     }
 
     pub(super) fn not_sent(&self, to: NodeId) {
-        // The core has held the WAL since its request, and only the end of a pin releases it.
+        // The core has prevented WAL truncation since it requested this snapshot, and resumes only
+        // on `SnapshotUnpinned`. So send that event even if nothing was pinned.
         if !self.pins.contains(to) {
             self.core.push(Event::SnapshotUnpinned { to });
         }
@@ -68,7 +70,8 @@ impl<D: Disk> BackgroundWorker<D> {
         });
     }
 
-    /// `None` if the request must be repeated later.
+    /// Pins a snapshot for the member and prepares its stream; `None` if the request must be
+    /// repeated later.
     fn offer(&mut self, to: NodeId) -> Result<Option<Offer>, StartError> {
         if self.pins.is_streaming(to) {
             return Ok(None);
@@ -83,8 +86,9 @@ impl<D: Disk> BackgroundWorker<D> {
                 && let Some(checkpoint) = engine.checkpoint()
             {
                 let durable = AppliedPosition::of_checkpoint(&checkpoint)?;
-                // The receiver must find itself in the membership, and must not replay entries of a
-                // lower feature level, whose results can depend on the program that applies them.
+                // Use the checkpoint only if it is recent enough. The receiver must be listed in
+                // its membership, and must not have to replay entries of a lower feature level,
+                // whose results can depend on the release that applies them.
                 if durable.membership == applied.membership && durable.checksum.is_some() {
                     return self.offer_files(to, engine, checkpoint, durable).map(Some);
                 }
@@ -104,8 +108,8 @@ impl<D: Disk> BackgroundWorker<D> {
         Ok(export.map(|(export, streaming)| self.offer_entries(export, streaming)))
     }
 
-    /// A snapshot knows its position only while it is the latest, so another one is taken if a write
-    /// came in between.
+    /// The latest snapshot and its applied position. The position is available only while the
+    /// snapshot is the latest, so this retries if a write came in between.
     fn latest(&self) -> (Snapshot, AppliedPosition) {
         loop {
             let snapshot = self.reader.read().snapshot();
@@ -135,7 +139,8 @@ impl<D: Disk> BackgroundWorker<D> {
             let mut chunks = checkpoint.into_chunks(progress);
             let progress = chunks.done_bytes();
             let next = move || {
-                // If a snapshot replaces this engine, its directory stays while it is referenced.
+                // Keep a reference to the engine, so that its directory is not removed if an
+                // installed snapshot replaces it.
                 let _engine = &engine;
                 // The engine reports its own faults.
                 let chunk = chunks.next()?.map_err(|fault| fault.to_string());
@@ -215,7 +220,8 @@ impl<D: Disk> BackgroundWorker<D> {
             let ended = transfer.lock().take();
             match ended {
                 Some(transfer) if delivered => transfer.finish(Ok(())),
-                // The cause is looked up outside the transport's own callback.
+                // The background worker looks up the cause, to avoid calling into the transport
+                // from the transport's own callback.
                 Some(transfer) => inbox.push(BackgroundWork::ReportFailure(Box::new(transfer))),
                 None => {}
             }

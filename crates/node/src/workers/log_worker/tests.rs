@@ -141,7 +141,7 @@ fn with_three_members_each_syncs_once_a_write() {
     let (nodes, _) = cluster(&paths);
     let first = write(&nodes, 0);
     for node in &nodes {
-        // It has counted the sync, too.
+        // Wait until the member has applied the write, and so has counted its sync.
         crate::tests::hash_at(node, first);
     }
     let counts = || nodes.iter().map(|node| node.metrics().log);

@@ -25,7 +25,7 @@ fn inserts(count: i32) -> Vec<u8> {
     insert_documents((0..count).map(|id| bson::rawdoc! { "_id": id }))
 }
 
-/// A machine that has applied inserts up to this index.
+/// A state machine that has applied one insert at each index up to `applied`.
 fn machine(applied: u64) -> StateMachine {
     let engine = Arc::new(MemoryEngine::new());
     let mut machine = StateMachine::open(engine).expect("it is empty");
@@ -36,7 +36,8 @@ fn machine(applied: u64) -> StateMachine {
     machine
 }
 
-/// Keys that helpers look up for `work`, until they have looked up `enough`.
+/// Runs helpers on `work` until they have looked up `enough` keys, and returns the number of
+/// lookups.
 fn looked_up(work: &[ApplyWork], applied: u64, enough: u64) -> u64 {
     let machine = machine(applied);
     let reader = RwLock::new(machine.reader());

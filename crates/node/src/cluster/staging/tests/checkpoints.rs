@@ -5,7 +5,7 @@ use storage_engine::Checkpoint;
 use super::*;
 
 impl Sender {
-    /// Flushes, and returns the checkpoint with its announcement by the leader of a term.
+    /// Flushes, and returns a checkpoint with the metadata that the leader of `term` would send.
     fn checkpoint(&mut self, term: u64) -> (Checkpoint, SnapshotMeta) {
         self.machine.before_rotate();
         self.engine.flush_all().expect("flushed");
@@ -20,7 +20,8 @@ impl Sender {
     }
 }
 
-/// Sends all chunks but not the end; returns the sink and the bytes that were not needed.
+/// Sends all chunks without finishing the stream. Returns the sink, and the bytes that were skipped
+/// because the receiver already had them.
 fn send(
     receiver: &Receiver,
     (checkpoint, meta): (Checkpoint, SnapshotMeta),
@@ -37,7 +38,8 @@ fn send(
 #[test]
 fn a_transfer_resumes_after_both_members_restart() {
     let (mut sender, mut receiver) = (Sender::new(), Receiver::new());
-    // Otherwise compaction could replace every table between the two checkpoints.
+    // Flush and close the engine, or compaction could replace every table between the two
+    // checkpoints.
     sender.checkpoint(5);
     sender.engine.close();
     let checkpoint = sender.engine.checkpoint().expect("there are tables");

@@ -11,7 +11,7 @@ fn non_voting(context: MemberContext) -> MemberContext {
     }
 }
 
-/// The other member answers after every tick.
+/// Advances by `ticks`, while the other member acknowledges the log at every tick.
 fn pass_in_touch(core: &mut Core, ticks: u32) {
     for _ in 0..ticks {
         acknowledge(core);
@@ -51,7 +51,8 @@ fn a_demotion_cancels_an_automatic_promotion_that_is_waiting() {
 #[test]
 fn a_learner_that_has_just_disconnected_is_not_promoted_automatically() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
-    // Long enough to prove that it is alive, so that the promotion is proposed at the next tick.
+    // Long enough to prove that the learner is alive, so that the promotion is proposed at the next
+    // tick.
     pass_in_touch(&mut core, 3);
     assert_eq!(core.pending_changes.len(), 1);
     acknowledge(&mut core);
@@ -88,7 +89,8 @@ fn non_voting_members_require_the_feature_level() {
 
 #[test]
 fn a_replacement_keeps_the_role_of_the_member_that_it_replaces() {
-    // The voters, whether the old member was marked, the flag of the new one, and the result.
+    // Each case: the number of voters, whether the old member was non-voting, whether the new node
+    // asks to be non-voting, and whether it must become non-voting.
     let cases = [
         (1, true, false, true),
         (1, false, true, true),

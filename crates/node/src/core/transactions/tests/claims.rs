@@ -1,4 +1,5 @@
-//! A claim may write a document that it does not name only if no transaction can have locked it.
+//! A claim (a write with a sort) may pick a document outside its write set only while no
+//! transaction is open, because a transaction could have locked that document.
 
 use state_machine::{Claims, WriteTerms};
 

@@ -30,7 +30,7 @@ enum Change {
     Count(i32),
     /// Inserts the document if it is absent.
     Insert(i32),
-    /// The same, with an upsert whose filter is on another field.
+    /// Inserts the document if it is absent, with an upsert whose filter is not on `_id`.
     Upsert(i32),
     Delete(i32),
     /// Sets `to` to one more than `from`. Valid only if the read is validated.
@@ -216,18 +216,20 @@ struct Open {
     id: TransactionId,
     term: u64,
     transaction: Transaction,
-    /// The state that it must see.
+    /// The state that the transaction must see.
     expected: Model,
-    /// Its changes, in order.
+    /// The transaction's changes, in order.
     changes: Vec<Change>,
-    /// Its client has seen a result, so it can no longer restart on a newer snapshot.
+    /// Whether the client has seen a result, after which the transaction can no longer restart on a
+    /// newer snapshot.
     is_settled: bool,
-    /// It records its reads, and commits only if they are still valid.
+    /// Whether the transaction records its reads, and commits only if they are still valid.
     is_strict: bool,
 }
 
 impl Open {
-    /// The check is itself a recorded read, so call it on a strict transaction only at its end.
+    /// Asserts that the transaction sees the expected state. The check is itself a recorded read,
+    /// so call it on a strict transaction only just before the commit.
     fn check(&self) {
         assert_eq!(shown(self.transaction.view()), self.expected);
     }
@@ -297,7 +299,7 @@ impl Member {
         self.turn(Vec::new());
     }
 
-    /// Lets time pass while an answer waits for the next round.
+    /// Syncs and advances time until no reply is waiting for the next batch.
     fn place_waiting_proposals(&mut self) {
         while !self.core.log_end_waiters.is_empty() {
             self.sync();
@@ -497,7 +499,7 @@ impl Member {
                     };
                     self.apply_to(log_end);
                     (open.transaction, open.expected) = self.read(open.is_strict);
-                    // With the locks and a new snapshot, it must not conflict again.
+                    // With the locks and a new snapshot, the statement must not conflict again.
                     open.is_settled = true;
                     let command = change.command(open.transaction.view());
                     let executed = open

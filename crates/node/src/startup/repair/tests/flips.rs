@@ -41,7 +41,7 @@ fn template(short: bool) -> (TempDir, NodeConfig) {
     (directory, config)
 }
 
-/// Starts the directory, and returns the hash of its documents or the error.
+/// Starts a node on the directory, and returns the hash of its documents or the error.
 fn outcome(config: &NodeConfig) -> Result<String, String> {
     let node = start(config.clone()).map_err(|error| error.to_string())?;
     let (sender, ended) = crossbeam_channel::bounded(1);
@@ -88,7 +88,7 @@ fn a_flipped_byte_is_without_effect_or_is_told() {
             .collect();
         for _ in 0..CASES / 2 {
             let (path, bytes) = &files[random.below(files.len())];
-            // Most of a log is zeros that nothing reads.
+            // Prefer a non-zero byte, because most of a WAL segment is unused zeros.
             let from = random.below(bytes.len());
             let at = (from..bytes.len())
                 .find(|at| bytes[*at] != 0)

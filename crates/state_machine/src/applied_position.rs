@@ -1,4 +1,5 @@
-//! The applied position and its stored record.
+//! The applied position (how far the state machine has applied the log), and the record that stores
+//! it.
 
 use storage_engine::{Checkpoint, StorageFault};
 
@@ -7,26 +8,27 @@ use crate::checksum::Checksum;
 use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
 
-/// Version of the applied record, and so of everything in the tree.
+/// The format version of the applied position's record. It also versions the rest of the key space.
 const FORMAT_VERSION: u8 = 1;
-/// The same record, followed by the checksum.
+/// The version of a record that has the same fields, followed by the checksum.
 const FORMAT_VERSION_OF_CHECKSUM: u8 = 2;
 
 /// The last applied log entry, and the membership as of that entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AppliedPosition {
-    /// The last applied log index; 0 before the first.
+    /// The last applied log index; 0 if no entry has been applied.
     pub index: u64,
-    /// Its term.
+    /// The term of that entry.
     pub term: u64,
-    /// The latest membership applied, opaque here; empty before the first.
+    /// The last applied membership, as bytes that this crate does not parse; empty if there was
+    /// none.
     pub membership: Vec<u8>,
     /// The checksum of all writes up to `index`; `None` before the first entry of command format 7.
     pub checksum: Option<Checksum>,
 }
 
 impl AppliedPosition {
-    /// The position at which a copy of the checkpoint opens.
+    /// Reads the applied position that a member would have after opening a copy of the checkpoint.
     pub fn of_checkpoint(checkpoint: &Checkpoint) -> Result<Self, StorageFault> {
         let record = checkpoint.get(&keyspace::applied_key())?;
         Self::of_record(record.as_deref(), checkpoint.version())

@@ -1,12 +1,13 @@
 //! Change records: the per-document changes of an applied command, for change streams. They depend
-//! only on the log and the state, so they are identical on every member.
+//! only on the log and the state, so they are identical on every member. Their contents depend on
+//! the entry's `Edition`, the version of the apply rules that its command format selects.
 //!
 //! Each applied entry produces one record, whose format is private to this crate:
 //!
 //! ```text
 //! version u8 · time i64 · [cluster times, in version 2]
 //! transaction: presence u8 [lsid bytes · number i64]
-//! then, each with its kind first: a collection, and the changes in it
+//! then items, each led by its kind byte: a collection, followed by the changes in it
 //! ```
 
 mod decoder;
@@ -31,25 +32,29 @@ pub use index_modification::IndexModification;
 pub(crate) use pending::{PendingEvent, PendingEvents};
 
 const VERSION: u8 = 1;
-/// Written once the cluster clock has started.
+/// The version of records that carry cluster times, written once the cluster clock has started.
 const VERSION_WITH_TIMES: u8 = 2;
-/// Before the third edition, paths in an update's difference had no budget. Such entries keep their
-/// results until the record has this size, which is twice what an event can deliver.
+/// The third edition limits the size of the paths that describe an update. Older entries had no
+/// such limit, so they keep listing full paths until their record reaches this size, which is twice
+/// what a change event can deliver. Beyond it, an update over the limit lists only top-level
+/// fields.
 const UNBUDGETED_RECORD_BYTES: usize = 32 << 20;
-/// Holds the header and the event of a typical update, so that its record is allocated once.
+/// The initial capacity of a record. It fits the header and the event of a typical update, so that
+/// such a record is allocated only once.
 const SMALL_RECORD_BYTES: usize = 256;
 
 /// The changes made by one log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ChangedEntry {
-    /// The command's planning time, in milliseconds since the epoch. A command without one inherits
-    /// that of the last command that had one.
+    /// The leader's clock when it planned the command, in milliseconds since the epoch. A command
+    /// without a planning time inherits the most recent one in the log.
     pub time_ms: i64,
-    /// `None` before the cluster's clock started; the entry's time is then its log index.
+    /// The cluster times of the changes. `None` before the cluster clock started; the entry's time
+    /// is then its log index.
     pub times: Option<ChangeTimes>,
     /// The transaction that this entry commits.
     pub transaction: Option<SessionStamp>,
-    /// In execution order.
+    /// The changes, in execution order.
     pub changes: Vec<Change>,
 }
 
@@ -135,7 +140,7 @@ pub enum ChangeKind {
 mod kind {
     pub(super) const COLLECTION: u8 = 0;
     pub(super) const INSERT: u8 = 1;
-    /// With dotted paths.
+    /// An update, described by dotted paths.
     pub(super) const UPDATE: u8 = 2;
     pub(super) const REPLACE: u8 = 3;
     pub(super) const DELETE: u8 = 4;
@@ -146,9 +151,9 @@ mod kind {
     pub(super) const RENAME: u8 = 9;
     pub(super) const CREATE_INDEXES: u8 = 10;
     pub(super) const DROP_INDEXES: u8 = 11;
-    /// With a nested diff; from the third edition on.
+    /// An update, described by a nested diff; used from the third edition on.
     pub(super) const UPDATE_DIFF: u8 = 12;
-    /// [`MODIFY`] with the change of an index; from the third edition on.
+    /// A [`MODIFY`] that also describes the change to an index; used from the third edition on.
     pub(super) const MODIFY_INDEX: u8 = 13;
 }
 
@@ -166,7 +171,7 @@ pub struct ChangeCounts {
 }
 
 impl ChangeCounts {
-    /// All changes; each has its own cluster time.
+    /// The total number of changes, each of which gets its own cluster time.
     pub(crate) fn total(&self) -> u64 {
         self.inserted + self.updated + self.deleted + self.others
     }
@@ -190,7 +195,8 @@ pub(crate) struct ChangeRecord {
     /// The id of the last change's collection.
     collection: Option<u32>,
     transaction: Option<SessionStamp>,
-    /// Set while a statement of an open transaction is evaluated; receives its events instead.
+    /// Set while a statement of an open transaction is evaluated. Its events are then collected
+    /// here instead of being encoded into `output`.
     pending: Option<PendingEvents>,
 }
 
@@ -218,7 +224,7 @@ impl ChangeRecord {
         self.output.bytes.len()
     }
 
-    /// For a statement of an open transaction.
+    /// A record for a statement of an open transaction, which only collects events for the commit.
     pub(crate) fn pending() -> ChangeRecord {
         ChangeRecord {
             pending: Some(PendingEvents::default()),
@@ -226,7 +232,7 @@ impl ChangeRecord {
         }
     }
 
-    /// The events of such a statement.
+    /// The events collected by a record that was created with `pending`.
     pub(crate) fn into_pending(self) -> PendingEvents {
         self.pending.unwrap_or_default()
     }

@@ -1,11 +1,12 @@
 //! The running checksum of everything that apply has written, by which members detect divergence.
 //!
-//! It starts with the first entry of command format 7, which is the same entry on every member and
-//! one that every member can read. It depends only on the log and on apply's writes: not on the
-//! engine, and not on counters or the applied position, which are written when a memtable rotates.
-//! Each value is the seed of the next, so a difference persists in all later values.
+//! The checksum starts with the first entry of command format 7, which is the same entry on every
+//! member and one that every member can read. It depends only on the log and on apply's writes: not
+//! on the engine, and not on counters or the applied position, which are written when a memtable
+//! rotates. Each value seeds the next, so a difference persists in all later values.
 //!
-//! The algorithm is part of the log format: members with different ones would report divergence.
+//! The algorithm is part of the log format: members with different algorithms would falsely report
+//! divergence.
 
 use storage_engine::Batch;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -1,13 +1,15 @@
 //! Cluster time: a BSON timestamp for every log entry and every change, computed from the log
 //! alone, so that it is the same on all members and strictly increasing.
 //!
-//! The clock starts with the first command of the third edition that carries a planning time. Until
-//! then an entry's time is its log index ([`timestamp_of`]), which sorts before all wall-clock
-//! times. From then on an entry takes one increment per change, and at least one. The increment
-//! restarts when a command was planned in a later second; the clock never goes back.
+//! The clock starts with the first command of the third `Edition` or later that carries a planning
+//! time (the leader's wall-clock time). Until then an entry's time is its log index
+//! ([`timestamp_of`]), which sorts before all wall-clock times. From then on an entry advances the
+//! timestamp's increment by one per change, and by at least one. The increment restarts when a
+//! command was planned in a later second; the clock never goes back.
 //!
 //! An ordinary command moves the clock by at most [`CLOCK_STEP_SECONDS_MAX`], so a leader whose
-//! clock is far ahead does not drag it along. A larger step takes a [`crate::Command::SetClock`].
+//! wall clock is far ahead cannot pull the cluster time into the future. A larger step requires a
+//! [`crate::Command::SetClock`].
 
 use bson::Timestamp;
 use storage_engine::{Engine, StorageFault};
@@ -16,10 +18,12 @@ use crate::catalog::damaged;
 use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace::MetaKey;
 
-/// How far the planning time of an ordinary command may be ahead of the cluster time to count.
+/// The largest step by which an ordinary command advances the cluster time. A planning time that is
+/// further ahead is ignored.
 pub const CLOCK_STEP_SECONDS_MAX: u32 = 60;
 
-/// Smaller seconds are log positions. The end leaves room for increments to carry over.
+/// The seconds that count as wall-clock time; smaller values encode log indexes. The range ends
+/// below `u32::MAX`, so that an overflowing increment can carry into the seconds.
 const WALL_SECONDS: std::ops::Range<u32> = 1_000_000_000..u32::MAX - 1_000_000;
 const VERSION: u8 = 1;
 
@@ -46,22 +50,24 @@ pub struct ClockReading {
     pub index: u64,
     /// The entry's time, which is that of its last change if it has any.
     pub time: Timestamp,
-    /// No change up to this entry is later. Once the clock runs, this is the time of the newest
-    /// change, or increment 0 of the clock's first second if there was none since.
+    /// An upper bound on the times of all changes up to this entry. Once the clock has started, it
+    /// is the time of the newest change, or increment 0 of the clock's first second if nothing has
+    /// changed since the start.
     pub last_change: Timestamp,
 }
 
 /// The cluster times of one entry's changes, which are consecutive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ChangeTimes {
-    /// [`ClockReading::last_change`] before the entry. It shows whether a history that begins with
-    /// this entry covers a given time.
+    /// [`ClockReading::last_change`] before the entry. A change history that begins with this entry
+    /// holds every change after this time.
     pub previous: Timestamp,
     first: Timestamp,
     count: u32,
 }
 
-/// The planning time of a command, and its authority over the clock.
+/// The planning time of a command, and whether the command may start the clock or advance it by
+/// more than the usual maximum.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct PlannedTime {
     pub ms: i64,
@@ -69,14 +75,15 @@ pub(crate) struct PlannedTime {
     pub may_jump: bool,
 }
 
-/// The stored clock: the latest reading that does not follow from the one before it. Each later
-/// entry has taken one increment and, like the stored one, has or has not changed something. So a
-/// steady stream of single-document writes stores one reading per second.
+/// The stored clock: the latest reading that could not be extrapolated from its predecessor; `None`
+/// before the clock starts. Extrapolation assumes that each later entry takes one increment, and
+/// has a change exactly if the stored entry had any. A steady stream of single-document writes
+/// therefore stores only one reading per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Clock(Option<ClockReading>);
 
 impl ChangeTimes {
-    /// The time of the change at `place`, counted from 0.
+    /// The time of the entry's change at position `place`, counted from 0.
     pub fn at(&self, place: usize) -> Timestamp {
         plus(self.first, place as u64).min(self.last())
     }
@@ -171,7 +178,8 @@ impl Clock {
         Some(times)
     }
 
-    /// Increment 0 of the planned second, if the clock moves there from `now`.
+    /// The first timestamp (increment 0) of the second in which the command was planned; `None` if
+    /// the clock may not advance from `now` to that second.
     fn next_second(&self, now: Timestamp, planned: PlannedTime) -> Option<Timestamp> {
         let time = u32::try_from(planned.ms / 1_000).ok()?;
         let step = time.checked_sub(now.time).filter(|step| *step > 0)?;

@@ -53,7 +53,7 @@ impl Rules {
         Ok(document)
     }
 
-    /// The fields that an update may change without naming them.
+    /// The names of the timestamp and auto-increment fields, which an update may change implicitly.
     pub fn generated_fields(&self) -> Vec<&str> {
         let times = self.timestamps.iter();
         let times = times.flat_map(|times| times.created.iter().chain(&times.updated));
@@ -74,8 +74,9 @@ impl Rules {
 }
 
 impl Sequence {
-    /// Assigns `next` to a document without an auto-increment value. An explicit value advances the
-    /// sequence past it. Also returns the sequence's next value, if that changes.
+    /// Assigns `next` to a document without an auto-increment value. If the document has an
+    /// explicit value, the sequence advances past that value instead. Returns the document, and the
+    /// sequence's new next value if it has changed.
     pub(crate) fn number(
         &self,
         document: RawDocumentBuf,
@@ -105,7 +106,7 @@ impl Sequence {
         number.as_i64().or(number.as_i32().map(i64::from))
     }
 
-    /// The next number once `count` numbers from `first` on are used.
+    /// The sequence's next value after `count` values have been used, starting at `first`.
     pub(crate) fn after(&self, first: i64, count: u32) -> Result<i64, DocumentError> {
         let used = self.step.checked_mul(i64::from(count));
         used.and_then(|used| first.checked_add(used))
@@ -125,7 +126,8 @@ fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
     document.get(name).ok().flatten()
 }
 
-/// Null counts as missing: drivers send it for what the application left out.
+/// Whether the field is present and not null. Null counts as missing, because drivers send it for
+/// fields that the application left unset.
 fn has(document: &RawDocument, name: &str) -> bool {
     field(document, name).is_some_and(|value| value != RawBsonRef::Null)
 }

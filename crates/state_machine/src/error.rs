@@ -43,9 +43,9 @@ pub enum CommandError {
         None => format!("collection dropped: '{namespace}'"),
     })]
     CollectionGone {
-        /// The name that it had.
+        /// The collection's name when the operation began.
         namespace: Namespace,
-        /// The name that it has now, if it still exists.
+        /// The collection's new name; `None` if it no longer exists.
         renamed_to: Option<Namespace>,
     },
     /// The definition of the target collection of `$out` changed during the operation (MongoDB's
@@ -175,7 +175,8 @@ pub enum CommandError {
         crate::limits::VIEW_DEPTH_MAX
     )]
     ViewTooDeep,
-    /// An index or `_id` key is longer than [`crate::limits::KEY_BYTES_MAX`], before the third edition.
+    /// An index key or `_id` is longer than [`crate::limits::KEY_BYTES_MAX`]. Only entries before
+    /// the third `Edition` fail this way; later ones shorten the key.
     #[error(
         "key of {bytes} bytes for index {index} of {namespace} is too long, at most {} bytes are allowed below feature level 7",
         crate::limits::KEY_BYTES_MAX
@@ -191,7 +192,7 @@ pub enum CommandError {
     /// An invalid value, path, filter or update.
     #[error(transparent)]
     Document(#[from] DocumentError),
-    /// This version cannot decode the command.
+    /// This release cannot decode the command.
     #[error("malformed command: {0}")]
     Malformed(#[from] DecodeError),
 }

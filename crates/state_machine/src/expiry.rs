@@ -1,5 +1,5 @@
-//! TTL expiry. The leader scans indexes with `expireAfterSeconds` and lists the expired entries in
-//! a [`Command::ExpireDocuments`]; apply checks each of them again.
+//! TTL expiry. The leader scans indexes with `expireAfterSeconds` and lists the expired index
+//! entries in a [`Command::ExpireDocuments`]; apply checks each of them again.
 //!
 //! The caller supplies the time; this module reads no clock. An entry is expired when its date plus
 //! `expireAfterSeconds` is not after that time. An array has one entry per date, so its earliest
@@ -60,9 +60,9 @@ impl ExpiredKeys {
 /// Expired documents of one index, as a command to propose.
 #[derive(Debug, PartialEq)]
 pub struct ExpiredBatch {
-    /// Deletes them.
+    /// The command that deletes the documents.
     pub command: Command,
-    /// How many entries it names.
+    /// The number of index entries that the command lists.
     pub entries: usize,
     /// The key of the last entry, after which the scan resumes.
     pub last: Vec<u8>,
@@ -83,7 +83,7 @@ impl Snapshot {
         expiring
     }
 
-    /// One of the [`Snapshot::expiring_indexes`].
+    /// The index with this id, if it is one of the [`Snapshot::expiring_indexes`].
     pub fn expiring_index(&self, index_id: u32) -> Option<Arc<IndexEntry>> {
         let mut expiring = self.expiring_indexes().into_iter();
         expiring
@@ -91,8 +91,8 @@ impl Snapshot {
             .map(|(_, index)| index)
     }
 
-    /// The first documents in `index`, after the entry `after`, that have expired by `now_ms`; at
-    /// most `limit` entries.
+    /// Finds up to `limit` entries of `index` that have expired by `now_ms`, starting after the key
+    /// `after`.
     ///
     /// # Errors
     /// Fails on a local storage fault.

@@ -1,9 +1,9 @@
 //! Field encoding for the crate's binary records: written to an [`Output`], read from an [`Input`].
-//! Integers are little-endian; byte strings and lists are preceded by their length or count, u32;
-//! documents carry their own length.
+//! Integers are little-endian; byte strings and lists are preceded by their length or count as a
+//! u32; documents carry their own length.
 //!
-//! An [`Input`] checks lengths and frames, never panics, and never allocates more than the bytes it
-//! was given allow.
+//! An [`Input`] checks every length, never panics, and bounds its allocations by the size of its
+//! input.
 
 use bson::{Bson, RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 
@@ -99,7 +99,7 @@ impl Output {
             .for_each(|document| self.document(document));
     }
 
-    /// Any BSON value: as the only element of a document with an empty field name.
+    /// Writes any BSON value, wrapped as the only element of a document, with an empty field name.
     pub(crate) fn value<'a>(&mut self, value: impl Into<RawBsonRef<'a>>) {
         let mut wrapper = RawDocumentBuf::new();
         wrapper.append(bson::raw::cstr!(""), value.into());
@@ -117,7 +117,7 @@ impl Output {
         self.str(&namespace.collection);
     }
 
-    /// A presence byte, then the value.
+    /// Writes a presence byte, then the value if there is one.
     pub(crate) fn optional<T>(&mut self, value: Option<T>, write: impl FnOnce(&mut Self, T)) {
         self.bool(value.is_some());
         if let Some(value) = value {
@@ -136,7 +136,8 @@ impl<'a> Input<'a> {
         Input { rest: bytes }
     }
 
-    /// The fields after a record's version byte, which must be `expected`.
+    /// Checks that a record's version byte is `expected`, and returns an input for the fields after
+    /// it.
     pub(crate) fn of_version(bytes: &'a [u8], expected: u8) -> Result<Self, DecodeError> {
         let mut input = Input::new(bytes);
         match input.u8("version")? {
@@ -215,7 +216,8 @@ impl<'a> Input<'a> {
         RawDocument::from_bytes(self.take(length, field)?).map_err(|_| DecodeError::Damaged(field))
     }
 
-    /// A number of items that each take at least `item_bytes_min`.
+    /// Reads an item count. Fails if the remaining input cannot hold that many items of at least
+    /// `item_bytes_min` bytes, so that a corrupt count causes no huge allocation.
     pub(crate) fn count(
         &mut self,
         item_bytes_min: usize,

@@ -24,8 +24,8 @@
 //! key range is reclaimed later. Counters are derived from the documents: an import recomputes
 //! them.
 //!
-//! The export matches on `KeySpace` and `MetaKey`, so a new space or meta key does not compile
-//! until snapshots and backups handle it.
+//! The snapshot export matches exhaustively on `KeySpace` and `MetaKey`, so a new space or meta key
+//! does not compile until snapshots and backups handle it.
 //!
 //! Functions that scans in other crates call for every entry are `#[inline]`.
 
@@ -93,7 +93,7 @@ impl MetaKey {
     }
 }
 
-/// Whether an export covers this key.
+/// Whether the key belongs to a declared key space or meta key, and so is included in exports.
 pub(crate) fn is_declared(key: &[u8]) -> bool {
     match KeySpace::ALL
         .iter()
@@ -104,7 +104,7 @@ pub(crate) fn is_declared(key: &[u8]) -> bool {
     }
 }
 
-// For patterns over the bytes of a key.
+// The key space bytes as constants, for use in `match` patterns.
 pub(crate) const CATALOG: u8 = KeySpace::Catalog as u8;
 pub(crate) const DOCUMENTS: u8 = KeySpace::Documents as u8;
 pub(crate) const INDEX_ENTRIES: u8 = KeySpace::IndexEntries as u8;
@@ -121,8 +121,8 @@ fn prefix(space: KeySpace, id: u32) -> [u8; PREFIX_BYTES] {
     [space as u8, a, b, c, d]
 }
 
-/// Whether encoded fields or an encoded `_id` are too long to be stored whole. True for their
-/// [`shortened`] form too.
+/// Whether encoded fields or an encoded `_id` are too long to be stored whole. Also true for a key
+/// that is already [`shortened`].
 #[inline]
 pub fn is_long(encoded: &[u8]) -> bool {
     encoded.len() > KEY_BYTES_MAX
@@ -139,7 +139,8 @@ pub fn shortened(encoded: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// The stored form of a prefix followed by all encoded fields of an index, or by an encoded `_id`.
+/// Converts a full key to its stored form, by shortening the part after the prefix if it is long.
+/// That part must be all encoded fields of an index, or an encoded `_id`.
 pub fn stored_key(mut key: Vec<u8>) -> Vec<u8> {
     match shortened(id_part(&key)) {
         Cow::Borrowed(_) => key,
@@ -199,9 +200,9 @@ pub fn index_prefix(index_id: u32) -> [u8; PREFIX_BYTES] {
     prefix(KeySpace::IndexEntries, index_id)
 }
 
-/// The key of an index entry. `fields` is the concatenation of the encoded fields; `id` is
-/// [`id_part`] of the document's key, and is part of the key only where several documents may share
-/// the fields.
+/// The key of an index entry. `fields` is the concatenation of the encoded fields. `id` is the
+/// [`id_part`] of the document's key; it is appended only for a non-unique index, in which several
+/// documents may share the fields.
 pub fn index_entry_key(index_id: u32, unique: bool, fields: &[u8], id: &[u8]) -> Vec<u8> {
     let id = if unique { &[][..] } else { id };
     let fields = shortened(fields);
@@ -212,8 +213,8 @@ pub fn index_entry_key(index_id: u32, unique: bool, fields: &[u8], id: &[u8]) ->
     key
 }
 
-/// The value of an index entry: for a unique index the [`id_part`] itself; otherwise how many of
-/// the key's last bytes are the [`id_part`], u16 BE.
+/// The value of an index entry. For a unique index it is the [`id_part`] itself; otherwise it is
+/// the length (u16 BE) of the [`id_part`] that ends the key.
 pub fn index_entry_value(unique: bool, id: &[u8]) -> Vec<u8> {
     if unique {
         id.to_vec()
@@ -260,8 +261,8 @@ pub fn document_key_from_id_part(collection_id: u32, id: &[u8]) -> Vec<u8> {
     key
 }
 
-/// The first 16 bytes as a number, padded with zeros. If the heads of two byte strings differ, they
-/// are in the order of the strings.
+/// The first 16 bytes as a big-endian number, padded with zeros. If these numbers differ for two
+/// byte strings, they compare as the strings do.
 pub(crate) fn head(bytes: &[u8]) -> u128 {
     let mut head = [0; 16];
     let length = bytes.len().min(head.len());
@@ -335,7 +336,7 @@ pub(crate) enum DroppedSpace {
 }
 
 impl DroppedSpace {
-    /// The prefix of all its keys.
+    /// The prefix of all keys in the range.
     pub(crate) fn prefix(self) -> [u8; PREFIX_BYTES] {
         match self {
             DroppedSpace::Collection(id) => documents_prefix(id),
@@ -377,7 +378,7 @@ pub(crate) fn applied_key() -> Vec<u8> {
     MetaKey::Applied.key()
 }
 
-/// The id in a key of one of the spaces that start with an id.
+/// The collection or index id in a key; only meaningful in key spaces whose keys start with an id.
 pub(crate) fn catalog_id(key: &[u8]) -> Option<u32> {
     let bytes: [u8; 4] = key.get(1..PREFIX_BYTES)?.try_into().ok()?;
     Some(u32::from_be_bytes(bytes))

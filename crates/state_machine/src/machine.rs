@@ -26,10 +26,10 @@ use crate::reader::{PublishedState, Reader, Shared};
 use crate::reply::Reply;
 use crate::transaction::WriteSet;
 
-/// The number of log entries between releases of old versions to the engine.
+/// How often, in log entries, the engine is allowed to discard old versions.
 const RELEASE_INTERVAL: u64 = 256;
 
-/// One group's replicated state.
+/// The replicated state of one Raft group.
 pub struct StateMachine {
     engine: Arc<dyn Engine>,
     shared: Arc<Shared>,
@@ -44,7 +44,7 @@ pub struct StateMachine {
     /// The change record of the last entry.
     changes: Vec<u8>,
     change_counts: ChangeCounts,
-    /// The planning time of the last command that had one.
+    /// The most recent planning time (the leader's clock, carried by a command) in the applied log.
     planned_ms: i64,
     /// The write set of the last entry, if [`StateMachine::track_writes`] requested it.
     written: Option<WriteSet>,
@@ -160,7 +160,8 @@ impl StateMachine {
         for space in &reclaimed {
             self.engine.delete_prefix(index, &space.prefix());
         }
-        // A committed command of format 7 proves that the cluster can no longer roll back.
+        // The engine may now use its newer file format: a committed command of format 7 proves that
+        // the cluster can no longer be downgraded.
         if edition >= Edition::Fourth && self.applied.checksum.is_none() {
             self.engine.upgrade_format();
         }
@@ -291,7 +292,7 @@ impl StateMachine {
         self.change_counts = ChangeCounts::default();
     }
 
-    /// Completes an entry that has no effect but to take a cluster time.
+    /// Completes an entry whose only effect is to advance the cluster time.
     fn pass(&mut self) {
         self.tick(None);
         self.publish(BTreeMap::new());

@@ -20,7 +20,8 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Both names; not validated, see [`crate::catalog::validate_namespace`].
+    /// Creates a namespace without validating the names; see
+    /// [`crate::catalog::validate_namespace`].
     pub fn new(database: impl Into<String>, collection: impl Into<String>) -> Self {
         Namespace {
             database: database.into(),
@@ -51,7 +52,7 @@ impl fmt::Display for Namespace {
     }
 }
 
-/// Hashes within one collection, for locks and latches.
+/// Computes the hashes that identify a collection and its documents in locks and latches.
 pub(crate) struct Hashes(DefaultHasher);
 
 impl Hashes {
@@ -61,12 +62,12 @@ impl Hashes {
         Hashes(hasher)
     }
 
-    /// The hash of the collection's name and options.
+    /// The hash that stands for the collection's definition (its name and options).
     pub(crate) fn collection(&self) -> u64 {
         self.0.finish()
     }
 
-    /// The hash that stands for all of its documents.
+    /// The hash that stands for all documents of the collection.
     pub(crate) fn place(&self) -> u64 {
         let mut hasher = self.0.clone();
         hasher.write_u8(b'*');

@@ -7,46 +7,46 @@ use crate::CommandError;
 /// The result of one applied command.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Reply {
-    /// Of [`crate::Command::Write`].
+    /// The reply to [`crate::Command::Write`].
     Write(WriteReply),
-    /// Of [`crate::Command::Results`].
+    /// The reply to [`crate::Command::Results`].
     Results(ResultsReply),
-    /// Of catalog commands.
+    /// The reply to a catalog (DDL) command.
     Catalog(CatalogReply),
-    /// Of [`crate::Command::ExpireSessions`].
+    /// The reply to [`crate::Command::ExpireSessions`].
     SessionsExpired {
         /// Sessions removed.
         expired: u32,
         /// The position to resume from; `None` once all sessions were examined.
         next: Option<Vec<u8>>,
     },
-    /// Of [`crate::Command::Reclaim`].
+    /// The reply to [`crate::Command::Reclaim`].
     Reclaimed {
         /// Whether dropped data is left.
         more: bool,
     },
-    /// Of [`crate::Command::ExpireDocuments`].
+    /// The reply to [`crate::Command::ExpireDocuments`].
     DocumentsExpired {
         /// Documents deleted.
         deleted: u32,
     },
-    /// Of [`crate::Command::ExpireMeasurements`].
+    /// The reply to [`crate::Command::ExpireMeasurements`].
     MeasurementsExpired {
         /// Measurements deleted.
         deleted: u32,
         /// The position to resume from; `None` at the end of the collection.
         next: Option<Vec<u8>>,
     },
-    /// Of [`crate::Command::CommitTransaction`]: all of its writes were applied.
+    /// The reply to [`crate::Command::CommitTransaction`]: all of its writes were applied.
     Committed,
-    /// Of [`crate::Command::DrawNumbers`].
+    /// The reply to [`crate::Command::DrawNumbers`], which reserves auto-increment values.
     NumbersDrawn {
         /// The first reserved value; `None` if the collection has no auto-increment field.
         first: Option<i64>,
     },
-    /// Of [`crate::Command::SetClock`].
+    /// The reply to [`crate::Command::SetClock`].
     ClockSet,
-    /// Of [`crate::Command::ScanForArrays`].
+    /// The reply to [`crate::Command::ScanForArrays`].
     ArraysScanned,
     /// The whole command was rejected; nothing changed.
     Failed(CommandError),
@@ -60,25 +60,28 @@ pub struct WriteReply {
     pub results: Vec<(i32, StatementResult)>,
 }
 
-/// How far apply got with the results of a write. [`crate::Outcomes`] turns it into a [`WriteReply`].
+/// Reports how much of a write that the leader evaluated was applied. [`crate::Outcomes`] turns it
+/// into a [`WriteReply`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ResultsReply {
-    /// Of the first statements. [`StatementResult::Stale`] stands for any that the leader rejected.
+    /// The id and result of each statement that apply finished. A statement that the leader
+    /// rejected appears as [`StatementResult::Stale`], because only the leader knows its error.
     pub results: Vec<(i32, StatementResult)>,
-    /// The statement after these, if apply began it.
+    /// The progress of the next statement, if apply stopped in the middle of it.
     pub partial: Option<StatementProgress>,
-    /// Every step was performed, apart from rejected inserts: the leader's predictions hold.
+    /// Whether every step was performed, apart from rejected inserts, so that the document versions
+    /// that the leader predicted are correct.
     pub is_complete: bool,
 }
 
 /// The steps of one statement that were performed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StatementProgress {
-    /// How many.
+    /// The number of steps performed.
     pub steps: usize,
-    /// The documents among them that matched.
+    /// The number of documents that those steps matched.
     pub matched: u64,
-    /// The documents that were updated or deleted.
+    /// The number of documents that those steps updated or deleted.
     pub changed: u64,
 }
 
@@ -107,9 +110,11 @@ pub enum StatementResult {
     },
     /// The statement failed. A `multi` statement may have changed documents before the error.
     Failed(CommandError),
-    /// The candidates no longer match: plan again.
+    /// The documents that the planner found no longer match, so the statement must be planned
+    /// again.
     Stale,
-    /// A `multi` statement spent the entry's budget before its last document. Always the last result.
+    /// A `multi` statement reached the log entry's size limit before its last document. Always the
+    /// last result.
     Suspended {
         /// The counts so far: `Updated` or `Deleted`.
         done: Box<StatementResult>,
@@ -151,7 +156,8 @@ pub enum CatalogReply {
     Modified {
         /// The previous options of the named index.
         index_before: Option<IndexBefore>,
-        /// The change of its uniqueness takes effect when `IndexBuildChunk`s for this id are done.
+        /// The id for the `IndexBuildChunk`s that must finish before a change of the index's
+        /// uniqueness takes effect.
         building: Option<u32>,
     },
     /// The collection was dropped.
@@ -176,10 +182,11 @@ pub enum CatalogReply {
         indexes_after: u32,
         /// The ids of the requested indexes that still have to be built.
         building: Vec<u32>,
-        /// The indexes among them that this command has added.
+        /// The ids in `building` of the indexes that this command has added.
         started: Vec<u32>,
     },
-    /// Of `IndexBuildChunk` and `IndexBuildFinish`, and of an `AbortIndexBuild` that came too late.
+    /// The reply to `IndexBuildChunk` and `IndexBuildFinish`, and to an `AbortIndexBuild` for a
+    /// build that has already finished.
     IndexBuild(IndexBuildProgress),
     /// `AbortIndexBuild` dropped the build's indexes.
     IndexBuildAborted,

@@ -1,8 +1,9 @@
-//! Expiry in a time series. The expired measurements are one key range at the start of each series.
-//! A clustered collection has a single range, of the `_id` values that are dates since 1970.
+//! TTL expiry by key range. In a time series collection, the expired measurements are one key range
+//! at the start of each series. A clustered collection with a TTL has a single range: the `_id`
+//! values that are dates from 1970 up to the cutoff.
 //!
-//! The leader finds the first of them, and a [`Command::ExpireMeasurements`] deletes the ranges from
-//! there on. The log therefore holds one key per entry instead of one per measurement.
+//! The leader finds the first expired key, and a [`Command::ExpireMeasurements`] deletes the ranges
+//! from there on. The log therefore holds one key per entry instead of one per measurement.
 
 use std::ops::Bound;
 
@@ -13,15 +14,17 @@ use crate::catalog::time_series::MeasurementKey;
 use crate::catalog::{CollectionEntry, damaged};
 use crate::{Command, EntryScan, Snapshot, keyspace};
 
-/// The work of one entry, in measurements. Both numbers are part of the log format.
+/// The work limit of one log entry, in steps. A measurement costs one step, and a seek
+/// `STEPS_PER_SEEK`. Both constants are part of the log format.
 pub(crate) const ENTRY_STEPS: u32 = 2_048;
 const STEPS_PER_SEEK: u32 = 4;
-/// The work of one search, which delays no write.
+/// The work limit of one search on the leader. It can be larger, because a search delays no write.
 const SEARCH_STEPS: u32 = 32 * ENTRY_STEPS;
 
 /// A bounded walk over the expired measurements of a collection, in key order.
 pub(crate) struct ExpiredMeasurements {
-    /// `None` if every document before `end` has expired.
+    /// The time up to which measurements have expired. `None` for a clustered collection, in which
+    /// every document before `end` has expired.
     cutoff_ms: Option<i64>,
     /// The key at which the walk continues; `None` at the end of the collection.
     position: Option<Vec<u8>>,
@@ -31,7 +34,8 @@ pub(crate) struct ExpiredMeasurements {
 }
 
 impl ExpiredMeasurements {
-    /// Starts at the id part `from`. `None` unless the collection's documents expire by their keys.
+    /// Starts a walk at `from`, a key without its collection prefix. `None` unless the collection
+    /// is a time series or clustered collection with a TTL.
     pub fn new(collection: &CollectionEntry, from: &[u8], now_ms: i64, steps: u32) -> Option<Self> {
         let cutoff = |seconds: i64| now_ms.saturating_sub(seconds.saturating_mul(1_000));
         let from = keyspace::document_key_from_id_part(collection.id, from);
@@ -100,7 +104,7 @@ impl ExpiredMeasurements {
         Ok(None)
     }
 
-    /// The id part at which another walk continues; `None` if nothing is left.
+    /// The `from` argument with which the next walk continues; `None` if nothing is left.
     pub fn rest(self) -> Option<Vec<u8>> {
         self.position.map(|key| keyspace::id_part(&key).to_vec())
     }
@@ -109,7 +113,7 @@ impl ExpiredMeasurements {
 /// The result of [`Snapshot::find_expired_measurements`].
 #[derive(Debug)]
 pub enum SeriesSearch {
-    /// Deletes the expired measurements from the first one on.
+    /// A command that deletes expired measurements, starting at the first one found.
     Found(Box<Command>),
     /// Nothing has expired before this position; the search continues there.
     NotBefore(Vec<u8>),
@@ -118,8 +122,8 @@ pub enum SeriesSearch {
 }
 
 impl Snapshot {
-    /// Searches some series of a collection, from the position `from` on, which is empty at first.
-    /// The command needs feature level 9.
+    /// Searches a bounded part of a collection for expired measurements, starting at the position
+    /// `from` (empty for the first call). The resulting command needs feature level 9.
     ///
     /// # Errors
     /// Fails on a local storage fault.

@@ -1,10 +1,12 @@
-//! The write journal of a collection: a ring of the keys of the documents that were inserted or
-//! changed last. It answers "which documents may have moved since this snapshot?" from replicated
-//! state, so every member gets the same answer, also after a restart or a snapshot transfer.
+//! The write journal of a collection: a ring buffer of the keys of the most recently inserted or
+//! changed documents. It answers "which documents may have moved in a sort order since this
+//! snapshot?" from replicated state, so every member gets the same answer, also after a restart or
+//! a snapshot transfer.
 //!
-//! Only claims of command format 6 read it, and only their collections pay for it: recording starts
-//! with the first claim that overlaps another log entry, and stops after [`LEASE_WRITES`] writes
-//! without one. Deletions are not recorded, because they move no document ahead.
+//! Only claims (sorted writes) of command format 6 read it, and only their collections pay for it.
+//! Recording starts with the first claim for which another entry was applied between planning and
+//! apply. It stops when its *lease* ends, after [`LEASE_WRITES`] writes without such a claim.
+//! Deletions are not recorded, because they cannot move a document ahead in the order.
 //!
 //! ```text
 //! head:  prefix                → version u8 · next sequence u64 · end of the lease u64
@@ -25,7 +27,8 @@ use crate::reader::{ReadableState, Snapshot};
 const VERSION: u8 = 1;
 /// Slots in the ring. Part of the stored format.
 const SLOTS: u64 = 1 << u16::BITS;
-/// Writes that are recorded after a renewal. Part of the rules of apply.
+/// The number of writes that are recorded after a renewal of the lease. Apply depends on it, so it
+/// must not change.
 const LEASE_WRITES: u64 = 2 * SLOTS;
 const READING: &str = "reading a write journal";
 
@@ -68,7 +71,7 @@ impl Snapshot {
     }
 }
 
-/// The head of one journal.
+/// The head record of one journal: the next sequence number, and the one at which recording stops.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct WriteJournal {
     collection_id: u32,
@@ -77,7 +80,8 @@ pub(crate) struct WriteJournal {
 }
 
 impl WriteJournal {
-    /// Reads nothing for a collection that never had a journal.
+    /// Reads the journal's head. For a collection that never had a journal, returns an inactive one
+    /// without reading a key.
     pub(crate) fn read(
         read: ReadKey<'_>,
         collection: &CollectionEntry,
@@ -93,7 +97,7 @@ impl WriteJournal {
         Self::decode(collection.id, &head).map_err(|error| damaged(READING, error))
     }
 
-    /// `None` while the journal is not recording.
+    /// The end of the journal; `None` while it is not recording.
     pub(crate) fn position(&self) -> Option<JournalPosition> {
         (self.next < self.lease_end).then_some(JournalPosition {
             collection_id: self.collection_id,
@@ -117,7 +121,8 @@ impl WriteJournal {
         }
         let mut keys = BTreeSet::new();
         for sequence in since.sequence..self.next {
-            // The position comes from a command, which must not be able to stop the member.
+            // A missing slot is not treated as corruption: `since` comes from a command, and a bad
+            // command must not be able to stop the member.
             let Some(id) = read(&self.slot_key(sequence))? else {
                 return Ok(None);
             };
@@ -189,7 +194,7 @@ mod tests {
         (journal, journal.position().expect("within the lease"))
     }
 
-    /// Whether the journal answers for `since` when every slot is in use.
+    /// Whether the journal can list the writes since `since`, given that every slot is filled.
     fn covers(journal: &WriteJournal, since: JournalPosition) -> bool {
         let keys = journal.written_since(&|_| Ok(Some(Slice::from(&b"id"[..]))), since, u64::MAX);
         keys.expect("no fault").is_some()

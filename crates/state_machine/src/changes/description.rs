@@ -9,7 +9,7 @@ use query_language::update::Diff;
 /// The fields of a recorded update.
 #[derive(Debug, Clone, PartialEq)]
 pub enum UpdateDescription {
-    /// What the update wrote.
+    /// The diff of the fields that the update wrote.
     Diff(Diff),
     /// How the old and new documents differ, as recorded before the third edition.
     Paths(Box<Difference>),
@@ -37,6 +37,6 @@ pub(crate) enum DocumentWrite<'d> {
 pub(crate) enum UpdateForm {
     Replacement,
     Diff(Diff),
-    /// By comparing the two documents, as before the third edition.
+    /// The changed paths are found by comparing the two documents, as before the third edition.
     Compared,
 }

@@ -13,12 +13,12 @@ use crate::fields::{DecodeError, Input};
 pub struct IndexModification {
     /// The `index` argument of a `collMod` that repeats the change.
     pub change: RawDocumentBuf,
-    /// The previous values of those options.
+    /// The previous values of the options that `change` sets.
     pub before: RawDocumentBuf,
 }
 
 impl ChangeRecord {
-    /// As [`ChangeRecord::modify`], where the index `old` has become `new`.
+    /// Like [`ChangeRecord::modify`], but also records that the index `old` has become `new`.
     pub(crate) fn modify_index(
         &mut self,
         collection: &CollectionEntry,

@@ -22,7 +22,7 @@ pub(crate) struct PendingEvent {
 #[derive(Debug, Default)]
 pub(crate) struct PendingEvents {
     pub events: Vec<PendingEvent>,
-    /// Their size without whole documents.
+    /// The size of the events, not counting the whole documents that they hold.
     pub bytes: usize,
     pub pre_image_bytes: usize,
 }
@@ -55,7 +55,8 @@ impl PendingEvents {
                 };
                 (Some(before), StatementEvent::Update(Box::new(update)))
             }
-            // The commit will report net changes, for which it needs only the order of keys.
+            // In these editions the commit reports only each document's net change. It needs just
+            // the order in which the keys were written, so the event has no contents.
             DocumentWrite::Update(before, _, UpdateForm::Compared) => (
                 Some(before),
                 StatementEvent::Replace(Slice::from(Vec::new())),

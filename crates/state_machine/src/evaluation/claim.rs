@@ -1,12 +1,15 @@
-//! Picks the document of a *claim*: the first match in a sort order, at the entry's log position.
+//! Picks the document of a *claim*, a write that changes the first match in a sort order (such as
+//! `findAndModify` with `sort`). The pick must be the first match at the entry's log position.
 //!
-//! The candidates were the first matches in the planner's snapshot. Documents that have not been
-//! written since keep their order, so the first match is either the first such candidate that still
-//! exists, or a document in the [`Watch`]. An entry in flight may be applied in part or not at all,
-//! so any of a document's versions may be the one that the claim meets. The claim assumes the last,
-//! and states that as a precondition if another would change its choice.
+//! The planner's *candidates* were the first matches in its snapshot. Documents that have not been
+//! written since keep their order, so the first match is either the first unwritten candidate that
+//! still exists, or a document written by an entry in the [`Watch`]. An entry in flight may be
+//! applied in part or not at all, so apply may find a document in any of its pending versions. The
+//! claim predicts the newest version, and adds that prediction to its entry as a precondition if
+//! another version would change the pick.
 //!
-//! The planner puts a claim only behind statements that cannot reorder its matches.
+//! Within one command, the planner places a claim only after statements that cannot reorder the
+//! claim's matches.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,22 +33,22 @@ use crate::reader::ReadableState;
 
 /// A claim's choice and its preconditions.
 pub(super) struct Pick {
-    /// `None` if no document matches.
+    /// The first match and its predicted version; `None` if no document matches.
     pub first: Option<(IdKey, Contents)>,
-    /// Documents whose predicted versions the entry must check.
+    /// Documents that were passed over, with their predicted versions, which apply must check.
     pub passed: Vec<(IdKey, Option<Contents>)>,
-    /// `None` in a transaction.
+    /// Detects later writes that invalidate the choice; `None` in a transaction, which is isolated.
     pub guard: Option<Guard>,
 }
 
 /// Decides whether writes that were proposed during the evaluation change a claim's choice.
 pub(super) struct Guard {
     order: Order,
-    /// `None` if any match could change the choice.
+    /// The rank of the chosen document; `None` if any new match could change the choice.
     first: Option<Rank>,
-    /// The documents that the entry checks.
+    /// The documents whose versions are preconditions of the claim's entry.
     checked: BTreeSet<IdKey>,
-    /// How many entries of the watch were considered.
+    /// The number of the watch's entries that have been taken into account.
     pub considered: usize,
 }
 
@@ -56,7 +59,8 @@ pub(super) struct Order {
     pub collection: Arc<CollectionEntry>,
 }
 
-/// Ties in the sort order go to the earlier candidate, then to the lower key.
+/// A matching document's position in the claim's order. Ties in the sort order are broken by the
+/// position among the candidates, then by the storage key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     sort_key: Vec<u8>,
@@ -65,7 +69,8 @@ struct Rank {
     key: Vec<u8>,
 }
 
-/// One state in which a document may be.
+/// One possible version of a document, with its storage key. `document` is `None` if it does not
+/// exist.
 #[derive(Clone, Default)]
 struct Version {
     key: Vec<u8>,
@@ -75,7 +80,7 @@ struct Version {
 /// The possible versions of each document; the predicted one is last.
 type Versions = BTreeMap<IdKey, Vec<Version>>;
 
-/// `None` if the claim is stale.
+/// Chooses the claim's document. `None` if the claim is stale and must be planned again.
 pub(super) fn pick(
     view: &mut View<'_>,
     order: Order,
@@ -88,8 +93,10 @@ pub(super) fn pick(
     let (mut written, considered, state): (_, _, &dyn ReadableState) = match &mut view.source {
         Source::Isolated(state) => (Versions::new(), None, *state),
         Source::Leader { watch, state, .. } => {
-            // Unwritten candidates must be read as the planner sorted them. A later state could show a
-            // write that is not among the entries, and the first candidate would then hide the others.
+            // Take the snapshot before listing the watch's entries, so that unwritten candidates
+            // are read as the planner sorted them. A later snapshot could show a write that is not
+            // in the list, and the first candidate would then be chosen although that write has
+            // moved it behind others.
             before_entries = state.get().clone();
             let watch = watch.filter(|watch| watch.target.id == target.id);
             let Some(entries) = watch.and_then(|watch| watch.entries(0)) else {
@@ -122,7 +129,8 @@ pub(super) fn pick(
         passed.push((id.clone(), version.document));
     }
     if first.is_none() && !plan.is_complete {
-        // The first match may be one that the planner left out.
+        // No unwritten candidate matches, so the first match may be a document that the planner did
+        // not list.
         return Ok(None);
     }
     let places: BTreeMap<&IdKey, usize> = candidates.iter().zip(0..).collect();
@@ -132,7 +140,8 @@ pub(super) fn pick(
             order.push(versions, id, document, u64::MAX);
         }
         let predicted = versions.last().expect("it has the applied version");
-        // A search through an index might never evaluate a document on which the filter fails.
+        // A filter error on this document makes the claim stale instead of failing it, because a
+        // search through an index might never evaluate the document.
         let Ok(rank) = order.rank(predicted, place(id)) else {
             return Ok(None);
         };
@@ -149,7 +158,9 @@ pub(super) fn pick(
     let is_natural = order.sort.natural().is_some();
     for (id, mut versions) in written {
         let predicted = versions.pop().expect("it has the applied version");
-        // The state may already show a reinsertion in flight, whose key is then not among the last.
+        // In natural order, a document that is deleted and reinserted in flight has no known
+        // position: the applied state may already show the reinsertion, in which case its key does
+        // not sort last as predicted.
         let is_stored = |it: &Version| it.document.is_some() && !order.is_provisional(&it.key);
         let is_reinserted = predicted.document.is_some() && !is_stored(&predicted);
         if is_natural && is_reinserted && versions.iter().any(is_stored) {
@@ -159,7 +170,8 @@ pub(super) fn pick(
         if !is_first && !order.may_precede(&versions, place(&id), rank.as_ref()) {
             continue;
         }
-        // A precondition distinguishes versions by their contents, not by their keys.
+        // A precondition compares contents, not keys. It cannot distinguish two versions that
+        // differ only in their key, and hence in their natural order.
         let is_twin = |it: &Version| it.document == predicted.document && it.key != predicted.key;
         if is_natural && predicted.document.is_some() && versions.iter().any(is_twin) {
             return Ok(None);
@@ -168,7 +180,8 @@ pub(super) fn pick(
             passed.push((id, predicted.document));
         }
     }
-    // A provisional key cannot be compared with those that apply assigns meanwhile.
+    // A provisional key (see `new_key`) cannot be compared with the real keys that apply assigns in
+    // the meantime, so the guard must treat every new match as a conflict.
     let rank = rank.filter(|rank| !(is_natural && order.is_provisional(&rank.key)));
     let guard = considered.map(|considered| {
         let passed = passed.iter().map(|(id, _)| id);
@@ -188,7 +201,8 @@ pub(super) fn pick(
 }
 
 impl Guard {
-    /// Considers the watch's new entries. False if the claim has to be evaluated again.
+    /// Checks the entries that the watch has gained since the last check. Returns false if one of
+    /// them may change the choice, so that the claim has to be evaluated again.
     pub(super) fn catch_up(
         &mut self,
         watch: &Watch,
@@ -207,8 +221,8 @@ impl Guard {
 }
 
 impl Order {
-    /// The versions that the documents which `entries` write may have afterwards. `start` is the
-    /// position of the first entry in the watch.
+    /// The possible versions of each document that `entries` write. `start` is the position of the
+    /// first of `entries` in the watch.
     fn versions(
         &self,
         entries: &[Arc<PendingEntry>],
@@ -216,13 +230,14 @@ impl Order {
         target: Target,
         state: &mut LatestState<'_>,
     ) -> Result<Versions, StorageFault> {
-        // Read before the state, which then shows every entry that counts as settled.
+        // Read the flags before taking the snapshot, so that the snapshot includes every entry that
+        // is treated as settled.
         let settled: Vec<bool> = entries.iter().map(|entry| entry.is_settled()).collect();
         let state = state.get();
         let mut written = Versions::new();
         for ((entry, is_settled), position) in entries.iter().zip(settled).zip(start as u64..) {
-            // In particular, the claim's own attempt that hit a lock must not invalidate its
-            // candidate.
+            // A rejected entry writes nothing. In particular, the claim's own earlier attempt that
+            // was rejected by a lock must not invalidate its candidate.
             if entry.is_rejected() {
                 continue;
             }
@@ -255,8 +270,8 @@ impl Order {
                         continue;
                     }
                     let key = self.new_key(&id, arrival);
-                    // If the document exists, the insert is most likely a duplicate, or already
-                    // applied.
+                    // If the document exists, the insert is most likely a duplicate or already
+                    // applied, so it does not become the predicted (last) version.
                     let exists = versions.last().is_some_and(|it| it.document.is_some());
                     let at = if exists { 0 } else { versions.len() };
                     versions.insert(at, Version { key, document });
@@ -273,7 +288,9 @@ impl Order {
         versions.push(Version { key, document });
     }
 
-    /// A key in the order in which apply will store a document that is inserted in flight.
+    /// The key of a document that is inserted in flight. A record id is not assigned until apply,
+    /// so that layout gets a *provisional* key, which sorts after all real keys and in order of
+    /// `arrival`.
     fn new_key(&self, id: &IdKey, arrival: u64) -> Vec<u8> {
         match self.collection.layout {
             Layout::RecordId { .. } => {
@@ -300,7 +317,7 @@ impl Order {
             })
     }
 
-    /// `None` unless the version matches.
+    /// The rank of a version; `None` if the document does not exist or does not match the filter.
     fn rank(&self, version: &Version, candidate: usize) -> Result<Option<Rank>, DocumentError> {
         let Some(document) = &version.document else {
             return Ok(None);

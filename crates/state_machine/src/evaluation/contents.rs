@@ -1,18 +1,21 @@
-//! One version of a document, shared without a copy wherever it came from.
+//! The bytes of one version of a document, shared without copying, whether they were read from the
+//! engine or built by a write.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use storage_engine::Slice;
 
-/// Covers the room that an update reserves for growth.
+/// The most spare capacity that a buffer may keep. It covers the room that an update reserves for
+/// growth, so that a typical buffer is not reallocated.
 const SPARE_BYTES_MAX: usize = 128;
 
-/// Raw BSON, or the record of a sequence. Cheap to clone, and compared by its bytes.
+/// A document as raw BSON, or the record of an auto-increment counter. Cheap to clone, and compared
+/// by its bytes.
 #[derive(Clone)]
 pub(super) enum Contents {
     Shared(Slice),
-    /// The buffer in which a write built it. A [`Slice`] cannot take over a buffer.
+    /// The buffer in which a write built the document. Converting it to a [`Slice`] would copy it.
     Built(Arc<Vec<u8>>),
 }
 
@@ -24,7 +27,8 @@ impl From<Slice> for Contents {
 
 impl From<Vec<u8>> for Contents {
     fn from(mut bytes: Vec<u8>) -> Contents {
-        // Memory limits count lengths, and a buffer can be as large as the version it replaces.
+        // Release spare capacity, which the memory limits do not count. The buffer of a document
+        // that has shrunk can be as large as the previous version.
         if bytes.capacity() - bytes.len() > SPARE_BYTES_MAX {
             bytes.shrink_to_fit();
         }

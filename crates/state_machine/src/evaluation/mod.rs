@@ -11,8 +11,9 @@
 //! ```
 //!
 //! Filters, updates and validators run here, on the caller's thread and without a work limit, so a
-//! slow one delays only writers of the same documents. Every reply comes from an applied entry, even
-//! one that changes nothing: none rests on a pending write that is then lost.
+//! slow statement delays only writers of the same documents. Every reply comes from an applied
+//! entry, even if the entry changes nothing, so no reply is based on a pending write that is later
+//! lost.
 //!
 //! An evaluation that was interrupted may have any result, and must be discarded.
 
@@ -41,7 +42,8 @@ pub use pending::{CommitWrites, InFlight, LatchKey, PendingWrites, Watch, Writer
 use statement::Evaluator;
 use view::{LatestState, Source, View};
 
-/// The maximum number of rounds in which a claim catches up with concurrently proposed writes.
+/// The maximum number of times that a claim (a sorted write; see `claim`) is checked against newly
+/// proposed writes before it is evaluated again.
 const CATCH_UPS_MAX: usize = 8;
 
 /// The result of [`Writer::evaluate`].
@@ -52,7 +54,8 @@ const CATCH_UPS_MAX: usize = 8;
 pub enum Evaluation {
     /// At least the first statement has results.
     Ready(Evaluated),
-    /// A document that the first statement needs is being evaluated, or its version is unknown.
+    /// The first statement must wait for this latch: another writer is evaluating the document, or
+    /// its version is unknown until the entries in flight are applied.
     Busy(LatchKey),
 }
 
@@ -61,7 +64,7 @@ pub struct Evaluated {
     command: Command,
     outcomes: Outcomes,
     writes: CollectionWrites,
-    /// For each insert, whether `writes` lacks its document.
+    /// For each insert step, true if its document is not recorded in `writes.versions`.
     unrecorded_inserts: Vec<bool>,
     guards: Vec<Guard>,
 }
@@ -80,15 +83,17 @@ impl<E: Into<CommandError>> From<E> for Halt {
 }
 
 impl Command {
-    /// Whether it must pass [`Writer::evaluate`] at feature level 9.
+    /// Whether the command must be passed to [`Writer::evaluate`] before it is proposed, from
+    /// feature level 9 on.
     pub fn needs_evaluation(&self) -> bool {
         matches!(self, Command::Write(_) | Command::DrawNumbers { .. })
     }
 }
 
 impl Writer {
-    /// Evaluates a command that [`Command::needs_evaluation`]. A claim is stale without a `watch`
-    /// from before its snapshot.
+    /// Evaluates a command for which [`Command::needs_evaluation`] is true. A claim (a sorted
+    /// write) needs a `watch` that was started before the planner's snapshot, and is stale without
+    /// one.
     pub fn evaluate(
         &mut self,
         command: &Command,
@@ -112,7 +117,7 @@ impl Writer {
                 match predict_draw(&mut view, *least, *count) {
                     Err(Halt::Busy(latch)) => Ok(Evaluation::Busy(latch)),
                     Err(Halt::Fault(fault)) => Err(fault),
-                    // Apply reports the error.
+                    // A command that fails here is still proposed, and apply reports the error.
                     Ok(()) | Err(Halt::Failed(_)) => Ok(Evaluation::Ready(Evaluated {
                         command: command.clone(),
                         outcomes: Outcomes::default(),
@@ -133,8 +138,9 @@ impl Evaluated {
         &self.command
     }
 
-    /// Calls `enqueue` unless the evaluation is outdated. It runs under a lock, and must only queue
-    /// the proposal. The other arguments are those of [`Writer::evaluate`].
+    /// Calls `enqueue` to propose the entry, or returns `None` if the evaluation is outdated and
+    /// must be repeated. `enqueue` runs under a lock, and must only queue the proposal. The other
+    /// arguments must be those given to [`Writer::evaluate`].
     pub fn submit(
         mut self,
         writer: &mut Writer,
@@ -243,7 +249,8 @@ fn evaluate<'a>(write: &'a WriteCommand, source: Source<'a>) -> Result<Evaluatio
     }))
 }
 
-/// Lets inserts continue from the numbers that a transaction reserves.
+/// Predicts the auto-increment counter after a transaction's `DrawNumbers`, so that inserts
+/// evaluated before it is applied continue after the reserved values.
 fn predict_draw(view: &mut View<'_>, least: i64, count: u32) -> Result<(), Halt> {
     if let Some(collection) = view.collection.clone()
         && let Some(sequence) = &collection.rules.sequence

@@ -1,4 +1,5 @@
-//! Turns apply's reply to an entry of results into the reply to the planner's statements.
+//! Converts apply's reply to a `Command::Results` into the reply to the planner's original
+//! statements.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +10,26 @@ use crate::catalog::time_series::Candidate;
 use crate::error::CommandError;
 use crate::reply::{Reply, StatementProgress, StatementResult, WriteReply};
 
-/// What the leader knows of an entry's statements besides their steps.
+/// The parts of an evaluation that the leader keeps out of the log entry and needs for the reply.
 #[derive(Default)]
 pub struct Outcomes {
-    /// By position: the errors that hold if apply confirms the steps that led to them.
+    /// The errors of failed statements, by statement position. An error is reported only if apply
+    /// confirms the reads that led to it.
     pub(super) errors: BTreeMap<usize, CommandError>,
-    /// By position, with the statement's id.
+    /// The statement id and continuation of each `multi` statement, by statement position.
     pub(super) continuations: BTreeMap<usize, (i32, Continuation)>,
     pub(super) warning: Option<ValidationWarning>,
 }
 
-/// How a statement on many documents continues after any of its steps.
+/// The data needed to resume a `multi` statement if apply stops after any of its steps.
 #[derive(Default)]
 pub(super) struct Continuation {
-    /// Its candidates.
+    /// The statement's candidates, in the planner's form.
     pub names: Vec<RawBson>,
-    /// For each candidate that was evaluated, the number of steps up to its end.
+    /// For each evaluated candidate, the number of steps up to and including its own.
     pub ends: Vec<usize>,
-    /// The positions of the measurements that have been deleted or moved since the search.
+    /// The positions in `names` of time series measurements that have been deleted or moved since
+    /// the search.
     pub vanished: Vec<usize>,
     pub is_delete: bool,
     pub is_upsert: bool,
@@ -38,7 +41,8 @@ impl Outcomes {
         self.warning.take()
     }
 
-    /// `None` if no statement made progress, so that the command must be evaluated again.
+    /// Builds the planner's reply from apply's. `None` if no statement made progress, so that the
+    /// command must be evaluated again.
     pub fn resolve(mut self, reply: Reply) -> Option<Reply> {
         let Reply::Results(reply) = reply else {
             return Some(reply);
@@ -70,7 +74,8 @@ impl Outcomes {
 }
 
 impl Continuation {
-    /// `None` if the statement has changed nothing and must start again.
+    /// The `Suspended` result of a statement that apply stopped at `progress`; `None` if the
+    /// statement has changed nothing and must start again.
     fn suspend(&self, progress: StatementProgress) -> Option<StatementResult> {
         let done = self.ends.partition_point(|end| *end <= progress.steps);
         if progress.matched == 0 && (done == 0 || self.is_upsert) {

@@ -1,4 +1,4 @@
-//! The leader's record of the writes that are proposed and not yet applied.
+//! The leader's registry of the writes that are *in flight*: proposed and not yet applied.
 //!
 //! It serves three purposes:
 //!
@@ -7,9 +7,10 @@
 //! - The *latest version* of each document in flight lets the next writer continue from it.
 //! - A [`Watch`] lists the entries that a sorted write must consider besides its snapshot.
 //!
-//! Apply checks what a writer has read, so the first two affect only progress. A watch must be
-//! complete: every proposal that stores a document registers here, in log order, and stays until its
-//! outcome is known. That also empties the record when leadership is lost.
+//! Apply checks the versions that a writer has read, so latches and latest versions affect only
+//! progress, not correctness. A watch, however, must be complete: every proposal that stores a
+//! document registers here, in log order, and stays until its outcome is known (it is *settled*).
+//! As a result, the registry also empties itself when leadership is lost.
 
 use std::collections::btree_map::Entry as Slot;
 use std::collections::{BTreeMap, VecDeque};
@@ -27,15 +28,16 @@ use crate::limits::{WATCHED_BYTES_MAX, WATCHED_WRITES_MAX};
 use crate::namespace::Hashes;
 use crate::reply::Reply;
 
-/// Shared by all writers of one member.
+/// The registry of writes in flight, shared by all writers of one member.
 #[derive(Clone, Default)]
 pub struct PendingWrites(Arc<Mutex<State>>);
 
-/// Names a document or a sequence. A hash collision causes a needless wait or a second attempt.
+/// A hash that identifies a document or an auto-increment counter. A collision only causes a
+/// needless wait or a second attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LatchKey(u64);
 
-/// Identifies an entry, a writer or a watch. Those of entries ascend in log order.
+/// A unique id of an entry, a writer or a watch. The tickets of entries ascend in log order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
 
@@ -52,56 +54,61 @@ struct State {
 
 struct Latch {
     owner: Ticket,
-    /// The version that the owner has read will not be applied.
+    /// Set if the pending version that the owner has read will not be applied.
     is_outdated: bool,
-    /// At most one per connection.
+    /// The writers that wait for the latch, in arrival order. Bounded: at most one per connection.
     waiters: VecDeque<(Ticket, Wake)>,
 }
 
 type Wake = Box<dyn FnOnce() + Send>;
 
-/// The end of a chain of versions, each computed from the one before it.
+/// The newest pending version of a document. It ends a chain of versions, each computed from its
+/// predecessor.
 #[derive(Default)]
 struct Latest {
     document: Option<Contents>,
     /// How many versions of the chain are in flight.
     versions: usize,
-    /// One of them was not applied, so the document is unknown until the others are settled.
+    /// Set if a version of the chain was not applied as predicted. The document's contents are then
+    /// unknown until the rest of the chain is settled.
     is_broken: bool,
-    /// Woken once the chain is settled. At most one per connection.
+    /// The writers to wake once the whole chain is settled. Bounded: at most one per connection.
     waiters: Vec<Wake>,
 }
 
 struct Watched {
     target: Target,
-    /// `None` once there were too many.
+    /// The watched entries, in log order; `None` once they exceeded the limits or one of them had
+    /// unknown writes.
     entries: Option<Vec<Arc<PendingEntry>>>,
     writes: usize,
     bytes: usize,
 }
 
-/// A collection by name and, if it exists, by id. Either can change under a proposal.
+/// Identifies a collection by the hash of its name and, if it exists, by its id. Both are needed,
+/// because a rename or a drop can change either while a proposal is in flight.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Target {
     name: u64,
     pub id: Option<u32>,
 }
 
-/// One proposal.
+/// The writes and the status of one proposal.
 pub(super) struct PendingEntry {
     writes: Arc<[CollectionWrites]>,
     is_settled: AtomicBool,
     is_rejected: AtomicBool,
 }
 
-/// What a proposal writes to one collection, if it is applied whole.
+/// The writes of a proposal to one collection, assuming that all of it is applied.
 pub(super) struct CollectionWrites {
     pub target: Target,
-    /// In order.
+    /// The new document versions, in the order of their writes.
     pub versions: Vec<NewVersion>,
-    /// Inserted without a lookup, so each may turn out to be a duplicate.
+    /// Documents that were inserted without an `_id` lookup, so each may turn out to be a
+    /// duplicate.
     pub inserted: Vec<RawDocumentBuf>,
-    /// The writes are not known.
+    /// Set if the writes are unknown, because the statements were proposed unevaluated.
     pub is_opaque: bool,
 }
 
@@ -109,7 +116,7 @@ pub(super) struct CollectionWrites {
 #[derive(Clone)]
 pub(super) struct NewVersion {
     pub id: IdKey,
-    /// `None` for a deletion.
+    /// The new version; `None` for a deletion.
     pub document: Option<Contents>,
     pub is_insert: bool,
 }
@@ -117,8 +124,8 @@ pub(super) struct NewVersion {
 /// The writes of a transaction, for [`PendingWrites::submit_commit`].
 pub struct CommitWrites(Arc<[CollectionWrites]>);
 
-/// A proposal's place in the record. Must be kept until its outcome is known, and must not be
-/// dropped by the callback that enqueues the proposal.
+/// Keeps a proposal registered as in flight. It must be kept until the proposal's outcome is known,
+/// and must not be dropped inside the `enqueue` callback, which runs under the registry's lock.
 pub struct InFlight {
     pending: PendingWrites,
     ticket: Ticket,
@@ -127,7 +134,8 @@ pub struct InFlight {
     is_as_predicted: bool,
 }
 
-/// Collects the proposals on one collection that a later snapshot may not show.
+/// Collects the proposals on one collection that a snapshot taken after the start of the watch may
+/// be missing.
 pub struct Watch {
     pending: PendingWrites,
     ticket: Ticket,
@@ -138,13 +146,14 @@ pub struct Watch {
 pub struct Writer {
     pending: PendingWrites,
     ticket: Ticket,
-    /// Held or waited for.
+    /// The latches that this writer holds or waits for.
     keys: Vec<LatchKey>,
 }
 
 /// The result of [`Writer::latch`].
 pub(super) enum Latched {
-    /// No write of it is in flight: read the applied state as it is from now on.
+    /// No write of the document is in flight. The caller must read it from a snapshot that is at
+    /// least as new as this call.
     Applied,
     Pending(Option<Contents>),
     Busy,
@@ -192,12 +201,13 @@ impl CollectionWrites {
 }
 
 impl PendingEntry {
-    /// Whether the applied state shows all that it will ever write.
+    /// Whether the outcome is known, so that the applied state shows everything the entry will ever
+    /// write.
     pub(super) fn is_settled(&self) -> bool {
         self.is_settled.load(Ordering::Acquire)
     }
 
-    /// Whether it has no place in the log of this term.
+    /// Whether the proposal was rejected, and so is not in the log of this term.
     pub(super) fn is_rejected(&self) -> bool {
         self.is_rejected.load(Ordering::Acquire)
     }
@@ -219,7 +229,7 @@ impl PendingEntry {
 }
 
 impl CommitWrites {
-    /// Call once the commit is encoded.
+    /// Extracts the writes of a commit. It consumes the commit, so encode that first.
     pub fn of(commit: TransactionCommit) -> CommitWrites {
         let collections = commit.collections.into_iter().map(|changes| {
             let id = match changes.collection {
@@ -261,14 +271,14 @@ impl PendingWrites {
         }
     }
 
-    /// The size of the document versions in flight. The caller bounds it, by waiting before it
-    /// evaluates.
+    /// The size of the document versions in flight. Nothing here limits it: the caller must wait
+    /// before evaluating while it is too large.
     pub fn bytes(&self) -> usize {
         self.0.lock().bytes
     }
 
-    /// Call before taking the snapshot of a sorted write, and propose that write only in the term of
-    /// this call: the watch knows nothing of other leaders.
+    /// Starts a watch for a sorted write. Call it before taking the write's snapshot, and propose
+    /// the write only in the same term, because the watch does not see other leaders' entries.
     pub fn watch(&self, namespace: &Namespace, catalog: &Catalog) -> Watch {
         let target = Target::new(namespace, catalog.collection(namespace).map(|it| it.id));
         let mut watched = Watched {
@@ -296,8 +306,9 @@ impl PendingWrites {
         enqueue(self.register(&mut state, writes.0.clone(), Vec::new()));
     }
 
-    /// Registers statements that are proposed unevaluated, which may overlap a change of the
-    /// feature level. Concurrent sorted writes become stale.
+    /// Registers statements that are proposed unevaluated. While the feature level changes, they
+    /// can be in flight together with evaluated writes. Their writes are unknown, so concurrent
+    /// sorted writes become stale.
     pub fn register_statements(&self, namespace: &Namespace) -> InFlight {
         let writes = CollectionWrites {
             is_opaque: true,
@@ -359,7 +370,8 @@ impl Watched {
             is_opaque |= writes.is_opaque;
         }
         if is_relevant {
-            // It keeps the entry's writes to other collections alive, too.
+            // Count the whole entry: the watch also keeps its writes to other collections in
+            // memory.
             self.bytes += entry.bytes();
         }
         if is_opaque || self.writes > WATCHED_WRITES_MAX || self.bytes > WATCHED_BYTES_MAX {
@@ -371,7 +383,8 @@ impl Watched {
 }
 
 impl Watch {
-    /// Its entries from position `from` on, in log order; `None` if it has lost some.
+    /// The watched entries from position `from` on, in log order; `None` if the watch is
+    /// incomplete.
     pub(super) fn entries(&self, from: usize) -> Option<Vec<Arc<PendingEntry>>> {
         let state = self.pending.0.lock();
         Some(state.watches[&self.ticket].entries.as_ref()?[from..].to_vec())
@@ -380,7 +393,7 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // Freed after the lock is released.
+        // The binding defers freeing the entries until the lock is released.
         let _watched = self.pending.0.lock().watches.remove(&self.ticket);
     }
 }
@@ -457,8 +470,9 @@ impl Writer {
         }
     }
 
-    /// Waits for a busy latch, and calls `wake` when evaluation can continue. The writer keeps only
-    /// its latches with lower keys: that order prevents deadlocks, and each wait makes progress.
+    /// Queues for a busy latch, and calls `wake` when evaluation can continue. The writer releases
+    /// its latches with higher keys, so that waiting in key order prevents deadlocks. It keeps
+    /// those with lower keys, so that each wait makes progress.
     pub fn await_latch(&mut self, key: LatchKey, wake: Box<dyn FnOnce() + Send>) {
         self.release_from(key);
         let mut state = self.pending.0.lock();
@@ -487,8 +501,9 @@ impl Writer {
         }
     }
 
-    /// Registers an entry and enqueues its proposal in one step, so that both have the same order.
-    /// `watched` is a watch and the number of its entries that the writer has considered.
+    /// Registers an entry and enqueues its proposal under one lock, so that the registry's order is
+    /// the log's order. `watched` is a watch and the number of its entries that the writer has
+    /// considered.
     pub(super) fn submit(
         &mut self,
         writes: &Arc<[CollectionWrites]>,
@@ -526,7 +541,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Passes each latch from `first` on to its first waiter.
+    /// Releases the latches with keys from `first` on, handing each to its first waiter.
     fn release_from(&mut self, first: LatchKey) {
         if self.keys.is_empty() {
             return;

@@ -12,7 +12,8 @@ use crate::command::WriteStep;
 use crate::document_rules::validation_failure;
 
 impl Evaluator<'_> {
-    /// The document to store for one that is inserted, or that replaces `before`.
+    /// Adds the generated fields to a document that is inserted or that replaces `before`,
+    /// validates it, and returns the document to store.
     pub(super) fn complete(
         &mut self,
         document: RawDocumentBuf,

@@ -1,4 +1,5 @@
-//! Evaluates one statement on its candidates, into the steps that apply performs.
+//! Evaluates one statement on its candidates (the documents that the planner found), and produces
+//! the steps that apply performs. A statement is *stale* if it must be planned again.
 
 use std::collections::BTreeSet;
 
@@ -32,12 +33,12 @@ const STEP_BYTES: usize = 32;
 pub(super) struct Evaluator<'a> {
     pub write: &'a WriteCommand,
     pub view: View<'a>,
-    /// Of the current statement.
+    /// The steps of the current statement.
     pub steps: Vec<WriteStep>,
-    /// Of the current statement, if it changes all of its matches.
+    /// The data for resuming the current statement; set only for a `multi` statement.
     pub continuation: Option<Continuation>,
     pub guards: Vec<Guard>,
-    /// For each insert, whether the view lacks its document.
+    /// For each insert step, true if its document was not recorded in the view.
     pub unrecorded_inserts: Vec<bool>,
     pub validator: Option<Filter>,
     pub warning: Option<ValidationWarning>,
@@ -60,11 +61,13 @@ struct Change {
 #[derive(Default)]
 struct Candidates {
     keys: Vec<IdKey>,
-    /// `keys` in the planner's form. Empty unless the statement changes all of its matches.
+    /// `keys` in the planner's form. Empty unless the statement is `multi`.
     names: Vec<RawBson>,
-    /// The version of the only key, if a claim has predicted it.
+    /// For a claim (a sorted write), the predicted version of the document it picked, which is the
+    /// only one in `keys`.
     picked: Option<Contents>,
-    /// The filter can match other documents, so the planner must search again if none of these does.
+    /// Set if the filter can also match documents that are not in `keys`, so that the planner must
+    /// search again if no candidate matches.
     may_be_stale: bool,
 }
 
@@ -85,7 +88,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Whether further documents belong in another entry.
+    /// Whether the entry has reached a size limit, so that further documents belong in the next
+    /// one.
     pub(super) fn is_full(&self) -> bool {
         self.view.bytes >= ENTRY_BYTES_MAX || self.entry_bytes >= RESULTS_BYTES_MAX
     }
@@ -156,7 +160,8 @@ impl<'a> Evaluator<'a> {
             Some(given) if !given.is_empty() => Collation::parse(given)?,
             _ => collection.and_then(|collection| collection.collation.clone()),
         };
-        // The parts of one statement must not repeat each other's random numbers.
+        // Mix the first candidate into the seed, so that a statement that is split across entries
+        // does not repeat its random numbers in each.
         let first = named.first().map(|id| IdKey::of(id.as_raw_bson_ref()));
         let seed = write.terms.seed_of(write.statements[position].statement_id);
         let seed = xxh3_64_with_seed(first.as_ref().map_or(&[], IdKey::as_bytes), seed);
@@ -196,7 +201,7 @@ impl<'a> Evaluator<'a> {
         self.view.collection.as_ref()?.time_series()
     }
 
-    /// `None` if the statement is stale.
+    /// The documents on which to evaluate the statement; `None` if it is stale.
     fn candidates(
         &mut self,
         position: usize,
@@ -206,7 +211,8 @@ impl<'a> Evaluator<'a> {
         context: &Context,
     ) -> Result<Option<Candidates>, Halt> {
         if self.series().is_some() {
-            // Without candidates, the planner treated the filter's `_id`s as keys.
+            // A delete without candidates is stale: the planner skipped the search and relied on
+            // the filter's `_id`s, but measurements are not stored by `_id`.
             let is_searched = !named.is_empty() || change.update.is_some();
             return Ok(is_searched.then(|| Candidates::of_measurements(named)));
         }
@@ -228,7 +234,8 @@ impl<'a> Evaluator<'a> {
                 sort: SortSpec::parse(&plan.sort)?.with_collation(context.collation()),
                 collection: collection.clone(),
             };
-            // Later statements were planned on the assumption that this one takes a candidate.
+            // Only the last statement may pick a document that is not a candidate, because the
+            // later ones were planned on the assumption that it takes a candidate.
             let may_pick_unnamed = claims.may_pick_unnamed && position + 1 == claims.orders.len();
             let pick = claim::pick(&mut self.view, order, plan, &keys, may_pick_unnamed)?;
             return Ok(pick.map(|pick| self.take(pick)));
@@ -239,8 +246,9 @@ impl<'a> Evaluator<'a> {
             && named.is_empty()
             && collection.is_some_and(|it| it.collation.is_some())
         {
-            // The planner of a statement that lists its `_id`s does not know the collection's
-            // collation, and has not searched.
+            // The planner skips the search if the filter lists its `_id`s, without knowing the
+            // collection's collation. If the collation makes another `_id` match, the statement
+            // needs a search after all.
             uncollated = Filter::parse_in(filter, &context.clone().with_collation(None))?;
             listed = uncollated.exact_ids();
             for id in listed.iter().flatten() {
@@ -265,7 +273,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// Whether the filter matches a document whose `_id` equals `id` only in the collation.
+    /// Whether the filter matches a document whose `_id` differs from `id`, but equals it under the
+    /// collection's collation.
     fn matches_other_spelling(
         &mut self,
         id: RawBsonRef<'_>,
@@ -301,11 +310,14 @@ impl<'a> Evaluator<'a> {
             ..Continuation::default()
         });
         let mut matched = 0;
-        // An upsert without a match starts again, and would fail on the same outdated version.
+        // To save reads, the leader may assume the versions that the search has read. An upsert may
+        // not: without a match it starts again, and would keep failing on the same outdated
+        // version.
         let may_assume = matches!(self.view.source, Source::Leader { .. }) && !change.is_upsert;
         let mut searched: &[Slice] = &[];
         for (place, id) in candidates.keys.into_iter().enumerate() {
-            // Whether an upsert inserts is decided within one entry.
+            // An upsert cannot be split before its first match, because a single entry must decide
+            // whether it inserts.
             let may_stop = change.multi && place > 0 && (matched > 0 || !change.is_upsert);
             if may_stop && self.is_full() {
                 return Ok(None);
@@ -314,8 +326,9 @@ impl<'a> Evaluator<'a> {
                 Some(picked) => self.view.latch(&id).map(|_| Some(picked)),
                 None => self.view.read_or_assume(&id, searched.get(place)),
             };
-            // The first candidate is always read, so every entry makes progress. If it has changed
-            // since the search, the others probably have too.
+            // The first candidate is always read, so that every entry makes progress. The search's
+            // versions of the other candidates are used only if the first is unchanged; otherwise
+            // they have probably changed too.
             if let (0, true, Ok(Some(first))) = (place, may_assume, &read)
                 && self.write.terms.searched.first().map(|it| &it[..]) == Some(&first[..])
             {
@@ -359,7 +372,8 @@ impl<'a> Evaluator<'a> {
             Ok(Some(change)) => {
                 let digest = Digest::of_document(&before, self.write.now_ms);
                 if self.steps.len() > steps_before {
-                    // The sequence must not advance unless the document is as predicted.
+                    // Check the digest before the step that advances the auto-increment counter,
+                    // which must not advance unless the document is as predicted.
                     let (id, digest) = (id.clone(), Some(digest));
                     self.steps
                         .insert(steps_before, WriteStep::Skip { id, digest });
@@ -369,7 +383,8 @@ impl<'a> Evaluator<'a> {
                 Ok(true)
             }
             Err(busy @ Halt::Busy(_)) => Err(busy),
-            // An error, too, holds only for this version of the document.
+            // Record the version that was read: both a mismatch and an error hold only for that
+            // version.
             outcome => {
                 self.skip(id, Some(&before));
                 outcome.map(|_| false)
@@ -377,7 +392,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    /// `None` unless the document matches.
+    /// Computes the change to one document and records it in the view; `None` if the document does
+    /// not match.
     fn change_of(
         &mut self,
         change: &Change,
@@ -457,7 +473,8 @@ impl<'a> Evaluator<'a> {
         update.upsert(filter, upsert.generated_id.clone(), &context)
     }
 
-    /// Apply checks uniqueness, so an insert needs no lookup unless others are to read its result.
+    /// Adds an insert step. Apply checks uniqueness, so the `_id` is latched and looked up only if
+    /// `is_read`: other statements may read the new document before it is applied.
     fn insert(&mut self, document: RawDocumentBuf, is_read: bool) -> Result<(), Halt> {
         let document = self.complete(document, None)?;
         check_size(&document)?;
@@ -477,7 +494,7 @@ impl<'a> Evaluator<'a> {
 }
 
 impl Candidates {
-    /// From the planner's candidates or, without any, from the `_id`s that the filter lists.
+    /// Uses the planner's candidates or, if there are none, the `_id`s that the filter lists.
     fn new(
         keys: Vec<IdKey>,
         named: &[RawBson],

@@ -1,5 +1,5 @@
-//! The documents of one collection as a writer predicts them: applied state, then the entries in
-//! flight, then its own changes.
+//! The documents of one collection as a writer predicts them: the applied state, overlaid with the
+//! entries in flight, and then with the writer's own changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::catalog::{CollectionEntry, IdKey, Namespace, Sequence};
 use crate::keyspace;
 use crate::reader::{ReadableState, Reader, Snapshot};
 
-/// Interruption steps for each document, besides one for every 64 bytes.
+/// The work that is counted towards the next interruption check for each document read, in addition
+/// to one step per 64 bytes.
 const STEPS_PER_DOCUMENT: usize = 64;
 
 /// The state underneath a writer's own changes.
@@ -30,7 +31,7 @@ pub(super) enum Source<'a> {
     },
 }
 
-/// The applied state, at least as new as the call that asks for it.
+/// A cached snapshot of the applied state, which `get` renews if more entries have been applied.
 pub(super) struct LatestState<'a> {
     reader: &'a Reader,
     snapshot: Option<Snapshot>,
@@ -54,7 +55,7 @@ impl<'a> LatestState<'a> {
 
 pub(super) struct View<'a> {
     pub source: Source<'a>,
-    /// As it was when evaluation began. The entry states that as a precondition.
+    /// The collection's definition when evaluation began. Apply checks that it is unchanged.
     pub collection: Option<Arc<CollectionEntry>>,
     pub writes: CollectionWrites,
     /// The position of each changed document's last version in `writes`.
@@ -63,7 +64,8 @@ pub(super) struct View<'a> {
     pub bytes: usize,
 }
 
-/// Stands for the auto-increment counter. No `_id` has an empty encoding.
+/// The pseudo `_id` under which the auto-increment counter is latched and versioned. It is empty,
+/// which no real `_id`'s encoding is.
 pub(super) fn sequence_id() -> IdKey {
     IdKey::from_bytes(Vec::new())
 }
@@ -130,7 +132,8 @@ impl<'a> View<'a> {
         Some(self.writes.versions[*self.own.get(id)?].document.clone())
     }
 
-    /// Returns the predicted version, unless that is the applied one.
+    /// Latches a document, and returns its own or pending version; `None` if it has neither, so
+    /// that the applied version is current.
     pub(super) fn latch(&mut self, id: &IdKey) -> Result<Option<Option<Contents>>, Halt> {
         if let Some(own) = self.own(id) {
             return Ok(Some(own));
@@ -166,8 +169,9 @@ impl<'a> View<'a> {
         });
     }
 
-    /// Whether the document has a number that the counter has passed. The counter never falls, so
-    /// such a write needs neither its latch nor a precondition.
+    /// Whether the document has an explicit auto-increment value below the applied counter. The
+    /// counter never decreases, so such a write needs neither the counter's latch nor a
+    /// precondition on it.
     pub(super) fn has_passed(
         &mut self,
         id: u32,

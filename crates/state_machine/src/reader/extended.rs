@@ -11,7 +11,8 @@ use super::{EntryScan, ReadableState, Snapshot};
 use crate::catalog::{Catalog, CollectionCounts, Namespace, new_collection};
 use crate::keyspace;
 
-/// Replicated collections count up from 1, so their ids do not reach this one.
+/// The id of the virtual collection. The ids of replicated collections count up from 1, and never
+/// reach it.
 const COLLECTION_ID: u32 = u32::MAX;
 
 /// The result of [`Snapshot::with_collection`]. Cheap to clone.
@@ -60,7 +61,7 @@ impl ExtendedSnapshot {
         &self.below
     }
 
-    /// The documents between two keys.
+    /// The positions in `documents` of the keys between two bounds.
     fn places(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Range<usize> {
         let count_below = |bound: &[u8], with_equal: bool| {
             self.documents.partition_point(|(key, _)| match with_equal {

@@ -1,14 +1,14 @@
-//! The errors of recently failed index builds. A failed build leaves nothing in the catalog, and
-//! the step that hits the error need not come from the client that waits for it. Local to this
-//! member: no entry reads it.
+//! The errors of recently failed index builds. They are kept here because a failed build leaves
+//! nothing in the catalog, and the failing step may not have been proposed by the client that waits
+//! for the build. The list is local to this member, and apply never reads it.
 
 use std::collections::VecDeque;
 
 use crate::catalog::Catalog;
 use crate::error::CommandError;
 
-/// A client asks right after its next step. If its failure was evicted by then, it reports the
-/// build as aborted.
+/// The number of failures kept. A waiting client looks up its error right after its next build
+/// step; if the error was evicted by then, the build is reported as aborted.
 const FAILURES_MAX: usize = 64;
 
 /// The ids of each failed build's indexes and its error, oldest first.

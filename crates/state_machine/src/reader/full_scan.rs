@@ -10,31 +10,35 @@ use super::EntryScan;
 
 /// A batch ends after this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
-/// Or after this many entries, because each can keep a whole block in memory.
+/// A batch also ends after this many entries, because each can keep a whole block in memory.
 const BATCH_ENTRIES: usize = 1_024;
-/// Only one thread at a time holds a larger batch, which bounds the memory for large documents.
+/// Batches above this size are processed by one thread at a time, which bounds the memory for large
+/// documents.
 const SHARED_BATCH_BYTES_MAX: usize = 2 * BATCH_BYTES;
-/// Dense enough to reach every partition of a Bloom filter.
+/// One in this many index entries is also read with a point lookup, which is often enough to test
+/// every partition of a Bloom filter.
 const LOOKUP_INTERVAL: usize = 256;
 
-/// Calls a step until it returns false, on any number of threads; returns when every call has.
+/// A function that calls a step repeatedly, on any number of threads, until the step returns false.
+/// It returns once all calls have finished.
 pub type Repeat<'a> = &'a (dyn Fn(&(dyn Fn() -> bool + Sync)) + Sync);
 
 pub(super) type Batch = [(Slice, Slice)];
 
-/// The threads and the progress of some scans. The default is serial, reports nothing and looks up
-/// every index entry.
+/// The threads and the progress reporting that a series of scans shares. The default is serial,
+/// reports nothing and looks up every index entry.
 pub struct FullScan<'a> {
     repeat: Repeat<'a>,
     report: &'a (dyn Fn(u64, u64) + Sync),
     done_bytes: AtomicU64,
     total_bytes: AtomicU64,
-    /// One in so many index entries is also looked up, because a scan uses no Bloom filter.
+    /// One in this many index entries is also read with a point lookup, because a scan alone would
+    /// not detect a corrupt Bloom filter.
     pub(super) lookup_interval: usize,
 }
 
 impl<'a> FullScan<'a> {
-    /// `report` receives the bytes that were read and `total_bytes`, which may be an estimate.
+    /// `report` is called with the bytes read so far and `total_bytes`, which may be an estimate.
     pub fn new(
         repeat: Repeat<'a>,
         total_bytes: u64,
@@ -50,7 +54,7 @@ impl<'a> FullScan<'a> {
         }
     }
 
-    /// Replaces a part of the total.
+    /// Replaces `estimated_bytes` of the expected total with the actual `bytes`.
     pub(super) fn correct_total(&self, estimated_bytes: u64, bytes: u64) {
         let others = self
             .total_bytes
@@ -82,7 +86,8 @@ impl<'a> FullScan<'a> {
             }
             let done = self.done_bytes.fetch_add(bytes as u64, Relaxed) + bytes as u64;
             (self.report)(done, done.max(self.total_bytes.load(Relaxed)));
-            // Locked before the source is released, so that no batch overtakes another.
+            // Lock `in_order` before releasing `source`, so that batches reach it in the order of
+            // the scan.
             let mut in_order = in_order.lock();
             let _source = (bytes > SHARED_BATCH_BYTES_MAX).then_some(source);
             in_order(&batch);

@@ -15,7 +15,7 @@ impl Snapshot {
     }
 }
 
-/// A collection's digest before its first document.
+/// Starts a collection's hash with its name and indexes; the caller adds the documents.
 pub(crate) fn begin_digest(collection: &CollectionEntry) -> Md5 {
     let mut digest = Md5::new();
     digest.update(collection.namespace.to_string().as_bytes());

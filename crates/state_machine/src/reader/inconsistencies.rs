@@ -28,7 +28,7 @@ fn id_of(document: &RawDocument) -> String {
     id.map_or("(without _id)".to_owned(), |id| id.to_string())
 }
 
-/// Names a document that lacks an entry in an index.
+/// Adds a message to `places` about a document that lacks an entry in an index.
 pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut Vec<String>) {
     let kind = format!("index '{}' is missing an entry", index.name);
     name(
@@ -39,7 +39,8 @@ pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut V
 }
 
 impl Snapshot {
-    /// Counts and names the documents that have a [`Snapshot::misfiling`].
+    /// Counts the documents for which [`Snapshot::misfiling`] reports an error, and lists the first
+    /// few.
     pub(super) fn name_misfiled(
         &self,
         collection: &CollectionEntry,
@@ -56,8 +57,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// The kind of error and its description, unless the document is valid BSON and is found by its
-    /// `_id`.
+    /// Checks that a document is valid BSON and is stored under the key that its `_id` leads to. If
+    /// not, returns the kind of error and its description.
     pub(super) fn misfiling(
         &self,
         collection: &CollectionEntry,
@@ -83,14 +84,15 @@ impl Snapshot {
                 measurement.is_some_and(|(series, it)| series.is_stored_at(it, key, next_record_id))
             }
             None => false,
-            // The next insert would overwrite it.
+            // A record id that has not been assigned yet is an error: a later insert would
+            // overwrite the document.
             Some(_)
                 if collection.id_map().is_some()
                     && keyspace::record_id(key).is_none_or(|id| id >= next_record_id) =>
             {
                 false
             }
-            // Verifying `_id_` covers the rest.
+            // The mapping from `_id` to record id is checked when the `_id_` index is verified.
             Some(_) if collection.id_map() == Some(collection.indexes[0].id) => true,
             Some(id) => collection.locate(&id, |key| self.get_key(key))?.as_deref() == Some(key),
         };

@@ -1,8 +1,8 @@
 //! Hashes and verifies a collection in one pass over its documents and one over each index.
 //!
-//! The entries that the documents require are compared with the stored ones by an order-independent
-//! sum of their hashes. Only where that differs does `verify` look up each entry, to name the
-//! differences.
+//! The index entries that the documents require are compared with the stored ones by an
+//! order-independent sum of their hashes. Only if the sums differ does `verify` look up each entry,
+//! to report the individual differences.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -20,13 +20,13 @@ use crate::keyspace;
 
 /// The result of [`Snapshot::inspect`].
 pub struct Inspection {
-    /// As [`Snapshot::collection_hash`].
+    /// The same hash as [`Snapshot::collection_hash`] returns.
     pub hash: [u8; 16],
-    /// Only the counts of documents and bytes, unless indexes were verified.
+    /// The result of the verification. Without `verify`, only its document and byte counts are set.
     pub found: IndexVerification,
 }
 
-/// A multiset of index entries.
+/// An order-independent fingerprint of a multiset of index entries.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct EntrySum {
     entries: u64,
@@ -70,7 +70,7 @@ impl Snapshot {
         let mut bytes = 0;
         for collection in collections {
             let counts = self.counts(&collection.namespace).unwrap_or_default();
-            // A key with a record id; other keys are seldom much longer.
+            // Assume keys with an 8-byte record id; other keys are seldom much longer.
             bytes += counts.bytes + counts.documents * (keyspace::PREFIX_BYTES as u64 + 8);
             if verify {
                 bytes += self.estimated_index_bytes(collection)?;
@@ -99,7 +99,8 @@ impl Snapshot {
                 found.bytes += document.len() as u64;
             }
         };
-        // `None` once a document has shown that the index needs entry-by-entry verification.
+        // For each index, the sum of the entries that the documents require; `None` once a document
+        // has shown that the index needs entry-by-entry verification.
         let required = Mutex::new(vec![Some(EntrySum::default()); indexes.len()]);
         let has_misfiled = AtomicBool::new(false);
         let check = |batch: &Batch| {
@@ -150,7 +151,8 @@ impl Snapshot {
         })
     }
 
-    /// `None` if a document cannot be indexed, or has an array that the index has not recorded.
+    /// The sum of the entries that `documents` require in `index`. `None` if a document cannot be
+    /// indexed, or has an array at a path that the index has not recorded.
     fn required_entries(
         &self,
         index: &IndexEntry,
@@ -178,7 +180,7 @@ impl Snapshot {
         Ok(Some(sum))
     }
 
-    /// `None` if a lookup does not return what the scan did.
+    /// The sum of the entries stored in `index`. `None` if a point lookup disagrees with the scan.
     fn stored_entries(
         &self,
         index: &IndexEntry,

@@ -58,7 +58,8 @@ impl Reader {
         self.shared.applied_index()
     }
 
-    /// The checksum at the applied index; `None` until it has started.
+    /// The running checksum at the applied index; `None` before the first entry of command format
+    /// 7.
     pub fn checksum(&self) -> Option<Checksum> {
         self.shared.published.read().checksum
     }
@@ -74,8 +75,8 @@ impl Reader {
         snapshot::time_at(&self.shared, index)
     }
 
-    /// The last log index that may have changed users or roles. Data read from a snapshot taken
-    /// after this call stays valid as long as the value is unchanged.
+    /// The last log index that may have changed users or roles. Users and roles read from a
+    /// snapshot taken after this call may be cached for as long as the value is unchanged.
     pub fn access_since(&self) -> u64 {
         self.shared.access_since.load(Ordering::Acquire)
     }
@@ -113,8 +114,8 @@ impl Reader {
         Snapshot::at(&self.shared, index)
     }
 
-    /// Like [`Reader::snapshot_at`] for a cluster time. An entry is atomic, so a time among its
-    /// changes gives the state after all of them.
+    /// Like [`Reader::snapshot_at`] for a cluster time. An entry is atomic, so the time of any of
+    /// its changes gives the state after the whole entry.
     pub fn snapshot_at_time(&self, time: Timestamp) -> Result<Option<Snapshot>, StorageFault> {
         match index_of(time) {
             Some(index) => self.snapshot_at(index),
@@ -123,8 +124,8 @@ impl Reader {
     }
 
     /// Keeps the state as of `index` readable, although this reader was opened at a later index.
-    /// The caller must have kept that version from being dropped in the previous run, and must call
-    /// this before anything is applied or released.
+    /// The caller must have kept that version from being dropped before the restart, and must call
+    /// this before any entry is applied or any version is released.
     pub fn retain(&self, index: u64) -> RetainedVersion {
         RetainedVersion::new(&self.shared, index)
     }
@@ -134,14 +135,14 @@ impl Reader {
         self.shared.readable_since()
     }
 
-    /// Releases the readable window, except for leased versions. For idle periods, in which no
-    /// write advances the window.
+    /// Releases the window of recent readable versions, except for those that snapshots hold or
+    /// snapshot reads have leased. Meant for idle periods, in which no write advances the window.
     pub fn close_window(&self) {
         let applied = self.applied_index();
         self.shared.release(|versions| versions.shorten(applied));
     }
 
-    /// Releases every old version that is not held, including leased ones.
+    /// Releases every old version that no snapshot holds, even if a snapshot read has leased it.
     pub fn release_old_versions(&self) {
         self.shared.versions.lock().end_leases();
         self.close_window();
@@ -164,13 +165,13 @@ impl Reader {
         &self.shared.engine
     }
 
-    /// Sorted runs of recent writes that await compaction.
+    /// The number of sorted runs of recent writes that await compaction.
     pub fn runs_waiting(&self) -> u64 {
         self.shared.engine.runs_waiting()
     }
 
-    /// Keys of the documents that applying an encoded [`Command`] will look up, as far as it names
-    /// them; for [`Reader::prefetch`].
+    /// The keys of the documents that applying an encoded [`Command`] will look up, as far as the
+    /// command lists them. Pass them to [`Reader::prefetch`].
     pub fn keys_to_apply(&self, command: &[u8]) -> Vec<PrefetchKey> {
         prefetch::keys(&self.shared, command)
     }
@@ -189,8 +190,8 @@ impl Reader {
         self.shared.background_command()
     }
 
-    /// The next step of the scan that records the array paths of older multikey indexes. It needs
-    /// feature level 9, and nothing waits for it.
+    /// The next step of the scan that records at which paths older multikey indexes have arrays.
+    /// The command needs feature level 9, and no operation waits for the scan to finish.
     pub fn array_scan_command(&self) -> Option<Command> {
         let collection_id = self.catalog().unscanned_collection()?;
         Some(Command::ScanForArrays { collection_id })

@@ -16,7 +16,8 @@ use crate::keyspace;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefetchKey {
     pub(crate) key: Vec<u8>,
-    /// Set if the value at `key` is a record id of this collection, whose document is read next.
+    /// The collection's id, if the value at `key` is a record id. The document with that record id
+    /// is then prefetched too.
     record_of: Option<u32>,
 }
 

@@ -77,10 +77,12 @@ impl Shared {
     pub(crate) fn background_command(&self) -> Option<Command> {
         let published = self.published.read();
         let building = published.catalog.building_indexes().next();
-        // In format 7 reclaiming takes one entry, which must not wait for a build of several hours.
+        // From command format 7 on (when the checksum starts), reclaiming takes a single entry, so
+        // it runs first instead of waiting for an index build that may take hours.
         let reclaims_first = published.reclaim_pending && published.checksum.is_some();
         if let Some((index_id, collection)) = building.filter(|_| !reclaims_first) {
-            // The id of a shadow names no index.
+            // `index_id` may identify an index's shadow (see `catalog/shadow.rs`), for which no
+            // index is found.
             let index = collection.index_by_id(index_id);
             let complete = index.is_some_and(|it| collection.slowest_build_member(it).is_none());
             return Some(if complete {

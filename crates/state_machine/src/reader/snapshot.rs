@@ -95,7 +95,8 @@ impl std::fmt::Debug for RetainedVersion {
 /// The state as of one log index. Cheap to clone; the version stays readable while a clone lives.
 #[derive(Clone)]
 pub struct Snapshot {
-    /// One allocation, so that a clone touches no counter that other threads use, too.
+    /// A single `Arc`, so that cloning a snapshot does not touch the reference counts that all
+    /// threads share, such as the catalog's.
     pinned: Arc<PinnedVersion>,
 }
 
@@ -117,8 +118,8 @@ impl Snapshot {
     pub(super) fn latest(shared: &Arc<Shared>) -> Snapshot {
         let (registration, catalog, time, position) = {
             let published = shared.published.read();
-            // Under the publication lock, so that the version cannot fall out of the window in
-            // between.
+            // Register while holding the `published` lock, so that apply cannot release the version
+            // before it is registered.
             (
                 Registration::new(shared, Extent::One, |_| published.index),
                 published.catalog.clone(),
@@ -151,8 +152,8 @@ impl Snapshot {
         Ok(Some(Snapshot::new(registration, catalog, time, None)))
     }
 
-    /// Binary search over the readable versions. A version whose neighbours are gone is found only
-    /// by its exact time.
+    /// Finds the state at a cluster time by binary search over the readable versions. If the
+    /// versions next to a readable one were released, only its exact time finds it.
     pub(super) fn at_wall_time(
         shared: &Arc<Shared>,
         time: Timestamp,
@@ -181,7 +182,9 @@ impl Snapshot {
         let index = match (&before, &after) {
             (_, Some((after, found))) if *found == time => after.version,
             (Some(before), Some((after, found))) if before.version + 1 == after.version => {
-                // An entry's times begin directly after its predecessor's, or at increment 1.
+                // `time` lies between two adjacent entries. It belongs to the later entry if it is
+                // in that entry's second, because an entry's times begin directly after its
+                // predecessor's, or at increment 1 of a new second.
                 if found.time == time.time && time.increment > 0 {
                     after.version
                 } else {
@@ -223,14 +226,16 @@ impl Snapshot {
         }
     }
 
-    /// Lets a client name this version again for [`crate::limits::SNAPSHOT_LEASE`], even if a drop
-    /// or an idle period shortens the window. Later log entries still displace it.
+    /// Keeps this version readable for [`crate::limits::SNAPSHOT_LEASE`], so that a client can
+    /// request it again even if a drop or an idle period shortens the window of readable versions.
+    /// The lease ends early once the version is `READABLE_WINDOW` log entries old.
     pub fn lease(&self) {
         let shared = &self.pinned.registration.shared;
         shared.versions.lock().lease(self.as_of());
     }
 
-    /// Never releases this version, so that the next process can [`super::Reader::retain`] it.
+    /// Keeps this version until the engine is closed, so that it is still there for
+    /// [`super::Reader::retain`] after a restart.
     pub fn keep_until_closed(&self) {
         self.pinned.registration.make_permanent();
     }

@@ -30,14 +30,14 @@ pub trait ReadableState: Send + Sync {
     /// The value at a key.
     fn get_key(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
 
-    /// A faster [`ReadableState::get_key`] for a series of keys, if this state has one. It holds
-    /// engine resources as a range does, and is valid while this state lives.
+    /// A faster [`ReadableState::get_key`] for a series of keys, if this state supports it. Like a
+    /// range scan, the lookup holds engine resources, and is valid while this state lives.
     fn lookup(&self) -> Option<Lookup> {
         None
     }
 
-    /// Access to the column blocks of time series, if this state has any. It holds engine resources
-    /// as a lookup does.
+    /// Access to the column blocks of time series, if this state has any. Like a range scan, it
+    /// holds engine resources.
     fn column_scan(&self) -> Option<Box<dyn ColumnScan>> {
         None
     }
@@ -65,18 +65,20 @@ pub trait ReadableState: Send + Sync {
     /// state shows, and may include newer ones.
     fn counts(&self, namespace: &Namespace) -> Option<CollectionCounts>;
 
-    /// Whether other threads may read keys that the query then turns out not to need.
+    /// Whether parallel workers may read ahead, including keys that the query turns out not to
+    /// need.
     fn allows_read_ahead(&self) -> bool {
         true
     }
 
-    /// Whether [`ReadableState::counts`] may be the result of a query.
+    /// Whether a count query may be answered from [`ReadableState::counts`] instead of a scan.
     fn allows_estimated_counts(&self) -> bool {
         true
     }
 
-    /// Reports that a plan for this collection relies on which of its indexes are multikey. Such a
-    /// plan may read no key at all, as for two ranges that no single value lies in.
+    /// Reports that a plan for this collection relies on which of its indexes are multikey.
+    /// Recording the keys read is not enough, because such a plan may read none, for example if it
+    /// intersects two disjoint ranges.
     fn note_multikey_flags_read(&self, _collection_id: u32) {}
 
     /// Reports that a result depends on every document of this collection, although it comes from a
@@ -89,7 +91,7 @@ pub trait ReadableState: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// The same state, readable while the result or a clone of it lives. Cheap.
+    /// A cheap, owned handle that keeps this state readable while it or a clone of it lives.
     fn pin(&self) -> Arc<dyn ReadableState>;
 }
 

@@ -14,11 +14,11 @@ use crate::keyspace;
 pub struct IndexVerification {
     /// Documents read.
     pub documents: u64,
-    /// Their bytes.
+    /// The total size of the documents read.
     pub bytes: u64,
     /// Documents that are stored under the wrong key or are not valid BSON.
     pub misfiled: u64,
-    /// Entries expected and found.
+    /// The number of required index entries that were found.
     pub entries: u64,
     /// Entries that each secondary index has, by index name.
     pub keys: BTreeMap<String, u64>,

@@ -1,4 +1,5 @@
-//! Verifies that the shadow of an index with `prepareUnique` is consistent with the index.
+//! Verifies that an index with `prepareUnique` is consistent with its *shadow*, the copy of its
+//! entries in unique layout that detects new duplicates (see `catalog/shadow.rs`).
 
 use storage_engine::StorageFault;
 
@@ -27,7 +28,7 @@ impl Snapshot {
         };
         let (mut fields, mut holders) = (Vec::new(), Holders::default());
         let entries = self.prefix(&keyspace::index_prefix(index.id));
-        // The final `None` ends the last key.
+        // Entries are grouped by key. The appended `None` flushes the last group.
         for entry in entries.map(Some).chain([None]) {
             let entry = entry.transpose()?;
             let parts = entry.as_ref();

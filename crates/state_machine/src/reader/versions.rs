@@ -1,5 +1,7 @@
-//! Which versions of the state are readable: every version of a recent window, and single older
-//! ones. The engine may discard what lies between those, so an open snapshot costs one version.
+//! Tracks which versions of the state are readable: every version in a recent *window*, and
+//! individual older versions that are registered (by a snapshot) or leased (for a limited time, by
+//! a snapshot read). The engine may discard the versions in between, so an open snapshot retains
+//! only one version.
 //!
 //! A version that has become unreadable stays so. Times come from the host's monotonic clock and
 //! affect only what this member can read, never the replicated state.
@@ -11,7 +13,7 @@ use storage_engine::{Engine, Readers};
 
 use crate::limits::{DROPPED_DATA_READABLE, READABLE_WINDOW, SNAPSHOT_LEASE};
 
-/// What a registration keeps readable.
+/// Whether a registration keeps one version readable, or also all later ones.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Extent {
     One,
@@ -23,20 +25,21 @@ pub(super) enum Extent {
 pub(crate) struct Versions {
     /// Every version from this one on is readable.
     since: u64,
-    /// Where `since` will be once no entry of `ranges` holds it back.
+    /// The start of the window. `since` advances to it unless a registration in `ranges` is older.
     window: u64,
     /// Registrations of [`Extent::One`] per version.
     singles: BTreeMap<u64, usize>,
     /// Registrations of [`Extent::AndLater`] per version.
     ranges: BTreeMap<u64, usize>,
-    /// Versions that snapshot reads may name again, and when each lease expires.
+    /// The versions that snapshot reads may request again, and when each lease expires.
     leases: BTreeMap<u64, Duration>,
-    /// The last prefix deletion since [`Versions::expire`] was called.
+    /// The log index of the last prefix deletion since [`Versions::expire`] was called.
     new_deletion: Option<u64>,
-    /// When the window moves past each earlier deletion; at most one per call of `expire`.
+    /// For each earlier deletion, the time at which the window moves past it, and its log index.
+    /// Each call of `expire` adds at most one.
     deletions: VecDeque<(Duration, u64)>,
     now: Duration,
-    /// Whether the engine knows the current readers.
+    /// Whether the current set of readable versions has been reported to the engine.
     is_declared: bool,
 }
 
@@ -82,7 +85,8 @@ impl Versions {
         }
     }
 
-    /// A lease is renewed only inside the window, or a client could keep dropped data forever.
+    /// Starts or renews a lease, but only inside the window. Otherwise a client could keep dropped
+    /// data forever by renewing.
     pub(super) fn lease(&mut self, version: u64) {
         if version >= self.window {
             self.leases.insert(version, self.now + SNAPSHOT_LEASE);
@@ -93,7 +97,8 @@ impl Versions {
         self.end_leases_below(u64::MAX);
     }
 
-    /// Notes that the entry at `index` has deleted prefixes, whose space older versions hold.
+    /// Notes that the entry at `index` has deleted key prefixes. Their disk space is freed only
+    /// once the older versions are released.
     pub(crate) fn note_deletion(&mut self, index: u64) {
         self.new_deletion = Some(index);
     }
@@ -119,7 +124,7 @@ impl Versions {
         while let Some((_, index)) = self.deletions.pop_front_if(|(due, _)| *due <= now) {
             self.shorten(index);
         }
-        // Leases inside the window cost nothing.
+        // Expired leases inside the window may stay: their versions are readable anyway.
         let outside = ..self.window;
         let expired = self.leases.extract_if(outside, |_, end| *end <= now);
         self.is_declared &= expired.count() == 0;

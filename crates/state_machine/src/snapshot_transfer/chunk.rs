@@ -1,4 +1,5 @@
-//! The chunk format: a header, then entries, compressed as one LZ4 block if that saves an eighth.
+//! The chunk format: a header, then entries, which are compressed as one LZ4 block if that saves at
+//! least an eighth of their size.
 //!
 //! ```text
 //!  0         1       2          4        8       12        16      24         28
@@ -13,7 +14,7 @@
 
 use super::error::{ChunkError, ImportError};
 
-/// Version of the chunks.
+/// The version of the chunk format.
 pub const VERSION: u8 = 2;
 const COMPRESSED: u8 = 1;
 const LAST: u8 = 2;
@@ -28,7 +29,8 @@ pub const CHUNK_HEADER_BYTES: usize = CHECKSUM_AT + 4;
 
 /// The maximum body size, which fits a full chunk plus an entry with the largest document.
 const BODY_BYTES_MAX: usize = 24 << 20;
-/// No LZ4 block expands by a larger factor, so a larger length is not worth allocating.
+/// LZ4's maximum compression ratio. A chunk that declares a higher one is rejected before its body
+/// is allocated.
 const LZ4_EXPANSION_MAX: usize = 255;
 
 const _: () = assert!(
@@ -153,7 +155,7 @@ fn split_entry(plain: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     Some((key, value, rest))
 }
 
-/// Hands each of `count` entries to `take`: key, value, and the whole entry's bytes.
+/// Calls `take` for each of the `count` entries, with its key, its value and its whole encoding.
 pub(super) fn each_entry(
     count: u32,
     plain: &[u8],

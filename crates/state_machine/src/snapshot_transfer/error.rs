@@ -30,10 +30,10 @@ pub enum ImportError {
         /// The number of entries received.
         received: u64,
     },
-    /// Its applied position is missing or differs from the snapshot's index.
+    /// The snapshot's applied position is missing or differs from the snapshot's index.
     #[error("the snapshot's applied position is missing or wrong")]
     Position,
-    /// The applied position in it cannot be read.
+    /// A record in the snapshot, such as the applied position, cannot be decoded.
     #[error("the snapshot's applied position cannot be read: {0}")]
     Damaged(#[from] DecodeError),
 }
@@ -60,7 +60,7 @@ pub enum ChunkError {
     Index {
         /// The log index in the chunk.
         found: u64,
-        /// The snapshot being imported.
+        /// The log index of the snapshot being imported.
         expected: u64,
     },
     /// Its flags or body are invalid.

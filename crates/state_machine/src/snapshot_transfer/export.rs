@@ -1,4 +1,4 @@
-//! The sending side.
+//! The sending side of a snapshot transfer.
 
 use std::ops::Bound;
 
@@ -12,7 +12,7 @@ use crate::keyspace::{self, KeySpace, MetaKey};
 use crate::limits::EXPORT_CHUNK_BYTES_MAX;
 use crate::reader::{EntryScan, Snapshot};
 
-/// An iterator over the chunks of a state, of about 256 KiB before they are compressed. Keeps the
+/// An iterator over the chunks of a state, each about 256 KiB before compression. It keeps the
 /// snapshot's version readable while it lives.
 pub struct Export {
     snapshot: Snapshot,
@@ -45,8 +45,8 @@ impl Export {
         Some(Export::at(snapshot, applied))
     }
 
-    /// Exports the state as of the applied index without its membership, for another cluster.
-    /// `None` as for [`Export::new`].
+    /// Exports the state as of the applied index without its membership, for import into another
+    /// cluster. Returns `None` in the same case as [`Export::new`].
     pub fn without_members(snapshot: Snapshot) -> Option<Export> {
         let applied = AppliedPosition {
             membership: Vec::new(),
@@ -77,7 +77,8 @@ impl Export {
         }
     }
 
-    /// Resumes after the progress of an importer of the same snapshot.
+    /// Resumes an interrupted transfer of the same snapshot, skipping the entries in the importer's
+    /// `progress`.
     pub fn after(mut self, progress: Progress) -> Export {
         assert_eq!(
             progress.index, self.applied.index,
@@ -88,17 +89,18 @@ impl Export {
         self
     }
 
-    /// The position the importer will have.
+    /// The applied position that the importer will have after the import.
     pub fn applied(&self) -> &AppliedPosition {
         &self.applied
     }
 
-    /// What has been exported, including what the importer had already.
+    /// The progress of the export, including the entries that a resuming importer already had.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// About how many keys the export has. Sparse indexes have fewer, and multikey indexes more.
+    /// An estimate of the number of keys in the export. It assumes one entry per document and
+    /// index, although sparse indexes have fewer and multikey indexes more.
     pub fn keys_estimated(&self) -> u64 {
         let collections = self.snapshot.catalog().collections();
         let keys =
@@ -108,7 +110,8 @@ impl Export {
 
     /// The entries of a space that the importer does not have yet.
     fn entries_left(&self, space: KeySpace) -> Result<EntryScan, StorageFault> {
-        // No wildcard arm, here or in `meta`: see `keyspace`.
+        // No wildcard arm, here or in `meta`, so that a new key space or meta key does not compile
+        // until the export handles it.
         let mut computed = match space {
             KeySpace::Sequences
             | KeySpace::Catalog
@@ -139,7 +142,8 @@ impl Export {
         self.snapshot.range(from, Bound::Excluded(&end))
     }
 
-    /// Placeholders: the stored counters belong to another index, so the importer counts.
+    /// Zero placeholders for the collections' counters. The stored counters may date from another
+    /// log index, so the importer recomputes them.
     fn counters(&self) -> Vec<Entry> {
         let uncounted = encode_counts(CollectionCounts::default());
         let collections = self.snapshot.catalog().collections();

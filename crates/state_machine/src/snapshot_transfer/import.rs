@@ -1,4 +1,4 @@
-//! The receiving side.
+//! The receiving side of a snapshot transfer.
 
 use std::collections::BTreeMap;
 

@@ -6,8 +6,8 @@
 //! records an importer's position by key, so any member that can read that version can resume the
 //! transfer. The last chunk holds the number of entries and their digest. All state is sent as
 //! entries: documents, index entries, sessions, the catalog, counters, and the applied position.
-//! The stored counters belong to another index, so the importer recomputes them. A [`Survey`] reads
-//! a stream without storing it, and reports the size and hash of each collection.
+//! The stored counters may date from another log index, so the importer recomputes them. A
+//! [`Survey`] reads a stream without storing it, and reports the size and hash of each collection.
 
 mod chunk;
 mod error;

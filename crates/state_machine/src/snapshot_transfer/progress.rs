@@ -1,4 +1,4 @@
-//! The resume position of an import, which is valid for any sender.
+//! The resume position of an import, from which any member that has the snapshot can continue.
 
 use super::error::{ChunkError, ImportError};
 

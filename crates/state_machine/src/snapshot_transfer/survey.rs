@@ -23,7 +23,7 @@ pub struct CollectionSummary {
     pub namespace: Namespace,
     /// Its document count and size.
     pub counts: CollectionCounts,
-    /// As [`crate::Snapshot::collection_hash`].
+    /// The same hash as [`crate::Snapshot::collection_hash`] returns.
     pub hash: [u8; 16],
 }
 
@@ -81,7 +81,7 @@ impl Survey {
         self.ended
     }
 
-    /// Documents so far, and their bytes.
+    /// The number and total size of the documents read so far.
     pub fn total(&self) -> CollectionCounts {
         self.total
     }

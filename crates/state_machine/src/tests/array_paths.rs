@@ -46,7 +46,7 @@ fn writes_and_builds_record_each_prefix_that_is_an_array() {
     assert_eq!(arrays(&host, &PATHS), ["a.b"]);
     add(&mut host, [doc! { "_id": 2, "a": [1, { "c": 1 }] }]);
     assert_eq!(arrays(&host, &PATHS), ["a", "a.b"]);
-    // An entry of an older format can follow.
+    // A later entry of an older command format must record its array paths too.
     let mut host = host.with_statements();
     host.one(update(
         doc! { "_id": 2 },
@@ -73,7 +73,7 @@ fn an_index_of_an_earlier_level_learns_them_beside_writes() {
         PATHS,
         "nothing is known before the end"
     );
-    // The scan has passed this document.
+    // The scan has already passed this document, so the update itself must record the new path.
     host.one(update(
         doc! { "_id": 0 },
         doc! { "$set": { "a.b": [1] } },

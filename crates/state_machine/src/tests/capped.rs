@@ -141,7 +141,8 @@ fn an_insert_costs_the_same_after_a_hundred_wrap_arounds() {
         costs.push(cost_of_insert(&host));
     }
     costs.dedup();
-    // Only a scan can pass tombstones.
+    // Eviction must use no scans, because a scan would step over the tombstones of earlier
+    // evictions.
     assert!(matches!(costs[..], [(_, 0, _)]), "{costs:?}");
     let snapshot = host.snapshot();
     let collection = snapshot.collection(&places()).expect("it exists");

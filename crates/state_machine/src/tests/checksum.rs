@@ -65,7 +65,8 @@ fn it_survives_rotation_replay_and_snapshot_transfer() {
     }
     assert_eq!(checksum(&restarted), checksum(&steady));
 
-    // The record in the engine is from the rotation; the snapshot must not carry that checksum.
+    // The engine stores the checksum as of the last rotation; the snapshot must carry the current
+    // one instead.
     let export = Export::new(restarted.snapshot()).expect("of the applied index");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let staging = directory.path().join("engine");
@@ -135,7 +136,7 @@ fn boundaries_deletions_and_the_log_index_count() {
     assert_eq!(sums.collect::<BTreeSet<_>>().len(), 2 * batches.len());
 }
 
-/// Members of different releases compare their checksums.
+/// The algorithm must not change, because members of different releases compare their checksums.
 #[test]
 fn the_algorithm_is_frozen() {
     let batch = [(vec![3, 1], Some(vec![7; 1_000])), (vec![4, 1], None)];

@@ -1,4 +1,4 @@
-//! Claims in the log, and the write journal as replicated state.
+//! Claims (sorted writes) in the log, and the write journal as replicated state.
 
 use bson::doc;
 use storage_engine::{LsmEngine, Options};
@@ -10,7 +10,7 @@ use crate::{
     ClaimOrder, Claims, Command, Edition, Export, JournalPosition, StatementResult, WriteCommand,
 };
 
-/// Removes the lowest `_id`; planned now, when that is 5.
+/// A claim that deletes the lowest `_id`, planned on the current state with 5 as its candidate.
 fn claim(host: &Host) -> WriteCommand {
     let snapshot = host.snapshot();
     let collection = snapshot.collection(&places()).expect("it exists");
@@ -28,7 +28,8 @@ fn claim(host: &Host) -> WriteCommand {
     command
 }
 
-/// A claim, and a state in which an entry of an older format has inserted `_id` 1 since.
+/// A claim, and a host on which an entry of an older format has inserted `_id` 1 after the claim
+/// was planned.
 fn overtaken_claim() -> (Host, WriteCommand) {
     let mut host = Host::new().with_statements();
     host.one(insert(doc! { "_id": 5 }));

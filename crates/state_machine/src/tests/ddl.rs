@@ -143,7 +143,7 @@ fn dropped_data_is_reclaimed_and_ids_are_not_reused() {
     assert!(steps >= 10);
     assert_eq!(host.machine.reader().background_command(), None);
     assert_eq!(host.documents().len(), 1);
-    // Two records of the catalog, one document, its `_id_` entry and the next record id.
+    // Two catalog records, one document, its `_id_` entry and the next record id.
     assert_eq!(host.contents().len(), 5, "{:?}", host.contents());
     assert_eq!(super::host::documents(&before, &places()).len(), 50);
 }

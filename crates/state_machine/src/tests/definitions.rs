@@ -58,7 +58,7 @@ fn an_explicit_sparse_false_is_listed_from_format_7_on() {
             edition,
             &create_index(doc! { "a": 1 }, "a", doc! { "sparse": false }),
         );
-        // It is the same index without the option.
+        // Omitting `sparse` requests the same index, so this changes nothing.
         host.apply_in(edition, &create_index(doc! { "a": 1 }, "a", doc! {}));
         let snapshot = host.snapshot();
         let indexes = &snapshot.collection(&places()).expect("it exists").indexes;

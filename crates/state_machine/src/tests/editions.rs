@@ -1,5 +1,6 @@
-//! Rules that differ between editions, each with its outcome under both. The golden scripts of
-//! `document` cover the results of updates.
+//! Rules that differ between editions (the versions of the apply rules; see `Edition`), each tested
+//! under the old and the new edition. The golden scripts of the `document` crate cover the results
+//! of updates.
 
 use bson::{Bson, Document, doc};
 
@@ -133,7 +134,7 @@ fn the_positional_operator_takes_no_position_of_a_path() {
     assert_eq!(second, [doc! { "_id": 1, "a": [5, 7], "b": [9] }]);
 }
 
-/// This many statements on a large document would block all other writes.
+/// In a single entry, this many statements on a large document would block all other writes.
 #[test]
 fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
     const DOCUMENT_BYTES: usize = 8 << 20;
@@ -144,7 +145,7 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
         let large = doc! { "_id": 1, "n": 0, "x": "x".repeat(DOCUMENT_BYTES) };
         run(&mut host, edition, vec![insert(large)]);
         let results = run(&mut host, edition, (0..count).map(|_| add()).collect());
-        // Each reads the document and writes it.
+        // Each statement reads and writes the document, so its size counts twice.
         let expected = match edition {
             Edition::First => count,
             Edition::Second => count / 2,
@@ -154,7 +155,8 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
     }
 }
 
-/// Every key of the array would repeat the long value of the other field.
+/// Oversized keys must be rejected before they are all generated: the key of each array element
+/// would repeat the long value of the other field.
 #[test]
 fn keys_that_no_index_takes_are_not_worked_out() {
     let long = "x".repeat(1 << 20);
@@ -193,7 +195,8 @@ fn keys_that_no_index_takes_are_not_worked_out() {
     }
 }
 
-/// The build fails when it reaches such a document; until then the document can be deleted.
+/// An index build fails when it reaches a document whose key is too long; until then the document
+/// can be deleted.
 #[test]
 fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
     let mut host = Host::new();
@@ -204,7 +207,7 @@ fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
     assert!(host.documents().is_empty());
 }
 
-/// Such writes failed in older logs, and must still fail on replay.
+/// Writes to `admin.system.users` failed in the first edition, and must still fail on replay.
 #[test]
 fn users_are_kept_since_the_second_edition() {
     let mut host = Host::new();
@@ -254,7 +257,7 @@ fn only_the_third_edition_limits_work() {
     }
 }
 
-/// The result would exceed 2 GiB. Such an entry may be in the log of an earlier release.
+/// The updated document would exceed 2 GiB. Such an entry may be in the log of an earlier release.
 #[test]
 fn a_huge_result_is_an_error_in_every_edition() {
     for edition in [Edition::First, Edition::Second, Edition::Third] {

@@ -142,7 +142,7 @@ fn without_its_index_nothing_expires() {
         indexes: IndexSelection::Names(vec!["at".to_owned()]),
     });
     assert_eq!(apply(&mut host, &batch.command), 0);
-    // A non-TTL index that replaces it has another id.
+    // A non-TTL index that replaces the dropped one has another id, so the batch deletes nothing.
     host.apply(&create_index(doc! { "at": 1 }, "at", doc! {}));
     assert_eq!(apply(&mut host, &batch.command), 0);
     let other = Command::ExpireDocuments {

@@ -21,7 +21,8 @@ fn older_members_never_see_a_geospatial_index() {
         let command = create_index(doc! { "p": kind }, "p", doc! {});
         assert_eq!(command.encode_for(6).map_err(|it| it.needed), Err(7));
         host.refuses_in_format(5, &command);
-        // A collection of the released layout, whose record is of an older version without it.
+        // Create the collection in an older edition, so that only the geospatial index raises its
+        // catalog record to version 7.
         let plain = create_index(doc! { "a": 1 }, "a", doc! {});
         host.apply_in(Edition::Second, &plain);
         assert!(!matches!(host.apply(&command), Reply::Failed(_)));
@@ -71,7 +72,7 @@ fn an_invalid_location_fails_with_a_short_message() {
 
 #[test]
 fn all_shapes_of_a_document_share_one_work_limit() {
-    // Every edge of this star passes close to its center.
+    // Every edge of this star passes close to its center, which makes it expensive to index.
     let vertex = |n: i32| {
         let angle = f64::from(n % 2_000) * std::f64::consts::TAU / 2_000.0;
         let radius = if n % 2 == 0 { 1.0 } else { 1e-4 };

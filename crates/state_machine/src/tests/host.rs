@@ -29,7 +29,7 @@ pub(super) fn insert(document: Document) -> Operation {
     }
 }
 
-/// An update of one document, by candidates.
+/// An update of the first of `candidates` that matches the filter.
 pub(super) fn update(filter: Document, update: Document, candidates: Vec<RawBson>) -> Operation {
     Operation::Update {
         filter: raw(filter),
@@ -102,7 +102,7 @@ pub(super) fn create_index(key: Document, name: &str, options: Document) -> Comm
 pub(super) struct Host {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) machine: StateMachine,
-    /// The default edition of its commands.
+    /// The edition in which commands are applied by default.
     edition: Edition,
 }
 
@@ -123,7 +123,7 @@ impl Host {
         Host::on(Arc::new(MemoryEngine::new()))
     }
 
-    /// With [`places`] as an earlier release created it: empty and clustered.
+    /// Creates [`places`] as an earlier release did: empty and clustered.
     pub(super) fn clustered(mut self) -> Host {
         let (namespace, options) = (places(), RawDocumentBuf::new());
         self.apply_in(
@@ -133,7 +133,7 @@ impl Host {
         self
     }
 
-    /// As at feature level 8, where the log carries statements.
+    /// Makes the host log unevaluated statements, as at feature level 8.
     pub(super) fn with_statements(mut self) -> Host {
         self.edition = Edition::Third;
         self
@@ -151,7 +151,7 @@ impl Host {
         self.apply_in(self.edition, command)
     }
 
-    /// Under the rules of `edition`.
+    /// Applies a command under the rules of `edition`.
     pub(super) fn apply_in(&mut self, edition: Edition, command: &Command) -> Reply {
         if let (Command::Write(write), Edition::Fourth) = (command, edition) {
             let (pending, reader) = (PendingWrites::default(), self.machine.reader());
@@ -184,7 +184,7 @@ impl Host {
         }
     }
 
-    /// Continues with the statements that an entry has not reached, as the leader does.
+    /// Applies all statements, in as many entries as they need, as the leader does.
     pub(super) fn write_all(&mut self, mut command: WriteCommand) {
         while !command.statements.is_empty() {
             let reached = self.write(command.clone()).len();

@@ -125,7 +125,7 @@ fn below_level_9_commands_have_the_bytes_of_their_predecessors() {
     let Command::StartIndexBuild { namespace, specs } = start(&["a"]) else {
         unreachable!("it starts a build");
     };
-    // Only the results of a write carry the id.
+    // The collection id is encoded only in evaluated results, not in a `Command::Write`.
     assert_eq!(
         Command::Write(by_id).encode(),
         Command::Write(plain).encode()

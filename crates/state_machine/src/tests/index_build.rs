@@ -46,7 +46,7 @@ fn writes_go_on_while_an_index_is_built() {
     );
     let mut round = 0;
     loop {
-        // Behind, at and ahead of the build's position.
+        // Update documents behind, at and ahead of the build's scan position.
         for place in [round * 10, round * 10 + 5, 99 - round] {
             host.write(write(vec![update(
                 doc! { "_id": place },
@@ -135,7 +135,7 @@ fn an_unscanned_document_that_leaves_a_key_does_not_take_anothers_entry() {
         &mut host,
         &create_index(doc! { "a": 1 }, "a", doc! { "unique": true }),
     );
-    // 19 is not scanned yet, so its key looks free.
+    // The build has not reached document 19 yet, so its key appears to be free.
     assert_eq!(
         host.one(insert(doc! { "_id": -1, "a": 19 })),
         StatementResult::Inserted

@@ -35,7 +35,7 @@ fn expire(name: &str) -> Command {
     }
 }
 
-/// The first byte of the collection's record.
+/// The format version (the first byte) of the collection's catalog record.
 fn record_version(host: &Host) -> u8 {
     let records = host.contents().into_iter();
     let mut records = records.filter(|(key, _)| key[0] == keyspace::CATALOG);
@@ -110,7 +110,8 @@ fn a_build_of_a_hashed_index_fails_at_an_array() {
 
 #[test]
 fn a_wildcard_index_follows_every_path_and_is_told_by_its_key() {
-    // From level 9, its array paths would raise the version of the record.
+    // Stay below feature level 9, at which recording array paths would raise the catalog record's
+    // version.
     let mut host = Host::new().clustered().with_statements();
     let wildcard = create_index(doc! { "$**": 1 }, "w", doc! {});
     check_format(&mut host, &wildcard);
@@ -177,7 +178,7 @@ fn a_collection_has_one_text_index_and_it_is_stored_as_mongodb_shows_it() {
         "textIndexVersion": 3,
     };
     assert_eq!(spec, raw(shown.clone()));
-    // As a tool would copy it from one server to another.
+    // Recreate the index from its listed specification, as a tool that copies indexes would.
     let key = shown.get_document("key").expect("shown").clone();
     let options = shown.into_iter();
     let options = options.filter(|(name, _)| !matches!(name.as_str(), "v" | "key" | "name"));
@@ -340,7 +341,8 @@ fn a_term_with_one_score_is_in_one_document_of_a_unique_text_index() {
         ),
         "{another:?}"
     );
-    // The term scores higher as the only word than as one of two.
+    // The score is part of the key, and "tea" scores higher alone than as one of two words, so this
+    // is not a duplicate.
     let other_score = host.one(insert(doc! { "_id": 3, "t": "tea" }));
     assert!(
         matches!(other_score, StatementResult::Inserted),

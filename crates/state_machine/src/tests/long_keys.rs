@@ -19,7 +19,7 @@ pub(super) fn run(host: &mut Host, edition: Edition, operation: Operation) -> St
     }
 }
 
-/// Also checks that the record survives decoding.
+/// The version of the collection's catalog record. Also checks that the record round-trips.
 fn record_version(host: &Host) -> u8 {
     let snapshot = host.machine.reader().snapshot();
     let collection = snapshot.collection(&places()).expect("created");
@@ -62,7 +62,8 @@ fn earlier_editions_reject_long_keys_with_their_full_length() {
 
 #[test]
 fn long_keys_are_unique_by_their_whole_value_and_maintained_by_every_edition() {
-    // From level 9, array paths would raise the version of the record.
+    // Stay below feature level 9, at which recording array paths would raise the catalog record's
+    // version.
     let mut host = Host::new().clustered().with_statements();
     host.apply(&create_index(doc! { "u": 1 }, "u", doc! { "unique": true }));
     host.apply(&create_index(doc! { "m": -1, "u": 1 }, "m", doc! {}));

@@ -28,7 +28,7 @@ fn only_the_third_edition_rejects_a_word_of_100_kb() {
         host.one(insert(document(1, "a"))),
         StatementResult::Inserted
     );
-    // Stemming this one would copy a terabyte.
+    // Stemming this word would take quadratic time, copying about a terabyte.
     let costly = doc! { "_id": 2, "t": "ay".repeat(500_000) };
     assert_eq!(host.one(insert(costly)), StatementResult::Inserted);
     assert_eq!(host.one(delete(doc! { "_id": 2 }, vec![])), deleted(1));

@@ -232,7 +232,7 @@ trait Place {
     fn rotate(&mut self, host: &mut Host) {
         host.rotate();
     }
-    /// The engine as a crash leaves it.
+    /// Simulates a crash, and returns a host on the state that survives it.
     fn crash(&mut self, host: Host) -> Host;
 }
 

@@ -17,7 +17,7 @@ use crate::{
 
 mod races;
 
-/// A leader whose log the test advances by hand.
+/// A leader whose entries the test proposes and applies one by one.
 struct Leader {
     host: Host,
     pending: PendingWrites,
@@ -76,7 +76,8 @@ impl Leader {
             .expect("it is current")
     }
 
-    /// No results if the write has to be evaluated again.
+    /// Applies an entry and returns its results, which are empty if the write has to be evaluated
+    /// again.
     fn apply(&mut self, mut proposed: Proposed) -> Vec<StatementResult> {
         let reply = self.host.apply(&proposed.results);
         proposed.in_flight.settle(Some(&reply));
@@ -127,7 +128,7 @@ fn with_large_document() -> Leader {
 fn evaluating_an_update_copies_the_document_once() {
     let mut leader = with_large_document();
     let mut log = Vec::new();
-    // The first reads the applied version, the second the pending one.
+    // The first write reads the applied version, and the second reads the pending one.
     for _ in 0..2 {
         let allocated = allocation_counter::measure(|| log.push(leader.propose(increment(1))));
         let allowed = LARGE_BYTES as u64 * 11 / 10;
@@ -172,7 +173,8 @@ fn an_outdated_version_from_the_search_is_never_applied() {
         let evaluated = ready(leader.evaluate(&mut writer, &command, None));
         let proposed = leader.submit(&mut writer, evaluated, None);
         let results = leader.apply(proposed.expect("it is current"));
-        // The first candidate is read again, and then so are all.
+        // The first candidate is always reread, and if it is outdated, so are all the others.
+        // Otherwise apply stops at the outdated one.
         let done = if outdated == 1 { 3 } else { outdated - 1 };
         let counts = updated(done as u64, done as u64);
         let expected = match done {
@@ -270,7 +272,8 @@ fn a_latch_delays_only_writers_of_its_document_and_passes_in_order() {
     assert!(leader.pending.is_idle());
 }
 
-/// Each latch passes directly from one short writer to the next, so neither is ever free.
+/// Each latch passes directly from one single-document writer to the next, so neither latch is ever
+/// free.
 #[test]
 fn a_statement_that_needs_two_hot_latches_gets_both() {
     let leader = Leader::with([doc! {"_id": 1}, doc! {"_id": 2}]);
@@ -366,7 +369,7 @@ const IDS: i32 = 6;
 #[derive(Debug, Clone)]
 enum Request {
     Direct(Operation),
-    /// Takes the first document with `n` below 2, in this order.
+    /// A sorted write, which takes the first document with `n` below 2 in this sort order.
     Claim(Document),
 }
 
@@ -397,7 +400,8 @@ fn request((kind, id, n): (i32, i32, i32)) -> Request {
     })
 }
 
-/// The first `limit` matches of a claim.
+/// A claim whose candidates are its first `limit` matches, and whether those are all of its
+/// matches.
 fn matches(host: &Host, sort: &Document, limit: usize) -> (Operation, bool) {
     let mut found = host.documents();
     found.retain(|it| it.get_i32("n").is_ok_and(|n| n < 2));
@@ -418,7 +422,8 @@ fn matches(host: &Host, sort: &Document, limit: usize) -> (Operation, bool) {
     (operation, found.len() <= limit)
 }
 
-/// One client, at one of the points between which others can act.
+/// A client's write between two phases (planning, evaluation, submission), where other clients can
+/// interleave.
 struct Client {
     requests: Vec<Request>,
     command: WriteCommand,
@@ -427,7 +432,8 @@ struct Client {
 }
 
 impl Client {
-    /// A claim is alone in its command, as the planner would arrange for these statements.
+    /// Plans the requests as one command. A claim gets a command of its own, as it would from the
+    /// planner.
     fn plan(leader: &Leader, mut requests: Vec<Request>) -> Client {
         let watch = leader
             .pending
@@ -466,7 +472,8 @@ impl Client {
     }
 }
 
-/// A stale claim would keep the collection paused, and so block the commit that releases the lock.
+/// If the claim became stale, it would keep other proposals to the collection paused, and so block
+/// the commit that releases the lock.
 #[test]
 fn a_claim_that_met_a_lock_keeps_its_only_candidate() {
     let mut leader = Leader::with((0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id}));

@@ -7,7 +7,7 @@ use crate::{
     Command, IdKey, Namespace, Operation, PrefetchKey, SessionStamp, Transaction, WriteCommand,
 };
 
-/// The prefetch keys of these operations on an existing collection.
+/// The prefetch keys for a write of `operations` to an existing collection.
 fn keys(operations: Vec<Operation>) -> Vec<Vec<u8>> {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));

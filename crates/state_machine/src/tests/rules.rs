@@ -204,7 +204,7 @@ fn times_are_the_commands() {
         host.documents(),
         [doc! { "_id": 1, "made": at(1_000), "changed": at(1_000) }]
     );
-    // A replacement keeps the time of the insert.
+    // A replacement keeps the creation time.
     let results = host.write(WriteCommand {
         now_ms: 2_000,
         ..write(vec![update(

@@ -15,7 +15,7 @@ enum Step {
     Set(i32, i32),
     Delete(i32),
     Savepoint,
-    /// To the savepoint at this position, modulo their number.
+    /// Rolls back to the savepoint at this position, modulo the number of savepoints.
     Rollback(usize),
     ReleaseAll,
 }

@@ -97,7 +97,8 @@ fn an_id_and_a_version_never_name_two_definitions() {
     host.rotate();
     let mut host = Host::on(host.durable_copy());
     assert!(ids(&mut host, &create(&[("a", 1)]))[0] > id);
-    // The leader validated it for the index that is gone.
+    // The update was validated for the dropped index, and must not affect the new one of the same
+    // name.
     assert!(matches!(
         host.refused(&update),
         CommandError::IndexNotFound { .. }

@@ -1,4 +1,5 @@
-//! Builds that share one pass, compared with the scan of the second edition.
+//! Index builds that share one pass over the documents, compared with builds of the second
+//! `Edition`.
 
 use bson::{Bson, Document, doc};
 use proptest::collection::vec;
@@ -40,7 +41,7 @@ fn with_documents(count: i32, document: impl Fn(i32) -> Document) -> Host {
     host
 }
 
-/// The number of documents that the build of each index has passed.
+/// The number of documents that each index build has scanned so far.
 fn positions(host: &Host) -> Vec<u64> {
     let snapshot = host.snapshot();
     let indexes = snapshot
@@ -72,7 +73,7 @@ fn one_step_reads_each_document_once_and_looks_up_no_ascending_key() {
     let step = Command::IndexBuildChunk { index_id, limit };
     host.apply(&step);
     let (effect, reads) = host.evaluate(step.clone());
-    // One more document shows that the build is not complete.
+    // The step reads one document beyond its limit, to learn that the build is not complete.
     assert_eq!((reads.scanned, reads.lookups), (101, 0));
     assert_eq!(effect.batch.len(), 4 * 100 + 1);
     assert!(effect.batch.is_sorted());

@@ -56,7 +56,7 @@ fn the_pre_image_of_each_write_is_counted() {
     }
 }
 
-/// Allocates every value that it returns, as an engine does that reads from disk.
+/// A state that allocates every value it returns, as an engine does when it reads from disk.
 struct Uncached(Snapshot);
 
 impl Base for Uncached {

@@ -108,7 +108,7 @@ fn all_that_it_wrote_comes_under_one_index() {
             insert(doc! { "_id": 3 }),
             set(1, "n", 5),
             delete(doc! { "_id": 2 }, vec![]),
-            // These cancel each other.
+            // The insert and the delete cancel each other.
             insert(doc! { "_id": 4 }),
             delete(doc! { "_id": 4 }, vec![]),
         ],
@@ -250,7 +250,7 @@ const CONFLICTS: &[Conflict] = &[
 
 const INSERTED: StatementResult = StatementResult::Inserted;
 
-/// Two documents and a unique index.
+/// A host with two documents and a unique index on `u`.
 fn with_unique_values() -> Host {
     let mut host = Host::new();
     let options = doc! { "unique": true, "sparse": true };
@@ -542,7 +542,7 @@ fn a_commit_that_is_sent_again_is_answered_not_repeated() {
         let latest = host.snapshot().latest_transaction(&[7; 16]);
         latest.expect("the engine is sound")
     };
-    // The record survives a restart, and answers a retry in any term.
+    // The session record survives a restart, and answers a retry in any term.
     host.rotate();
     for mut host in [Host::on(host.durable_copy()), host] {
         assert_eq!(known(&host), Some((4, true)));

@@ -1,4 +1,4 @@
-//! Export and import.
+//! Snapshot export and import.
 
 use std::path::Path;
 

@@ -151,7 +151,8 @@ fn unaffected_indexes_add_no_allocations_to_an_update_or_a_commit() {
         host.check();
         [alone.count_total, in_transaction.count_total]
     };
-    // The engine's maps may split a node. One array's keys would take 200 allocations.
+    // Allow a few allocations for node splits in the engine's maps. Generating the keys of even one
+    // array would take 200.
     for (one, all) in allocations(1).into_iter().zip(allocations(8)) {
         assert!(
             all <= one + 8,
@@ -192,7 +193,8 @@ fn a_building_index_still_rejects_an_update_of_a_document_that_it_cannot_hold() 
 fn an_earlier_edition_still_fails_on_the_keys_of_an_unchanged_field() {
     let mut host = Host::new().clustered();
     host.apply(&create_index(doc! { "a.5": 1 }, "a", doc! {}));
-    // Ambiguous for the first edition only.
+    // The numeric field name in an array is ambiguous, and so an index error, only in the first
+    // edition.
     host.one(insert(doc! { "_id": 1, "a": [{ "5": 1 }] }));
     let operation = update(doc! { "_id": 1 }, doc! { "$set": { "c": 1 } }, vec![]);
     let reply = host.apply_in(Edition::First, &Command::Write(write(vec![operation])));

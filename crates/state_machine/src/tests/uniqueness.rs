@@ -14,7 +14,7 @@ use crate::{
     StateMachine, StatementResult,
 };
 
-/// More entries than `collMod` copies by itself.
+/// More index entries than the `collMod` entry itself copies, so that background steps are needed.
 const MANY: i32 = INDEX_BUILD_CHUNK_MAX as i32 + 2;
 
 fn modify(prepare_unique: Option<bool>, unique: Option<bool>) -> Command {
@@ -54,7 +54,7 @@ fn index(host: &Host) -> Arc<IndexEntry> {
     collection.index("a").expect("it exists").clone()
 }
 
-/// The id that the change waits for.
+/// Applies a `collMod`, and returns the id of the background build that it needs, if any.
 fn start(host: &mut Host, command: &Command) -> Option<u32> {
     match host.apply(command) {
         Reply::Catalog(CatalogReply::Modified { building, .. }) => building,
@@ -89,7 +89,8 @@ fn writes_during_the_copy_and_a_restart_are_not_lost() {
         host.refused(&make_unique(true)),
         CommandError::InvalidOptions { .. }
     ));
-    // One duplicate behind the copy's position and one ahead of it.
+    // Add one duplicate key that the background copy has already passed, and one that it has not
+    // reached.
     assert!(!is_duplicate(
         &mut host,
         insert(doc! { "_id": 3, "a": [1, 5000] })
@@ -158,7 +159,7 @@ fn a_new_index_keeps_old_duplicates_and_rejects_new_ones_within_an_entry() {
 fn a_commit_may_swap_keys_and_keep_old_duplicates_but_not_add_any() {
     for has_unique_index in [false, true] {
         let mut host = host_with([1, 1, 2, 3]);
-        // With one, a commit removes all of its documents before it inserts them again.
+        // With a unique index, a commit removes all of its documents before it inserts them again.
         let options = doc! { "unique": has_unique_index, "sparse": true };
         host.apply(&create_index(doc! { "u": 1 }, "u", options));
         let mut early = begin(&host);

@@ -83,8 +83,8 @@ fn a_document_that_is_no_valid_bson_is_named() {
 #[test]
 fn a_missing_entry_is_named_with_its_document() {
     let host = host();
-    // The entries are in order of a, then _id: the first of a = 0 is of document 0, the second of
-    // 3.
+    // The entries are ordered by `a`, then `_id`: entry 0 belongs to document 0, and entry 1 to
+    // document 3.
     let (key, _) = entry_of_index_a(&host, 1);
     plant(&host, key, None);
     let found = verify(&host);
@@ -198,7 +198,7 @@ fn an_array_in_an_index_that_is_not_multikey_is_found_although_the_entries_are_r
 #[test]
 fn several_threads_give_the_hash_and_the_findings_of_one() {
     let mut host = host();
-    // Many batches, of which some are too large to share.
+    // Enough data for many batches, some of which are too large to be processed in parallel.
     let document = |id: i32| {
         let text = "x".repeat(if id % 100 == 0 { 600_000 } else { 10_000 });
         insert(doc! { "_id": id, "a": [id, -1], "u": -id, "text": text })

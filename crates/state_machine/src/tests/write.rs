@@ -107,12 +107,12 @@ fn a_candidate_that_no_longer_matches_is_stale() {
         host.one(delete(doc! { "kind": "a" }, vec![id(1)])),
         StatementResult::Stale
     );
-    // The next candidate in line takes its place.
+    // Document 1 no longer matches, so the next candidate is deleted.
     assert_eq!(
         host.one(delete(doc! { "kind": "a" }, vec![id(1), id(2)])),
         deleted(1)
     );
-    // Nothing was planned, so nothing can have become stale.
+    // The planner found no candidates, so the statement matches nothing and is not stale.
     assert_eq!(
         host.one(update(
             doc! { "kind": "z" },
@@ -284,7 +284,8 @@ fn unique_indexes_hold_within_and_across_commands() {
     };
     assert_eq!(index, "ab");
     assert_eq!(*key_value, raw(doc! { "a": 1.0, "b": "x" }));
-    // Releasing the key frees it for the next statement of the same command.
+    // A unique key that one statement releases is available to the next statement of the same
+    // command.
     let results = host.write(write(vec![
         update(doc! { "_id": 1 }, doc! { "$set": { "b": "y" } }, vec![]),
         insert(doc! { "_id": 2, "a": 1, "b": "x" }),

@@ -1,8 +1,9 @@
-//! Ways for a write outside a transaction to proceed although it names a locked document.
+//! Ways for a write outside a transaction to make progress although a transaction has locked one of
+//! the documents that it lists.
 //!
-//! A command enters the log only when all documents that it names are unlocked. Beside busy
-//! transactions that may never happen for a large command, so it can be split, down to single
-//! documents. A write that provably changes nothing need not wait at all.
+//! A command enters the log only when all documents that it lists are unlocked. With many
+//! concurrent transactions that may never happen for a large command, so it can be split, down to
+//! single documents. A write that provably changes nothing need not wait at all.
 
 use bson::RawBson;
 use document::Edition;
@@ -25,12 +26,14 @@ pub enum Split {
     Statements(WriteCommand),
     /// The same statement for the later documents. The counts of both results add up.
     Documents(WriteCommand),
-    /// None: only spare candidates were removed. If the first is stale, the planner searches again.
+    /// No remainder: the statement changes a single document, and only its fallback candidates were
+    /// removed. If its first candidate no longer matches, the planner searches again.
     Narrowed,
 }
 
 impl WriteCommand {
-    /// Makes this command name fewer documents, if that is possible.
+    /// Reduces the documents that this command lists, and returns the remainder; `None` if it
+    /// cannot be split.
     pub fn split(&mut self) -> Option<Split> {
         if self.statements.len() > 1 {
             let later = self.split_off(self.statements.len() / 2);
@@ -58,8 +61,9 @@ impl WriteCommand {
         if multi && candidates.is_empty() && upsert.is_none() && self.terms.collations.is_empty() {
             let filter = outside_operation(|| Filter::parse_in(filter, &context)).ok()?;
             let ids = filter.exact_ids()?;
-            // These need a search: a collation may equate a string with others, and before the third
-            // edition a long `_id` is an error as a candidate.
+            // Strings and long `_id`s cannot become candidates without a search: a collation may
+            // equate a string with others, and before the third `Edition` a long candidate is an
+            // error.
             let is_long = |id| keyspace::document_key(0, id).len() > KEY_BYTES_MAX;
             if ids.iter().any(|id| holds_strings(*id) || is_long(*id)) {
                 return None;
@@ -76,7 +80,8 @@ impl WriteCommand {
             }
             return Some(Split::Narrowed);
         }
-        // If no part matches, the planner searches again and then inserts.
+        // Neither half may upsert, because the other half may match. If neither matches, the
+        // planner searches again and then inserts.
         if let Some(upsert) = upsert {
             *upsert = None;
         }
@@ -138,7 +143,8 @@ impl NoOp {
             return Ok(None);
         };
         let mut inputs = write_set::documents(write);
-        // `$text` depends on an index, and changes of indexes are not tracked.
+        // Give up if there is a text index: `$text` depends on it, and write sets do not track
+        // changes to indexes.
         let collection = snapshot.collection(&write.namespace);
         let has_text_index = collection.is_some_and(|it| it.text_rules().is_some());
         if write.statements.len() != 1 || has_text_index {

@@ -1,4 +1,5 @@
-//! Keeps the change events of a transaction's statements, and turns them into part of its commit.
+//! Collects the change events of a transaction's statements, and converts them for its commit
+//! entry.
 //!
 //! An event shares its document with the view and, in the commit, refers to the committed document.
 //! Only versions that a later statement superseded take extra space.
@@ -25,7 +26,8 @@ impl Transaction {
             };
             match self.view.writes().get(&**key) {
                 Some(Some(stored)) if is_last => *document = stored.clone(),
-                // The view never saw this version, so `bytes` does not include it.
+                // A later write of the same command replaced this version before it reached the
+                // view, so the transaction's `bytes` does not include it.
                 _ => pending.bytes += document.len(),
             }
         }
@@ -60,7 +62,8 @@ impl Transaction {
                 && matches!(pending.event, StatementEvent::Insert(_))
             {
                 let known = positions.entry(&*pending.key).or_insert(position);
-                // Net changes report a document that was deleted and inserted again only once.
+                // A document that was deleted and reinserted has several insert events. Use the
+                // last if every statement is reported, and the first if only net changes are.
                 if self.reports_statements {
                     *known = position;
                 }

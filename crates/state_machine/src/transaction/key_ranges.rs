@@ -5,7 +5,8 @@ use std::ops::Bound;
 
 use crate::keyspace::PREFIX_BYTES;
 
-/// Above this number of ranges, those within one collection or index are merged.
+/// Above this number of ranges, all ranges within one collection or index are merged into one. That
+/// bounds the memory, but also covers the keys between them.
 const RANGES_MAX: usize = 4_096;
 
 /// Disjoint ranges, as inclusive start and exclusive end; `None` is unbounded.

@@ -11,8 +11,8 @@ use crate::reader::EntryScan;
 /// Keys and their new values; `None` for a deletion.
 pub(super) type Writes = BTreeMap<Vec<u8>, Option<Slice>>;
 
-/// The writes in a key range that have not been returned yet. It keeps the map as of the start of
-/// the scan and seeks for each write, which is cheaper than copying them all.
+/// The transaction's writes in a key range that the scan has not returned yet. It shares the map as
+/// of the start of the scan and seeks for each write, which is cheaper than copying them all.
 pub(super) struct OwnWrites {
     writes: Arc<Writes>,
     from: Bound<Vec<u8>>,
@@ -90,7 +90,8 @@ impl<T> Ends<T> {
         last: None,
     };
 
-    /// Peeks at one end. Once the input is exhausted, the item peeked at the other end is next.
+    /// Fills the peeked item at `end` from `next`. Once the input is exhausted, the item peeked at
+    /// the other end is the only one left, and moves to `end`.
     fn fill(&mut self, end: End, next: impl FnOnce() -> Option<T>) {
         let (near, far) = match end {
             End::First => (&mut self.first, &mut self.last),
@@ -109,7 +110,8 @@ impl<T> Ends<T> {
     }
 }
 
-/// Own writes hide the snapshot's values at the same keys.
+/// The merged scan, in which the transaction's writes override the snapshot's values at the same
+/// keys.
 pub(super) struct MergedScan {
     own: OwnWrites,
     below: EntryScan,

@@ -8,8 +8,8 @@
 //! transaction.commit(session, term, now_ms)?            the log entry
 //! ```
 //!
-//! It exists only in the leader's memory, and does not track concurrent writes: `node` locks the
-//! documents in [`Executed::written`].
+//! A transaction exists only in the leader's memory, and does not track concurrent writes: the
+//! `node` crate locks the documents in [`Executed::written`].
 
 mod contended;
 mod events;
@@ -42,8 +42,8 @@ pub use savepoint::Savepoint;
 pub use view::{TransactionReads, TransactionView};
 pub use write_set::WriteSet;
 
-/// Memory per write that is not in the byte counts: its entries in the view, the event list and the
-/// leader's lock table.
+/// The memory per write that `bytes` and `event_bytes` do not count: its entries in the view, the
+/// event list and the leader's lock table.
 const OVERHEAD_BYTES_PER_WRITE: usize = 192;
 
 /// One client's transaction.
@@ -55,7 +55,8 @@ pub struct Transaction {
     pre_image_bytes: usize,
     events: Vec<PendingEvent>,
     event_bytes: usize,
-    /// False once a statement has run under an edition whose commits report net changes only.
+    /// Whether the commit reports a change event for each write. False once a statement has run
+    /// under an `Edition` whose commits report only each document's net change.
     reports_statements: bool,
     undo: savepoint::UndoLog,
 }
@@ -64,7 +65,7 @@ pub struct Transaction {
 pub struct Executed {
     /// The answer to the client.
     pub reply: Reply,
-    /// The documents that it changes.
+    /// The documents that the command changes.
     pub written: WriteSet,
     effect: Effect,
     edition: Edition,
@@ -121,13 +122,13 @@ impl Transaction {
         &self.view
     }
 
-    /// Bytes of the documents and index entries that it has written, counting every write.
+    /// Bytes of the documents and index entries written; a key that is written twice counts twice.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Bytes of its change events. Its commit entry is no larger than these and
-    /// [`Transaction::bytes`] together.
+    /// Bytes of the change events. The commit entry is no larger than the sum of this and
+    /// [`Transaction::bytes`].
     pub fn event_bytes(&self) -> usize {
         self.event_bytes
     }
@@ -137,7 +138,7 @@ impl Transaction {
         self.bytes + self.event_bytes + OVERHEAD_BYTES_PER_WRITE * self.events.len()
     }
 
-    /// The number of documents that it has changed, counting every write.
+    /// The number of documents changed; a document that two commands change counts twice.
     pub fn documents(&self) -> usize {
         self.documents
     }
@@ -152,8 +153,9 @@ impl Transaction {
         !self.view.writes().is_empty()
     }
 
-    /// Evaluates a write, or the creation of collections and indexes. Nothing changes yet.
-    /// `edition` is the cluster's ([`Command::edition_for`]), as for a write outside a transaction.
+    /// Evaluates a write, or the creation of collections and indexes, without changing the
+    /// transaction; `keep` does that. `edition` is the cluster's ([`Command::edition_for`]), as for
+    /// a write outside a transaction.
     pub fn execute(&self, command: Command, edition: Edition) -> Result<Executed, StorageFault> {
         let view = &self.view;
         let apply = |command| {
@@ -190,7 +192,8 @@ impl Transaction {
         })
     }
 
-    /// Whether a statement takes a unique key that another client has taken since the snapshot.
+    /// Whether `executed` writes a unique index key that another client has written since the
+    /// transaction's snapshot.
     pub fn takes_newer_key(
         &self,
         executed: &Executed,
@@ -202,10 +205,11 @@ impl Transaction {
         let ids = executed.effect.counts.keys();
         let written = ids.filter_map(|id| catalog.collection_by_id(*id));
         let batch = &executed.effect.batch;
-        // The ids of a collection that the transaction has created are provisional.
+        // Skip collections that the transaction has created: their ids are provisional, and may
+        // mean other collections in the latest state.
         for collection in written.filter(|it| self.view.is_of_snapshot(it)) {
             let indexes = collection.indexes.iter();
-            // Locks cover the `_id`s.
+            // Conflicts on `_id` are already detected by the document locks.
             let indexes = indexes.filter(|it| !it.is_id() && Some(it.id) != collection.id_map());
             for index in indexes.filter(|it| it.unique && it.is_ready()) {
                 let prefix = keyspace::index_prefix(index.id);
@@ -238,8 +242,9 @@ impl Transaction {
         self.keep_events(events);
     }
 
-    /// The command that reserves the values a write may need from a shared sequence; `None` if it
-    /// needs none. Pass the reply to [`Transaction::use_numbers`].
+    /// The command that reserves the values a write may need from an auto-increment counter that
+    /// other clients share; `None` if it needs none. Pass the reply to
+    /// [`Transaction::use_numbers`].
     pub fn draw_numbers(&self, write: &WriteCommand) -> Result<Option<Command>, StorageFault> {
         let is_shared = |collection: &&std::sync::Arc<CollectionEntry>| {
             collection.rules.sequence.is_some() && self.view.is_of_snapshot(collection)
@@ -265,7 +270,7 @@ impl Transaction {
         }))
     }
 
-    /// Continues the transaction's sequence from the reserved value `first`.
+    /// Makes the transaction assign auto-increment values from the reserved value `first` on.
     pub fn use_numbers(&mut self, namespace: &Namespace, first: i64) {
         if let Some(collection) = self.view.catalog().collection(namespace) {
             let key = keyspace::sequence_key(collection.id);
@@ -327,8 +332,9 @@ impl Transaction {
         collection: &CollectionEntry,
     ) -> Result<(Vec<&[u8]>, Vec<DocumentChange>), StorageFault> {
         let mut writes: Vec<_> = self.writes_to(collection).collect();
-        // If the feature level or the default layout has changed since, the commit creates it with
-        // record ids, which follow the order of the changes.
+        // A new clustered collection may be created with record ids at commit, if the feature level
+        // or the default layout has changed by then. Record ids follow the order of the changes, so
+        // list them in insertion order.
         if collection.layout == Layout::Clustered && !self.view.is_of_snapshot(collection) {
             let inserts = self.insert_positions(collection.id);
             writes.sort_by_cached_key(|(key, _)| inserts.get(key.as_slice()).copied());
@@ -338,7 +344,8 @@ impl Transaction {
             let old = self.view.before(key)?;
             let change = match (old, new) {
                 (None, Some(new)) => document(new).map(DocumentChange::Insert),
-                // Even an unchanged document must still exist if events are to name it.
+                // List even an unchanged document if events refer to it, so that apply checks that
+                // it still exists.
                 (Some(old), Some(new)) if self.reports_statements || *old != **new => {
                     document(new).map(DocumentChange::Replace)
                 }
@@ -360,7 +367,7 @@ impl Transaction {
 }
 
 fn document(bytes: &Slice) -> Option<RawDocumentBuf> {
-    // Only valid documents are written to these keys.
+    // This cannot fail: only valid documents are written to document keys.
     RawDocumentBuf::from_bytes(bytes.to_vec()).ok()
 }
 

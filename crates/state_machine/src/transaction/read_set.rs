@@ -4,8 +4,9 @@
 //! including absent keys and other collections. A scan records only the range that it actually
 //! read, not the range that was requested.
 //!
-//! A plan also depends on the array paths of the indexes, which are in the catalog. The write that
-//! adds one conflicts with every search of its collection; that happens once for each path.
+//! A plan also depends on the paths at which each index has arrays, which are recorded in the
+//! catalog. A write that adds such a path conflicts with every scan of its collection; that happens
+//! only once for each path.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -32,7 +33,7 @@ pub(super) struct ReadSet {
     pub multikey_flags: BTreeSet<u32>,
 }
 
-/// Shared by the clones of a view.
+/// A read set that the clones of a transaction's view share.
 pub(super) type ReadLog = Arc<Mutex<ReadSet>>;
 
 impl ReadSet {
@@ -40,7 +41,9 @@ impl ReadSet {
     pub fn look_up(&mut self, key: &[u8], value: Option<&[u8]>) {
         match (key.first(), keyspace::catalog_id(key)) {
             (Some(&keyspace::DOCUMENTS), Some(collection_id)) => {
-                // A record id comes from an index entry, so only a clustered key can be absent.
+                // A missing document has no `_id` to read, so take it from the key. That works
+                // because only a key of a clustered collection can miss: a record id comes from an
+                // existing index entry.
                 let id = value.and_then(IdKey::of_document);
                 let id = id.unwrap_or_else(|| IdKey::from_bytes(keyspace::id_part(key).to_vec()));
                 self.documents.insert((collection_id, id));
@@ -68,12 +71,15 @@ impl ReadSet {
         self.entries.range(bounds).map(|key| keyspace::id_part(key))
     }
 
-    /// Whether more than single documents of a collection was read.
+    /// Whether the reads of a collection go beyond lookups by `_id`, so that a write to any of its
+    /// documents may conflict.
     pub fn has_scanned(&self, collection: &CollectionEntry) -> bool {
-        // A lookup in the `_id` map reads a single document.
+        // A lookup in the index that maps `_id`s to record ids reads a single document, and does
+        // not count.
         let has_looked_up =
             |id| Some(id) != collection.id_map() && self.looked_up_in(id).next().is_some();
-        // An insert does not name the documents that it evicts.
+        // In a capped collection any read counts, because an insert's write set does not list the
+        // documents that it evicts.
         let may_be_evicted =
             collection.cap().is_some() && self.documents.iter().any(|(id, _)| *id == collection.id);
         may_be_evicted
@@ -117,7 +123,7 @@ pub(super) struct NotedScan {
     log: ReadLog,
     from: Bound<Vec<u8>>,
     to: Bound<Vec<u8>>,
-    /// The last key from the front, and from the back.
+    /// The latest key returned by `next`; `last` is the same for `next_back`.
     first: Option<Slice>,
     last: Option<Slice>,
     is_over: bool,

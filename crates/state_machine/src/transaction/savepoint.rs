@@ -1,8 +1,8 @@
 //! Savepoints: partial rollback of a transaction.
 //!
-//! A rollback restores the view, the change events and the size accounting. It keeps the
-//! read set, because the client has seen those reads, and reserved sequence numbers. Locks belong
-//! to `node`, which holds them until the transaction ends.
+//! A rollback restores the view, the change events and the size accounting. It keeps the read set,
+//! because the client has seen those reads. It also keeps reserved auto-increment values. Locks
+//! belong to the `node` crate, which holds them until the transaction ends.
 //!
 //! While a savepoint exists, each change is recorded in an undo log. Cloning the copy-on-write view
 //! instead would copy all earlier writes at the next change, so that a savepoint for each statement
@@ -23,9 +23,10 @@ pub struct Savepoint {
 
 #[derive(Debug, Default)]
 pub(super) struct UndoLog {
-    /// Shared with each savepoint, so its reference count shows whether any exists.
+    /// Shared with each savepoint, so its reference count shows whether any savepoint exists.
     owner: Arc<()>,
-    /// Identifies the current state. A rollback restores it; a change takes an unused number.
+    /// Identifies the transaction's current state. Each change assigns a number that was never used
+    /// before, and a rollback restores the earlier number.
     version: u64,
     versions_used: u64,
     /// Oldest first, with ascending versions.
@@ -41,7 +42,7 @@ struct UndoRecord {
     documents: usize,
     pre_image_bytes: usize,
     event_bytes: usize,
-    /// How many events there were.
+    /// The length of the event list.
     events: usize,
 }
 
@@ -84,14 +85,14 @@ impl Transaction {
         }
     }
 
-    /// Moves a transaction that has kept no statement to a newer snapshot, and clears its read set.
-    /// Its savepoints stay valid.
+    /// Moves a transaction to a newer snapshot, and clears its read set. `keep` must not have been
+    /// called yet. Savepoints stay valid.
     pub fn restart(&mut self, snapshot: Snapshot) {
         assert_eq!(self.undo.versions_used, 0, "no statement was kept");
         self.view = self.view.restarted(snapshot);
     }
 
-    /// Must precede a change that writes `keys`.
+    /// Saves the undo record for a change that writes `keys`. Must be called before the change.
     pub(super) fn record_undo<'k>(&mut self, keys: impl Iterator<Item = &'k Vec<u8>>) {
         if Arc::strong_count(&self.undo.owner) == 1 {
             self.undo.records.clear();

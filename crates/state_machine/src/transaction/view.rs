@@ -17,7 +17,7 @@ use crate::catalog::{
 use crate::keyspace;
 use crate::reader::{EntryScan, ReadableState, RetainedVersion, Snapshot};
 
-/// A snapshot with the writes of one client on top. Clones share them until one of them writes.
+/// A snapshot with the writes of one client on top. Clones share the writes, copy-on-write.
 #[derive(Debug, Clone)]
 pub struct TransactionView {
     snapshot: Snapshot,
@@ -26,7 +26,8 @@ pub struct TransactionView {
     counts: BTreeMap<u32, CountsChange>,
     /// The read set, if reads are recorded.
     log: Option<ReadLog>,
-    /// Recorded reads are checked against the documents before and after each later entry.
+    /// Keeps the versions after the snapshot readable, because recorded reads are checked against
+    /// the documents before and after each later entry.
     _later_versions: Option<Arc<RetainedVersion>>,
 }
 
@@ -42,10 +43,10 @@ pub(super) struct ViewUndo {
 /// A transaction's read set, as the same hashes that [`WriteSet`] uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionReads {
-    /// Documents and collection names that were looked up, and the wildcards of commands that may
-    /// change either without naming it.
+    /// The hashes of the documents and collection names that were looked up, and the `WriteSet`
+    /// wildcards for commands that may change them without listing them.
     pub documents: Vec<u64>,
-    /// Collections that were scanned, in whole or in part.
+    /// The hashes of the collections that were scanned, in whole or in part.
     pub places: Vec<u64>,
 }
 
@@ -114,7 +115,8 @@ impl TransactionView {
         }
         let scanned = self.catalog.collections().filter(|it| log.has_scanned(it));
         for collection in scanned {
-            // Writes to measurements have no change events to check, so every write conflicts.
+            // Writes to a time series have no change events to compare with the scanned ranges, so
+            // every write to it must conflict. Listing it in `documents` does that.
             let hashes = match collection.time_series() {
                 Some(_) => &mut reads.documents,
                 None => &mut reads.places,
@@ -135,7 +137,8 @@ impl TransactionView {
         let mut id = keyspace::id_part(&document.key);
         let first_own;
         if collection.id_map().is_some() {
-            // Concurrent inserts after the snapshot will precede this transaction's own inserts.
+            // Clamp the record id to the first one after the snapshot: a concurrent insert will
+            // precede this transaction's own inserts, whose record ids are provisional.
             first_own = next_record_id(collection.id, |key| self.before(key))?.to_be_bytes();
             id = id.min(&first_own[..]);
         }
@@ -176,8 +179,8 @@ impl TransactionView {
         Arc::make_mut(&mut self.writes).insert(key, Some(value.into()));
     }
 
-    /// Saves what a write of `keys` would replace. Shared sequences are left out: their numbers
-    /// stay reserved.
+    /// Saves the values that a write of `keys` would replace. Auto-increment counters of existing
+    /// collections are left out, because their values stay reserved after a rollback.
     pub(super) fn undo_of<'k>(&self, keys: impl Iterator<Item = &'k Vec<u8>>) -> ViewUndo {
         let is_shared_sequence = |key: &[u8]| {
             keyspace::catalog_id(key).is_some_and(|id| {
@@ -256,12 +259,14 @@ impl ReadableState for TransactionView {
         }
     }
 
-    /// A strict transaction would record those keys, and conflict on them.
+    /// A strict transaction would add the keys that were read ahead to its read set, and get false
+    /// conflicts.
     fn allows_read_ahead(&self) -> bool {
         false
     }
 
-    /// The counters include writes after the snapshot, and are not in the read set.
+    /// The counters include writes after the snapshot, and reading them is not recorded in the read
+    /// set.
     fn allows_estimated_counts(&self) -> bool {
         false
     }
@@ -283,7 +288,8 @@ impl ReadableState for TransactionView {
         for (key, value) in self.writes.range(keyspace::documents_range(collection_id)) {
             let document = match value {
                 Some(document) => Some(document.clone()),
-                // A record id does not contain the `_id`.
+                // For a deletion, take the `_id` from the old document: a record id key does not
+                // contain it.
                 None => self.before(key)?,
             };
             ids.extend(document.and_then(|it| IdKey::of_document(&it)));

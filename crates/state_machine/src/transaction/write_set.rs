@@ -18,8 +18,8 @@ use crate::namespace::Hashes;
 /// Hashes of what a command may write ([`WriteSet::of`]) or has written
 /// ([`crate::StateMachine::take_written`]). A hash collision causes a needless wait or conflict.
 ///
-/// A TTL deletion names no documents in advance. A transaction that has already written to one of
-/// them finds it gone when its commit is applied.
+/// A TTL deletion lists no documents in advance, so locks do not stop it. A transaction that has
+/// written to an expired document finds it missing when its commit is applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteSet {
     /// Documents, by collection and `_id`.
@@ -28,8 +28,8 @@ pub struct WriteSet {
     /// collections that it writes to.
     pub collections: Vec<u64>,
     /// Coarse scopes of the changes: whole collections, or the wildcards [`WriteSet::EXPIRY`] and
-    /// [`WriteSet::CATALOG`] for changes not known by name. Checked for transactions that have read
-    /// more than single documents.
+    /// [`WriteSet::CATALOG`] for changes whose targets are not listed. They are checked against
+    /// transactions that have scanned, and not only looked up documents by `_id`.
     pub places: Vec<u64>,
 }
 
@@ -91,7 +91,8 @@ impl WriteSet {
         }
     }
 
-    /// The hashes of the documents that results depend on, whether they change them or not.
+    /// The hashes of the documents that a `Command::Results` depends on, whether it changes them or
+    /// not.
     pub fn documents_read_by(command: &Command) -> Vec<u64> {
         let Command::Results(results) = command else {
             return Vec::new();
@@ -116,7 +117,7 @@ impl WriteSet {
         let keys = batch.iter().map(|(key, _)| key.as_slice());
         let records = keys.filter(|key| key.first() == Some(&keyspace::CATALOG));
         for id in records.filter_map(keyspace::catalog_id) {
-            // Indexes are left out: they change no document.
+            // Compare only names and options: a change to the indexes changes no document.
             let [old, new] = [before, after].map(|catalog| {
                 let collection = catalog.collection_by_id(id)?;
                 Some((&collection.namespace, &collection.options))
@@ -126,7 +127,8 @@ impl WriteSet {
             }
             for (name, _) in old.into_iter().chain(new) {
                 written.places.push(WriteSet::place(name));
-                // Two clients may both create a collection by writing to it.
+                // Creating a collection is not a conflict, because two clients may both create it
+                // implicitly by writing to it.
                 if old.is_some() {
                     written.collections.push(WriteSet::collection(name));
                 }
@@ -169,7 +171,8 @@ impl WriteSet {
                     written.documents.extend(documents);
                     id_maps.insert(id_map, hashes);
                 }
-                // Only its entry in the `_id` map shows the `_id` of a deleted record.
+                // A deleted document's key holds only its record id, so its `_id` comes from the
+                // deleted entry in the index that maps `_id`s to record ids.
                 (Some(keyspace::INDEX_ENTRIES), Some(id)) => {
                     if let Some(hashes) = id_maps.get(&id) {
                         let deleted = writes.iter().filter(|(_, value)| value.is_none());
@@ -190,7 +193,7 @@ impl WriteSet {
         Hashes::of(namespace).document(id)
     }
 
-    /// The hash of a collection's name and options.
+    /// The hash that stands for a collection's definition (its name and options).
     pub fn collection(namespace: &Namespace) -> u64 {
         Hashes::of(namespace).collection()
     }

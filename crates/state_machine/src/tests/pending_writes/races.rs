@@ -11,7 +11,7 @@ use storage_engine::{
 
 use super::*;
 
-/// Runs an interruption before one of its point reads.
+/// An engine that runs `interruption` once, just before a chosen point read.
 #[derive(Default)]
 struct PreemptedEngine {
     engine: MemoryEngine,
@@ -70,7 +70,7 @@ impl Engine for PreemptedEngine {
     }
 }
 
-/// Increments the first match.
+/// A claim (a sorted write) that increments `n` in its first match.
 fn claim(filter: Document, sort: Document, candidates: std::ops::Range<i32>) -> WriteCommand {
     let candidates = candidates.map(id).collect();
     let mut claim = write(vec![update(filter, doc! {"$inc": {"n": 1}}, candidates)]);
@@ -97,8 +97,9 @@ fn try_increment(leader: &mut Leader, id: i32) {
     }
 }
 
-/// Increments the least of three counters. After the claim's search, counter 0 is incremented, and
-/// counter `other` before one of the claim's reads. False if the claim has fewer reads.
+/// Runs a claim that increments the smallest of three counters. Counter 0 is incremented after the
+/// claim's search, and counter `other` after `reads_before` of the claim's point reads. Returns
+/// false if the claim does not make more reads than that.
 fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
     let engine = Arc::new(PreemptedEngine::default());
     let (mut host, pending) = (Host::on(engine.clone()), PendingWrites::default());

@@ -1,13 +1,14 @@
 //! Tracks which log writes have been issued and which are durable.
 //!
-//! A pending persist may hold entries that have since been truncated. When it becomes durable, only
-//! its entries below every later truncation count.
+//! A *persist* is one such write. A pending persist may hold entries that have since been
+//! truncated. When the persist completes, only its entries before every later truncation point
+//! count as durable.
 
 use std::collections::VecDeque;
 
 use crate::position::{LogIndex, LogPosition, PersistPosition};
 
-/// A persist that is not durable yet.
+/// A write that was issued but is not durable yet.
 #[derive(Clone, Debug, Hash)]
 struct PendingPersist {
     position: PersistPosition,
@@ -81,7 +82,8 @@ impl Durability {
         self.reset_to = Some(to);
     }
 
-    /// The changes not yet issued: a log reset, and the first index to write.
+    /// The changes not yet issued: the position to which the log is reset, and the first index to
+    /// write.
     pub(crate) fn pending(&self) -> (Option<LogPosition>, Option<LogIndex>) {
         (self.reset_to, self.changed_from)
     }
@@ -100,8 +102,8 @@ impl Durability {
         position
     }
 
-    /// Marks persists up to `position` durable. Returns the age of the oldest pending one, in
-    /// ticks.
+    /// Marks persists up to `position` as durable. Returns how many ticks the oldest pending
+    /// persist had been waiting before this call.
     pub(crate) fn durable(&mut self, position: PersistPosition) -> u32 {
         assert!(
             position <= self.issued_position,

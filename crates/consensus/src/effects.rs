@@ -1,6 +1,7 @@
-//! The actions that a replica requires of its host. The types express their order.
+//! The actions that a replica requires of its host, the code that does its I/O. The types express
+//! the order of the actions.
 //!
-//! The host, for each [`Effects`], in order:
+//! For each [`Effects`], the host takes these steps in order. It:
 //! 1. passes `persist` to the log thread, and sends `send_now` at once;
 //! 2. sends `send_after_sync` only once `sync_position` is durable (a position of 0 always is);
 //! 3. reports [`crate::Input::Durable`] when a persist is on disk;
@@ -15,23 +16,24 @@ use crate::position::{
     Entry, LogIndex, LogPosition, NodeId, PersistPosition, ProposalId, ReadTicket, Term,
 };
 
-/// The output of one wake-up of a replica.
+/// The output of one wake-up of a replica, that is, of one batch of inputs.
 #[must_use = "dropping effects loses votes, entries or replies"]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Write this; report [`crate::Input::Durable`] when it is synced.
+    /// The write to issue. The host reports [`crate::Input::Durable`] when it is synced.
     pub persist: Option<Persist>,
     /// Messages that do not depend on local durability and may overlap the sync.
     pub send_now: Vec<Envelope>,
-    /// Votes, acknowledgements and vote requests: only after `sync_position` is durable.
+    /// Votes, acknowledgements and vote requests, which may be sent only after `sync_position` is
+    /// durable.
     pub send_after_sync: Vec<Envelope>,
-    /// The latest persist issued so far.
+    /// The sequence number of the latest persist issued so far.
     pub sync_position: PersistPosition,
-    /// Committed and locally durable entries, in order, each exactly once.
+    /// The entries to apply: committed and locally durable, in order, each returned exactly once.
     pub apply: Vec<Entry>,
     /// Results of proposals.
     pub proposals: Vec<(ProposalId, ProposalResult)>,
-    /// Reads to serve once the index is applied.
+    /// Confirmed reads, each with the index that must be applied before the read is served.
     pub reads_ready: Vec<(ReadTicket, LogIndex)>,
     /// Reads that could not be confirmed; they may be retried.
     pub reads_failed: Vec<ReadTicket>,
@@ -39,15 +41,16 @@ pub struct Effects {
     pub fetch: Vec<Fetch>,
     /// Followers that need a snapshot.
     pub send_snapshot: Vec<NodeId>,
-    /// The staged snapshot is accepted and must be installed; `persist.reset_to` accompanies it.
-    /// Install it before writing the persist, so that a crash in between leaves the state machine
-    /// ahead of the log; see [`crate::Recovered::applied`] for the recovery.
+    /// A staged snapshot that the replica has accepted; `persist.reset_to` is then set too. The
+    /// host must install the snapshot before writing the persist, so that a crash in between leaves
+    /// the state machine ahead of the log; see [`crate::Recovered::applied`] for the recovery.
     pub install_snapshot: Option<SnapshotMeta>,
-    /// Role, term, leader or membership changed.
+    /// Whether the role, term, leader or membership changed.
     pub status_changed: bool,
-    /// Set when this replica stepped down. Informational only.
+    /// Why this replica stepped down as leader, if it did. Informational only.
     pub lead_ended: Option<LeadEnd>,
-    /// The election of this term was requested by the previous leader. Only for logging.
+    /// The term of an election that the previous leader requested by a leadership transfer. Only
+    /// for logging.
     pub transfer_term: Option<Term>,
 }
 
@@ -58,22 +61,23 @@ pub enum LeadEnd {
     HandedOver(NodeId),
     /// Another replica is in a newer term.
     NewerTerm,
-    /// Check-quorum failed.
+    /// The leader did not hear from a quorum in time (check-quorum).
     NoQuorum,
-    /// Its disk stalled while another voter's made progress.
+    /// The leader's disk stalled while another voter's disk made progress.
     DiskStalled,
-    /// Its removal is committed.
+    /// The leader's removal is committed.
     Removed,
 }
 
 /// One write to the log on disk. The parts take effect in the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Persist {
-    /// Its sequence number.
+    /// The sequence number of this write.
     pub position: PersistPosition,
-    /// Term, vote and commit, when they changed.
+    /// The term, vote and commit index, if any of them changed.
     pub hard_state: Option<HardState>,
-    /// The whole log is replaced by a snapshot that ends here.
+    /// If set, the whole log is discarded, because a snapshot that ends at this position replaces
+    /// it.
     pub reset_to: Option<LogPosition>,
     /// Consecutive entries. The log on disk is first truncated at `entries[0].index`.
     pub entries: Vec<Entry>,
@@ -82,8 +86,8 @@ pub struct Persist {
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposalResult {
-    /// Appended to the leader's log at this position. It is committed if and only if an entry with
-    /// the same index and term is applied.
+    /// The proposal was appended to the leader's log at this position. It is committed if and only
+    /// if an entry with the same index and term is applied.
     Accepted(LogPosition),
     /// This replica is not the leader, or is transferring leadership.
     NotLeader {
@@ -99,9 +103,9 @@ pub enum ProposalResult {
 /// A request to read entries from the log on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// The follower they are for.
+    /// The follower that needs the entries.
     pub to: NodeId,
-    /// The first index.
+    /// The index of the first entry to read.
     pub from: LogIndex,
     /// The approximate size limit; at least one entry is read.
     pub bytes_max: usize,

@@ -9,7 +9,7 @@ use crate::position::{
 /// The parameters of one replica. Times are in ticks, whose length the host chooses.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This replica.
+    /// The id of this replica.
     pub id: NodeId,
     /// The random seed. Must differ between replicas and between restarts, because the ids of
     /// forwarded reads are derived from it.
@@ -18,8 +18,8 @@ pub struct Config {
     pub election_ticks_min: u32,
     /// The longest election timeout.
     pub election_ticks_max: u32,
-    /// Keeps election timeouts and check-quorum from growing with [`Input::RoundTrip`]. Waits for
-    /// replies allow for the round trip in either case.
+    /// Keeps election timeouts and check-quorum from growing with [`Input::RoundTrip`]. Timeouts
+    /// for the reply to a request include the round trip regardless of this setting.
     pub fixed_election_timeout: bool,
     /// The leader's heartbeat interval.
     pub heartbeat_ticks: u32,
@@ -33,17 +33,19 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// The size up to which applied entries stay cached for slow followers.
     pub cache_bytes_max: usize,
-    /// Leader leases. With `None`, the default, every batch of linearizable reads costs a heartbeat
-    /// round. With `Some(ticks)`, the leader serves reads without one for that long after it sent
-    /// heartbeats that a quorum acknowledged.
+    /// The duration of a leader lease. With `None`, the default, every batch of linearizable reads
+    /// costs a heartbeat round. With `Some(ticks)`, the leader serves reads without a round for
+    /// `ticks` after it sent heartbeats that a quorum acknowledged.
     ///
-    /// This assumes that `ticks` on the leader never last longer than `election_ticks_min - 1` on
-    /// any voter; that the clock keeps running while the process or machine is suspended; and that
-    /// a host that fell behind delivers all missed ticks, or [`Input::TicksSkipped`], no later than
-    /// the wake-up with the reads that arrived meanwhile. All replicas must use the same value,
-    /// because voters enforce the lease: they do not campaign at once when the leader's connection
-    /// is reset, and grant no vote within `election_ticks_min` of hearing from a leader or of their
-    /// own start.
+    /// Leases assume that:
+    /// - `ticks` on the leader never last longer than `election_ticks_min - 1` on any voter;
+    /// - the clock keeps running while the process or machine is suspended;
+    /// - a host that fell behind delivers all missed ticks, or [`Input::TicksSkipped`], before or
+    ///   together with the reads that arrived meanwhile.
+    ///
+    /// All replicas must use the same value, because voters enforce the lease: they do not campaign
+    /// at once when the leader's connection is reset, and grant no vote within `election_ticks_min`
+    /// of hearing from a leader or of their own start.
     pub lease_ticks: Option<u32>,
 }
 
@@ -113,17 +115,19 @@ pub struct HardState {
 pub struct Recovered {
     /// Term, vote and the advisory commit index.
     pub hard_state: HardState,
-    /// The members as of `log_start`, or of any index from there to `applied` (changes in between are in `entries`);
-    /// empty for a replica that waits to be contacted by a leader.
+    /// The membership as of `log_start`, or as of any index from there to `applied` (the changes in
+    /// between are in `entries`). Empty for a joining replica that waits to be contacted by a
+    /// leader.
     pub membership: Membership,
     /// The position just before the first entry still on disk.
     pub log_start: LogPosition,
     /// The durably applied index, between `log_start.index` and the last entry. If the state
-    /// machine is ahead of the log, or has another term at its index, a snapshot was installed just
-    /// before a crash; then `log_start` is its position and `entries` is empty.
+    /// machine is ahead of the log, or its last entry has another term than the log's entry at that
+    /// index, a snapshot was installed just before a crash. `log_start` must then be the state
+    /// machine's position, and `entries` must be empty.
     pub applied: LogIndex,
-    /// The first index and term of each run of entries after `log_start` that are not loaded into
-    /// memory. Either empty, or covers all entries up to `applied`.
+    /// The terms of the entries after `log_start` that are not loaded into memory, run-length
+    /// encoded as (first index, term) pairs. Either empty, or covers all entries up to `applied`.
     pub terms: Vec<(LogIndex, Term)>,
     /// All entries after `log_start`, or after `applied` if `terms` is not empty, in order.
     pub entries: Vec<Entry>,
@@ -132,7 +136,7 @@ pub struct Recovered {
 /// A command to be replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// Echoed with the result.
+    /// The caller's id for the proposal, returned with the result.
     pub id: ProposalId,
     /// The command.
     pub payload: Payload,
@@ -149,26 +153,26 @@ pub struct SnapshotMeta {
     pub position: LogPosition,
     /// The members as of `position`.
     pub membership: Membership,
-    /// Used only by the hosts.
+    /// The snapshot's format and size. Used only by the hosts, not by this crate.
     pub content: SnapshotContent,
 }
 
 /// How the hosts transfer a snapshot, and its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotContent {
-    /// Keys and their values.
+    /// The snapshot is sent as keys and their values.
     Entries {
         /// The estimated key count; 0 if unknown.
         keys_estimated: u64,
     },
-    /// The files of the storage engine.
+    /// The snapshot is sent as the files of the storage engine.
     Files {
-        /// Their total size.
+        /// The total size of the files.
         bytes: u64,
     },
 }
 
-/// An event for a replica.
+/// An event that the host, the code that does a replica's I/O, reports to the replica.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A tick of the clock passed.
@@ -179,66 +183,69 @@ pub enum Input {
     Propose(Vec<Proposal>),
     /// A membership change.
     ProposeMembership {
-        /// Echoed with the result.
+        /// The caller's id for the proposal, returned with the result.
         id: ProposalId,
         /// The change.
         change: MembershipChange,
     },
     /// Linearizable reads that need a read index; a follower forwards them to the leader.
     Read(Vec<ReadTicket>),
-    /// Everything up to this persist is on disk.
+    /// All writes up to and including this sequence number are on disk.
     Durable(PersistPosition),
-    /// The state machine has applied up to here.
+    /// The state machine has applied all entries up to this index.
     Applied(LogIndex),
-    /// Part of a message from this peer has arrived. Signals only liveness: otherwise a large
-    /// message would delay the heartbeats queued behind it and trigger an election.
+    /// Part of a message from this peer has arrived, which shows only that the peer is alive.
+    /// Without this input, a large message would delay the heartbeats queued behind it and trigger
+    /// an election.
     PeerHeard(NodeId),
     /// A sample of the network round trip to a member. The host measures every member regularly,
     /// whatever the roles.
     RoundTrip {
         /// The member that answered.
         peer: NodeId,
-        /// The time until its answer, rounded down.
+        /// The round-trip time, rounded down.
         ticks: u32,
     },
     /// The connection to or from this peer was reset.
     PeerDisconnected(NodeId),
     /// The answer to [`crate::Effects::fetch`].
     EntriesFetched {
-        /// For which follower.
+        /// The follower that needs the entries.
         to: NodeId,
         /// Consecutive entries from the requested index; empty if they were compacted.
         entries: Vec<Entry>,
     },
     /// The answer to [`crate::Effects::send_snapshot`].
     SnapshotSent {
-        /// To which follower.
+        /// The follower to which the snapshot was sent.
         to: NodeId,
-        /// The last entry it included.
+        /// The last entry that the snapshot included.
         position: LogPosition,
         /// Whether the transfer completed.
         delivered: bool,
     },
-    /// On a follower: a snapshot is completely received and durably staged. If the effects lack
-    /// `install_snapshot`, it is stale and may be discarded.
+    /// On a follower: a snapshot is completely received and durably staged. If the resulting
+    /// effects lack `install_snapshot`, the snapshot is stale and may be discarded.
     SnapshotStaged(SnapshotMeta),
     /// Entries up to this position were removed from the log on disk.
     LogCompacted(LogPosition),
-    /// Some member still needs the entries after this index. A leader's heartbeats repeat it, so that
-    /// a successor has kept those entries too. It has no effect on the protocol.
+    /// Some member still needs the entries after this index. A leader sends the index in its
+    /// heartbeats, so that the followers retain those entries too, in case one of them becomes
+    /// leader. It has no effect on the protocol.
     LogNeededAfter(LogIndex),
-    /// Transfer leadership to this voter, or to the most caught-up one.
+    /// Requests a leadership transfer.
     TransferLeadership {
-        /// The successor.
+        /// The successor; `None` selects the most caught-up voter.
         to: Option<NodeId>,
     },
     /// On a leader: send these members a heartbeat now, because the host is waiting for the reply.
     SendHeartbeats(Vec<NodeId>),
-    /// Whether this replica's disk is full. It then reports that to the leader and yields
-    /// leadership to other voters. It still votes, and leads if no other voter can.
+    /// Whether this replica's disk is full. A replica with a full disk reports it to the leader and
+    /// yields leadership to other voters. It still votes, and leads if no other voter can.
     DiskFull(bool),
-    /// Whether this replica declines leadership, as if its priority were 0. It reports that to the
-    /// leader, which then chooses other successors. It still votes and replicates.
+    /// Whether this replica declines leadership, as if its priority were 0. The replica reports
+    /// this to the leader, which then does not choose it as a successor. It still votes and
+    /// replicates.
     Abstain(bool),
     /// The host was delayed and dropped ticks. Invalidates the current lease; has no effect without
     /// leases.

@@ -15,7 +15,7 @@ struct Run {
     term: Term,
 }
 
-/// The log as the core sees it.
+/// The in-memory view of the log.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Log {
     /// The position just before the first entry.
@@ -30,8 +30,8 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// `terms` are the runs of the entries that are only on disk, and `through` is the last of
-    /// those entries. Empty `terms` mean that there are none.
+    /// `terms` holds the first index and term of each run of entries that are only on disk, and
+    /// `through` is the last of those entries. `terms` is empty if there are no such entries.
     pub(crate) fn new(
         start: LogPosition,
         (terms, through): (Vec<(LogIndex, Term)>, LogIndex),
@@ -78,7 +78,8 @@ impl Log {
         }
     }
 
-    /// The term of the entry at `index`: known from `start` to the last entry.
+    /// The term of the entry at `index`; `None` unless `index` is between `start` and the last
+    /// entry, inclusive.
     pub(crate) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index == self.start.index {
             return Some(self.start.term);
@@ -100,7 +101,7 @@ impl Log {
     }
 
     /// The highest index at or below `index` whose term is at most `term`: the best guess at where
-    /// this log matches one that has `term` at `index`. `None` if that point was compacted.
+    /// this log matches another log that has `term` at `index`. `None` if that point was compacted.
     pub(crate) fn last_index_with_term_at_most(
         &self,
         index: LogIndex,

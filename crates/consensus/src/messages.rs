@@ -7,9 +7,9 @@ use crate::position::{Entry, LogIndex, LogPosition, NodeId, Term};
 
 /// A message with its sender, its receiver and the sender's term.
 ///
-/// Two exceptions to "the term of its sender": a [`Message::PreVoteRequest`] carries the term in which the
-/// sender would campaign, and a [`Message::PreVoteReply`] that grants echoes that term. Neither makes its
-/// receiver adopt the term.
+/// Two messages do not carry the sender's current term: a [`Message::PreVoteRequest`] carries the
+/// term in which the sender would campaign, and a [`Message::PreVoteReply`] that grants the request
+/// echoes that term. Neither makes its receiver adopt the term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Envelope {
     /// The sender.
@@ -27,7 +27,7 @@ pub struct Envelope {
 pub enum Message {
     /// Asks whether the receiver would grant its vote. Not binding, and changes no term or vote.
     PreVoteRequest {
-        /// Where the sender's log ends.
+        /// The position of the last entry in the sender's log.
         last: LogPosition,
     },
     /// The answer to a pre-vote request.
@@ -37,12 +37,13 @@ pub enum Message {
     },
     /// Requests the receiver's vote in this term.
     VoteRequest {
-        /// Where the sender's log ends.
+        /// The position of the last entry in the sender's log.
         last: LogPosition,
-        /// The leader requested this campaign, so voters consider it despite having a leader.
+        /// Whether the leader requested this campaign. If so, voters consider the request even
+        /// while they are in contact with the leader.
         transfer: bool,
     },
-    /// The answer to a vote request; a granted one is durable.
+    /// The answer to a vote request. A granted vote is durable before it is sent.
     VoteReply {
         /// Whether the sender voted for the receiver.
         granted: bool,
@@ -53,26 +54,27 @@ pub enum Message {
         previous: LogPosition,
         /// Consecutive entries after `previous`.
         entries: Vec<Entry>,
-        /// How far the leader has committed.
+        /// The leader's commit index.
         commit: LogIndex,
     },
     /// The answer to an append request.
     AppendReply {
-        /// Whether it was accepted.
+        /// Whether the request was accepted.
         outcome: AppendOutcome,
     },
     /// Asserts leadership and advances the commit index. Never waits for a disk.
     Heartbeat {
-        /// Committed, and known to match the receiver's log.
+        /// The leader's commit index, capped at the last index known to match the receiver's log.
         commit: LogIndex,
-        /// The number of the newest ReadIndex round; 0 before the first.
+        /// The number of the newest ReadIndex round; 0 before the first round.
         read_round: u64,
-        /// See [`crate::Input::LogNeededAfter`]; for the receiver's host.
+        /// The entries after this index must be retained; see [`crate::Input::LogNeededAfter`].
+        /// Only the receiver's host reads this field.
         needed_after: LogIndex,
     },
     /// The answer to a heartbeat.
     HeartbeatReply {
-        /// The round of the heartbeat that is answered.
+        /// The `read_round` of the heartbeat that this reply answers.
         read_round: u64,
         /// The sender's disk is full: it can store few or no entries, and should not lead.
         disk_full: bool,
@@ -90,7 +92,8 @@ pub enum Message {
     ReadIndexReply {
         /// The request id.
         request: u64,
-        /// Serve once this is applied; `None` if refused, in which case the read may be retried.
+        /// The index that the follower must apply before serving the reads. `None` if the request
+        /// was refused, in which case the reads may be retried.
         index: Option<LogIndex>,
     },
     /// Transfers leadership: the receiver campaigns at once.
@@ -100,16 +103,16 @@ pub enum Message {
 /// The result of an append request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum AppendOutcome {
-    /// The receiver's log equals the leader's up to here, durably.
+    /// The follower's log equals the leader's up to `match_index`, and is durable up to there.
     Accepted {
-        /// The highest index known to be equal.
+        /// The highest index at which the two logs are known to match.
         match_index: LogIndex,
     },
-    /// The receiver has no entry at `previous`, or one of another term.
+    /// The follower's entry at `previous` is missing or has a different term.
     Rejected {
         /// The index of the request's `previous`, which identifies the request.
         previous: LogIndex,
-        /// The last position of the receiver's log that may match the leader's.
+        /// The last position of the follower's log that may match the leader's.
         conflict: LogPosition,
     },
 }

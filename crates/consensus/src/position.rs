@@ -23,7 +23,7 @@ macro_rules! number {
 }
 
 number!(
-    /// A member of the cluster. Never reused, not even after the member was removed.
+    /// The id of a cluster member. Never reused, not even after the member was removed.
     NodeId, "n"
 );
 number!(
@@ -35,7 +35,7 @@ number!(
     LogIndex, "i"
 );
 number!(
-    /// One of the Raft groups that a process may host. The core does not use it.
+    /// The id of one of the Raft groups that a process may host. This crate does not use it.
     GroupId, "g"
 );
 number!(
@@ -103,17 +103,17 @@ impl fmt::Display for LogPosition {
     }
 }
 
-/// Opaque bytes: a command, or a member's context. Cheap to clone.
+/// Opaque bytes: a command, or the host's data about a member. Cheap to clone.
 pub type Payload = Arc<[u8]>;
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Its log index.
+    /// The entry's log index.
     pub index: LogIndex,
-    /// The term of the leader that wrote it first.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its content.
+    /// The entry's content.
     pub kind: EntryKind,
 }
 

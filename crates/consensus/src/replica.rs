@@ -1,7 +1,8 @@
-//! One replica: its state, the dispatch of inputs, and the end of each wake-up.
+//! One Raft replica: its state, the dispatch of inputs, and the collection of their effects.
 //!
-//! Within a wake-up, inputs only change the state. The resulting appends, read rounds, disk write
-//! and entries to apply are batched at its end.
+//! A *wake-up* is one batch of inputs, passed to `step_all`. Within a wake-up, inputs only change
+//! the state. The resulting appends, ReadIndex rounds, disk write and entries to apply are batched
+//! at the end of the wake-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -31,15 +32,16 @@ pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 /// A follower's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerProgress {
-    /// The highest index known to be durable there and equal to the leader's; `None`: not known yet.
+    /// The highest index up to which the follower's log is known to be durable and equal to the
+    /// leader's; `None` if not known yet.
     pub match_index: Option<LogIndex>,
     /// The next index to send.
     pub next_index: LogIndex,
-    /// Heard from within a longest election timeout.
+    /// Whether the follower was heard from within the maximum election timeout.
     pub recently_active: bool,
-    /// Ticks since it was heard from; `None`: never by this leader.
+    /// Ticks since the follower's last message; `None` if this leader has never heard from it.
     pub heard_ticks_ago: Option<u32>,
-    /// Its last heartbeat reply reported a full disk.
+    /// Whether the follower's last heartbeat reply reported a full disk.
     pub disk_full: bool,
 }
 
@@ -50,13 +52,13 @@ pub struct Replica {
     pub(crate) random: Random,
     pub(crate) term: Term,
     pub(crate) vote: Option<NodeId>,
-    /// The hard state of the last issued persist.
+    /// The hard state as of the last write that was issued.
     written: HardState,
     pub(crate) log: Log,
     pub(crate) memberships: MembershipHistory,
     pub(crate) durability: Durability,
     pub(crate) commit: LogIndex,
-    /// The last index released for apply.
+    /// The last index that was returned to the host in `Effects::apply`.
     pub(crate) released: LogIndex,
     pub(crate) applied: LogIndex,
     pub(crate) role: Role,
@@ -64,16 +66,16 @@ pub struct Replica {
     pub(crate) round_trips: RoundTrips,
     pub(crate) reply_times: ReplyTimes,
     pub(crate) adaptive_timeouts: AdaptiveTimeouts,
-    /// As reported by the host.
+    /// Whether the local disk is full, as reported by the host.
     pub(crate) disk_full: bool,
     /// See [`Input::Abstain`].
     pub(crate) abstains: bool,
     /// See [`Input::LogNeededAfter`].
     pub(crate) needed_after: LogIndex,
-    /// With leases, on a non-leader: ticks since it heard from a leader or started, regardless of
-    /// role changes.
+    /// Ticks since this replica heard from a leader or started, regardless of role changes. Counted
+    /// only with leases, and only while the replica is not the leader.
     pub(crate) leader_heard_ticks: u32,
-    /// The next number of a read round or of a forwarded read; never used twice.
+    /// The number for the next ReadIndex round or forwarded read request. No number is used twice.
     pub(crate) next_read_number: u64,
     pub(crate) out: Effects,
 }
@@ -130,8 +132,8 @@ impl Replica {
             "{} recovered a log from {log_start} to {last}, but has applied up to {applied}",
             config.id
         );
-        // A crash may keep a snapshot but lose the term it arrived in. No vote was cast in that
-        // term.
+        // After a crash, an installed snapshot may have a newer term than the hard state, whose
+        // write was lost. No vote can have been sent in that term.
         let (term, vote) = if last.term > hard_state.term {
             (last.term, None)
         } else {
@@ -139,7 +141,8 @@ impl Replica {
         };
         let mut random = Random::new(config.seed);
         let alone = memberships.latest().has_quorum(|id| id == config.id);
-        // With leases even a sole voter waits: a previous leader's lease may depend on it.
+        // A sole voter campaigns at once, except with leases: a previous leader's lease may depend
+        // on this voter waiting for a full timeout.
         let timer = if alone && config.lease_ticks.is_none() {
             ElectionTimer::at_once()
         } else {
@@ -182,11 +185,12 @@ impl Replica {
         (replica, effects)
     }
 
-    /// Moves the start of the log back to `start`, for a host that has recovered only the end of its
-    /// log. `terms` are the runs of the entries after `start`, up to and including the present start.
+    /// Moves the start of the log back to `start`, for a host that at first recovered only the end
+    /// of its log. `terms` holds the first index and term of each run of entries after `start`, up
+    /// to and including the current start.
     ///
     /// # Panics
-    /// If they do not end in the term of the present start.
+    /// If the last run does not have the term of the current start.
     pub fn prepend_log(&mut self, start: LogPosition, terms: &[(LogIndex, Term)]) {
         self.log.prepend(start, terms);
     }
@@ -406,7 +410,8 @@ impl Replica {
         self.send_now_in(self.term, to, message);
     }
 
-    /// Sends with an explicit term. Only pre-votes use another than the current one.
+    /// Sends a message with an explicit term. Only pre-vote messages carry a term other than the
+    /// current one.
     pub(crate) fn send_now_in(&mut self, term: Term, to: NodeId, message: Message) {
         self.out.send_now.push(Envelope {
             from: self.config.id,
@@ -488,7 +493,8 @@ impl Replica {
 
     // ---- accessors ----
 
-    /// Whether this leader can serve reads without a round: it is the sole voter, or holds a lease.
+    /// Whether this leader can serve reads without a ReadIndex round: it is the sole voter, or
+    /// holds a lease.
     pub fn confirms_alone(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -548,7 +554,7 @@ impl Replica {
         self.term
     }
 
-    /// The candidate that it voted for in this term.
+    /// The candidate that this replica voted for in the current term.
     pub fn vote(&self) -> Option<NodeId> {
         self.vote
     }

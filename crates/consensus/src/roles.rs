@@ -15,11 +15,11 @@ use crate::position::{LogIndex, NodeId, PersistPosition};
 /// A replica's role, without its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RoleName {
-    /// A voter that follows.
+    /// A voter that follows a leader or waits for one.
     Follower,
-    /// Is requesting pre-votes.
+    /// A voter that is requesting pre-votes.
     PreCandidate,
-    /// Is requesting votes.
+    /// A voter that is requesting votes.
     Candidate,
     /// The leader of its term.
     Leader,
@@ -39,7 +39,7 @@ pub(crate) enum Role {
 pub(crate) struct Follower {
     pub(crate) leader: Option<NodeId>,
     pub(crate) timer: ElectionTimer,
-    /// Empty unless the leader is known.
+    /// Reads that wait for the leader's read index. Empty unless the leader is known.
     pub(crate) reads: ForwardedReads,
 }
 
@@ -47,9 +47,11 @@ pub(crate) struct Follower {
 pub(crate) struct PreCandidate {
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) timer: ElectionTimer,
-    /// It yielded to a better pre-candidate, and does not campaign before its timer expires.
+    /// Whether this replica yielded to a better pre-candidate. If so, it does not campaign before
+    /// its timer expires.
     pub(crate) stands_back: bool,
-    /// The request was repeated, so a refusal may still be followed by a grant.
+    /// Whether the pre-vote request was repeated. If so, a refusal is not final: the same voter may
+    /// grant a later copy.
     pub(crate) repeated: bool,
 }
 
@@ -57,27 +59,27 @@ pub(crate) struct PreCandidate {
 pub(crate) struct Candidate {
     pub(crate) votes: BTreeMap<NodeId, bool>,
     pub(crate) timer: ElectionTimer,
-    /// Its own vote counts once this persist is durable.
+    /// The write that stores the candidate's own vote. The vote counts once that write is durable.
     pub(crate) own_vote_at: PersistPosition,
-    /// Voters' rejections of the first append, sent ahead with their votes.
+    /// Rejections of the new leader's first append, which voters sent in advance with their votes.
     pub(crate) early_rejections: BTreeMap<NodeId, AppendOutcome>,
 }
 
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Leader {
-    /// One entry for every other member.
+    /// The replication progress of every other member.
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     pub(crate) reads: ReadRounds,
     pub(crate) transfer: Option<Transfer>,
-    /// Set once its own removal is committed.
+    /// Set once the leader's own removal is committed.
     pub(crate) departure: Option<Departure>,
-    /// With a full disk: ticks until the next transfer attempt, after one timed out.
+    /// Ticks until a leader with a full disk may retry a transfer that timed out.
     pub(crate) handover_pause: u32,
-    /// A voter of higher priority, and for how long it has been ready.
+    /// A voter of higher priority, and for how long it has been ready to take over.
     pub(crate) preferred: Option<PreferredLeader>,
     /// Set if leases are enabled.
     pub(crate) lease: Option<Lease>,
-    /// The first entry of its term.
+    /// The index of the first entry of the leader's term.
     pub(crate) term_start: LogIndex,
     /// The size of the entries after the commit index.
     pub(crate) uncommitted_bytes: usize,

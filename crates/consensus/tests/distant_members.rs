@@ -1,4 +1,4 @@
-//! Timeouts and elections at measured round trips. A tick stands for 10 ms.
+//! Tests of timeouts and elections with long network round trips. A tick stands for 10 ms.
 
 use consensus::{
     AppendOutcome, Config, Effects, Input, LogIndex, Membership, Message, NodeId, ReadTicket,
@@ -9,7 +9,7 @@ use crate::cluster::voters;
 use crate::single::{ONE, THREE, TWO, accept, position, receive, replica_of, step, sync, win};
 
 const FOUR: NodeId = NodeId(4);
-/// 300 ms.
+/// The round trip to a distant member, in ticks (300 ms).
 const FAR: u32 = 30;
 /// [`FAR`] with its margin for jitter.
 const FAR_ALLOWED: u32 = 37;
@@ -34,7 +34,7 @@ fn ticks_until(replica: &mut Replica, over: impl Fn(&Replica) -> bool) -> u32 {
     found.expect("it happens within 1,000 ticks")
 }
 
-/// A heartbeat of member 2, the leader of term 1.
+/// Delivers a heartbeat from member 2, the leader of term 1.
 fn heartbeat(replica: &mut Replica) {
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
@@ -60,7 +60,7 @@ fn tuned(tune: impl FnOnce(&mut Config)) -> Replica {
     Replica::new(config, recovered).0
 }
 
-/// Makes replica 1 the leader, with its first entry on member 2.
+/// Makes replica 1 the leader, and has member 2 acknowledge its first entry.
 fn lead(replica: &mut Replica) {
     let won = win(replica, &[TWO]);
     let _ = sync(replica, &won);
@@ -91,7 +91,8 @@ fn the_estimate_ignores_stalls_and_follows_lasting_changes() {
         replica.round_trip_ticks(TWO)
     };
     assert_eq!(after(&[0, 0, 0, 0, 0]), 0);
-    // The pings of a five-second pause are answered together.
+    // After a five-second pause, all queued pings are answered at once. These samples must not
+    // change the estimate.
     assert_eq!(after(&[u32::MAX, 450, 350, 250, 150, 50]), 0);
     assert_eq!(after(&[FAR, FAR, FAR]), FAR_ALLOWED);
     assert_eq!(after(&[0, 0]), FAR_ALLOWED);
@@ -289,7 +290,8 @@ fn a_new_leader_first_sends_a_lagging_voter_the_entries_that_it_lacks() {
     let vote = Message::VoteReply { granted: true };
     assert_eq!(replies, [vote.clone(), Message::AppendReply { outcome }]);
 
-    // Among five voters, the rejection arrives before the deciding vote.
+    // With five voters, member 2's vote is not yet a quorum, so its rejection arrives before the
+    // candidate has won.
     let mut candidate = replica_of(voters(5), 1, &[1, 1, 1]);
     ticks_until(&mut candidate, |it| it.role() == RoleName::PreCandidate);
     let mut campaign = Effects::default();

@@ -70,7 +70,7 @@ fn search(name: &str, world: World, scenario: Scenario, states_max: usize) -> bo
     found.exhausted
 }
 
-/// Any node may time out, crash, or have a slow disk.
+/// A scenario in which any node may time out, crash, or have a slow disk.
 fn anybody() -> Scenario {
     Scenario {
         changes: vec![],
@@ -245,7 +245,7 @@ fn two_proposals_a_change_of_leader_a_crash_and_a_partition() {
     explore("two proposals, two leaders, a crash", world, anybody());
 }
 
-/// Figure 8 of the Raft paper, from the point where it becomes dangerous.
+/// The scenario of Figure 8 of the Raft paper, starting with logs that already conflict at index 2.
 #[test]
 fn entries_of_older_terms() {
     // Node 3 led term 3 and has seen term 4, which node 1 will lead.
@@ -319,7 +319,8 @@ fn a_leader_that_leaves_in_a_joint_change() {
     explore("a leader that leaves", world, scenario);
 }
 
-/// The halves have no voter in common: only the joint membership ties them together.
+/// The old and the new voters are disjoint, so only the joint membership makes their quorums
+/// overlap.
 #[test]
 fn a_lone_voter_that_leaves_to_two_others_and_crashes() {
     let world = led(&membership(&[1], &[2, 3])).with_budget(Budget {

@@ -1,9 +1,9 @@
 //! Golden scripts: dialogues between replicas, one file each under `tests/golden/`.
 //!
-//! The first line states the claim, and commands follow. The expected output comes after `---`,
-//! with each command echoed. After each command the cluster runs until it is idle, subject to cut
-//! links and stalled disks. Accept changes with `CSTORE_ACCEPT=1 cargo test -p consensus --test
-//! main golden::` and review the diff.
+//! A script's first line states the property under test, and commands follow. The expected output
+//! comes after `---`, with each command echoed. After each command the cluster runs until it is
+//! idle, subject to cut links and stalled disks. Accept changes with
+//! `CSTORE_ACCEPT=1 cargo test -p consensus --test main golden::` and review the diff.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +17,7 @@ use consensus::{
     ProposalId, ReadTicket, RoleName, Term,
 };
 
-/// The words of one command: plain ones, and `key=value` ones.
+/// The words of one command: positional arguments and `key=value` options.
 struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
@@ -84,7 +84,7 @@ impl Script {
         }
     }
 
-    /// Returns whether the cluster should now run until it is idle.
+    /// Runs one command, and returns whether the cluster should now run until it is idle.
     fn command(&mut self, words: &Words<'_>) -> bool {
         match words.plain(0) {
             "cluster" => {
@@ -221,7 +221,8 @@ impl Script {
         true
     }
 
-    /// `node 1 term=3 log=1,1,2 [vote=1] [commit=2]`: a replica that starts with this on its disk.
+    /// Runs `node 1 term=3 log=1,1,2 [vote=1] [commit=2]`, which adds a replica with that state on
+    /// its disk.
     fn node(&mut self, words: &Words<'_>) {
         let membership = self.cluster.checker.membership_as_of(LogIndex(0));
         let mut host = Host::new(words.node(1), membership);

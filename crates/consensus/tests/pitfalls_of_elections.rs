@@ -1,4 +1,4 @@
-//! The classic mistakes of Raft implementations in elections, each with a test that names it.
+//! One test for each classic mistake of Raft implementations in elections.
 
 use crate::cluster::{Cluster, voters};
 use crate::single::{

@@ -1,5 +1,5 @@
-//! The classic mistakes of Raft implementations in joint consensus, leader removal, priorities and
-//! leases, each with a test that names it.
+//! One test for each classic mistake of Raft implementations in joint consensus, leader removal,
+//! priorities and leases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ fn membership(members: &[u64], voters: &[u64], outgoing: Option<&[u64]>) -> Memb
     }
 }
 
-/// Replica 1 with a membership whose halves are {1, 2, 3} and {1, 4, 5}.
+/// Replica 1 in a joint membership with the old voters {1, 2, 3} and the new voters {1, 4, 5}.
 fn joint() -> Replica {
     let halves = membership(&[1, 2, 3, 4, 5], &[1, 4, 5], Some(&[1, 2, 3]));
     replica_of(halves, 1, &[])
@@ -125,7 +125,8 @@ fn a_snapshot_of_a_joint_membership_is_a_joint_membership() {
     let effects = step(&mut follower, Input::SnapshotStaged(meta));
     let _ = sync(&mut follower, &effects);
     assert_eq!(follower.membership(), &halves);
-    // It is committed, so the next leader leaves it after committing an entry of its own term.
+    // The joint membership is committed, so the next leader ends it after committing an entry of
+    // its own term.
     let won = win(&mut follower, &[TWO, THREE, FOUR]);
     let mut leader = follower;
     let _ = sync(&mut leader, &won);
@@ -294,7 +295,8 @@ fn with_leases_who_heard_a_leader_grants_no_vote_whatever_came_after() {
         needed_after: LogIndex(0),
     };
     let _ = receive(&mut voter, TWO, 1, heartbeat);
-    // A stray reply of a newer term clears its leader, but the lease still binds it.
+    // A stray reply of a newer term makes the voter forget its leader, but the voter must still
+    // honor that leader's lease.
     let _ = receive(&mut voter, THREE, 3, Message::VoteReply { granted: false });
     assert_eq!((voter.leader(), voter.term()), (None, Term(3)));
     let request = Message::VoteRequest {

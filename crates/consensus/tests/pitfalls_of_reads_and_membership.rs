@@ -1,5 +1,4 @@
-//! The classic mistakes of Raft implementations in reads, membership and snapshots, each with
-//! a test that names it.
+//! One test for each classic mistake of Raft implementations in reads, membership and snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -146,7 +145,8 @@ fn forwarded_reads_are_asked_again_and_fail_late_or_with_their_leader() {
     let _ = receive(&mut follower, TWO, 1, heartbeat.clone());
     let asked = step(&mut follower, Input::Read(vec![ReadTicket(1)])).send_now;
     assert_eq!(asked.len(), 1);
-    // A distant leader needs two round trips to reply; a near one may have missed the request.
+    // The follower resends the request, in case it was lost, but fails the read only much later,
+    // because a distant leader may just be slow to reply.
     let mut again = Vec::new();
     let mut failed = Vec::new();
     for tick in 0..3_001 {

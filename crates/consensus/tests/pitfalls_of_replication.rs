@@ -1,4 +1,4 @@
-//! The classic mistakes of Raft implementations in replication, each with a test that names it.
+//! One test for each classic mistake of Raft implementations in replication.
 
 use std::sync::Arc;
 

@@ -37,14 +37,15 @@ impl Dice {
     }
 }
 
-/// More elections in fewer steps.
+/// Shortens the timeouts, so that a schedule has more elections.
 fn short_timeouts(config: &mut Config) {
     config.election_ticks_min = 5;
     config.election_ticks_max = 10;
     config.heartbeat_ticks = 2;
 }
 
-/// Windows fill, caches evict, entries are fetched.
+/// Lowers the limits, so that flow control windows fill up, and entries are evicted from the cache
+/// and fetched from disk.
 fn small_limits(config: &mut Config) {
     short_timeouts(config);
     config.append_bytes_max = 100;
@@ -53,8 +54,8 @@ fn small_limits(config: &mut Config) {
     config.cache_bytes_max = 120;
 }
 
-/// Leases depend on clocks, so in these schedules all replicas tick together. A partitioned leader
-/// may be replaced long before it steps down.
+/// Enables leases. They depend on clocks, so in these schedules all replicas tick together. The
+/// wide timeout range lets a partitioned leader be replaced long before it steps down.
 fn leases(config: &mut Config) {
     short_timeouts(config);
     config.election_ticks_max = 25;
@@ -72,7 +73,7 @@ struct Schedule {
     next_number: u64,
     faults: bool,
     leases: bool,
-    /// Chances of a fault per hundred steps.
+    /// The probability of a fault in each step, in percent.
     fault_rate: usize,
 }
 
@@ -362,7 +363,8 @@ impl Schedule {
             _ => {
                 let other = self.dice.pick(&ids).unwrap();
                 self.cluster.step(id, Input::PeerDisconnected(other));
-                // The new connection is measured. Safety must hold whatever the result.
+                // Report a random round trip for the new connection. Safety must not depend on its
+                // value.
                 let ticks = self.dice.roll(4) as u32;
                 let peer = other;
                 self.cluster.step(id, Input::RoundTrip { peer, ticks });
@@ -402,7 +404,8 @@ impl Schedule {
             "no healthy leader 400 ticks after the last fault:\n{}",
             self.picture()
         );
-        // The leader may be transferring to a voter of higher priority.
+        // Try several times, because the leader may be transferring leadership to a voter of higher
+        // priority.
         let served = (0..3).any(|_| self.serves());
         assert!(
             served,
@@ -428,7 +431,7 @@ impl Schedule {
         }
     }
 
-    /// Whether a proposal and a read are served now.
+    /// Submits a proposal and a read to the leader, and returns whether the read was served.
     fn serves(&mut self) -> bool {
         let leader = self.cluster.leader().unwrap();
         let number = self.number();
@@ -522,7 +525,7 @@ fn number_from_environment(name: &str, default: u64) -> u64 {
     text.and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// `CONSENSUS_SEED=n` runs one seed, with `CONSENSUS_SEEDS=m` that many from there on.
+/// `CONSENSUS_SEED=n` runs only seed n. Adding `CONSENSUS_SEEDS=m` runs m seeds, starting at n.
 #[test]
 fn random_schedules_are_safe_and_live() {
     let first = number_from_environment("CONSENSUS_SEED", 0);

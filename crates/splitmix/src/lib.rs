@@ -1,4 +1,5 @@
-//! SplitMix64 (Steele, Lea, Flood 2014), a seeded pseudorandom number generator. Not for secrets.
+//! SplitMix64 (Steele, Lea, Flood 2014), a seeded pseudorandom number generator. It is not
+//! cryptographically secure.
 //!
 //! The output must never change: `$rand` makes it part of the log format, and tests record seeds.
 #![forbid(unsafe_code)]
@@ -32,12 +33,12 @@ pub struct Random {
 }
 
 impl Random {
-    /// The stream of this seed.
+    /// Creates the stream for `seed`.
     pub fn new(seed: u64) -> Random {
         Random { state: seed }
     }
 
-    /// The seed of a stream that continues this one.
+    /// The current state. Used as a seed, it continues this stream.
     pub fn state(&self) -> u64 {
         self.state
     }
@@ -96,7 +97,7 @@ impl Random {
         self.below(len as u64) as usize
     }
 
-    /// True in `numerator` of `denominator` cases.
+    /// True with probability `numerator / denominator`.
     pub fn chance(&mut self, numerator: u64, denominator: u64) -> bool {
         self.below(denominator) < numerator
     }

@@ -43,7 +43,7 @@ pub enum WalError {
     /// The payload is longer than the limit.
     #[error("WAL record of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge {
-        /// Its length.
+        /// The payload's length.
         bytes: usize,
         /// The limit.
         limit: usize,
@@ -61,12 +61,12 @@ pub enum WalError {
         /// The id in the options.
         expected: u64,
     },
-    /// Written by a newer version of this program.
+    /// A segment was written by a newer version of this program.
     #[error("WAL segment {} has format version {found}, but this version supports up to {known}: use a newer cstore", segment.display())]
     Version {
         /// The segment file.
         segment: PathBuf,
-        /// Its version.
+        /// The format version found in the file.
         found: u32,
         /// The newest supported version.
         known: u32,
@@ -79,7 +79,7 @@ impl WalError {
         matches!(self, Self::DiskFull { .. })
     }
 
-    /// Wraps the error of a retryable operation that takes disk space, mapping `ENOSPC` and
+    /// Wraps the error of a retryable operation that allocates disk space, mapping `ENOSPC` and
     /// `EDQUOT` to `DiskFull`. Never use it for a sync, whose failure is always fatal.
     pub(crate) fn taking_space(
         action: &'static str,

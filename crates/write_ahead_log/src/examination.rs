@@ -1,8 +1,8 @@
 //! Scans a log read-only, and distinguishes a torn tail from corruption.
 //!
 //! After corruption, the scan resumes at the next intact segment, which is self-contained because
-//! it begins with every group's state and start. The rest of a corrupt segment is ignored, because
-//! a payload could hold bytes that look like a batch.
+//! it begins with every group's state and start position. The rest of a corrupt segment is ignored,
+//! because a payload could hold bytes that look like a batch.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -22,9 +22,9 @@ use crate::scan::{Batch, ERASE_BYTES, Segment, lengths};
 use crate::segment::{self, READ_WRITE};
 use crate::{Start, TornTail, WalError};
 
-/// Number of the first batch of a log.
+/// The number of a log's first batch.
 const FIRST_BATCH: u64 = 1;
-/// Sequence of the first segment of a log.
+/// The sequence number of a log's first segment.
 const FIRST_SEQUENCE: u64 = 1;
 
 /// Corruption of data that had been synced.
@@ -41,13 +41,13 @@ pub struct Damage {
 /// The readable part of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// The last state that was read.
+    /// The group's last state record that could be read.
     pub state: Option<Vec<u8>>,
     /// The position before the first entry, according to the records read.
     pub start: Start,
     /// Indexes of the entries that can be read.
     pub entries: Option<RangeInclusive<u64>>,
-    /// Whether the last of them is known to be the end of the group's log.
+    /// Whether the last readable entry is known to be the end of the group's log.
     pub end_known: bool,
 }
 
@@ -60,17 +60,20 @@ pub struct Examination<D: Disk> {
     pub(crate) before: Groups,
     /// The groups after the last corruption, if intact segments follow it.
     pub(crate) after: Option<Groups>,
-    /// The segments that `before` (of an intact log) or `after` was read from.
+    /// The segment files by sequence number: all of them if the log is intact, and otherwise those
+    /// after the last corruption.
     pub(crate) files: BTreeMap<u32, SegmentFile>,
-    /// The oldest segment that was read. Those before it in `files` are only opened.
+    /// The header of the oldest segment that was read. Older segments in `files` were opened but
+    /// not read.
     pub(crate) indexed_from: Option<SegmentHeader>,
     pub(crate) tail: Option<Segment<D::File>>,
-    /// The next segment, if it is preallocated or its first write was torn.
+    /// The segment after the tail, if it is only preallocated or its first write was torn.
     pub(crate) waiting: Option<Segment<D::File>>,
     pub(crate) next_batch: u64,
     /// The log id in the segment headers; `None` if there are no segments.
     pub(crate) log_id: Option<u64>,
-    /// The offset of the next batch, and the offset and length of the last intact one.
+    /// The offset in the tail segment at which the next batch belongs. `last_batch` is the offset
+    /// and length of the last intact batch.
     pub(crate) offset: usize,
     pub(crate) last_batch: (usize, usize),
 }
@@ -82,9 +85,10 @@ impl<D: Disk> Examination<D> {
         Self::of_end(disk, dir, u64::MAX, &BTreeMap::new())
     }
 
-    /// Like [`Examination::of`], but reads only the end of a long log: at least `bytes_min`, and back to
-    /// each group's entry at `held`. Corruption before that is not found until [`WalReader`] gets there.
-    /// If anything is amiss in the end or in the names of the files, the whole log is read.
+    /// Like [`Examination::of`], but reads only the end of a long log: at least `bytes_min`, and
+    /// far enough back to include each group's entry at its position in `held`. Corruption in older
+    /// segments is not found until [`WalReader`] reads them. If the end is corrupt or a segment
+    /// file is missing, the whole log is read.
     ///
     /// [`WalReader`]: crate::WalReader
     pub fn of_end(
@@ -153,13 +157,14 @@ impl<D: Disk> Examination<D> {
         self.damage.first().cloned().map(WalError::Damaged)
     }
 
-    /// Each group's extent before the first corruption; its whole extent if there is none.
+    /// Each group's readable extent before the first corruption, or its whole extent if the log is
+    /// intact.
     pub fn before(&self) -> BTreeMap<u64, Extent> {
         extents(&self.before)
     }
 
     /// Each group's extent after the last corruption, including its latest state. `None` if there
-    /// is no corruption, or it is in the last segment.
+    /// is no corruption, or if the last segment is corrupt.
     pub fn after(&self) -> Option<BTreeMap<u64, Extent>> {
         self.after.as_ref().map(extents)
     }
@@ -227,15 +232,16 @@ struct Replay {
     first_header: Option<SegmentHeader>,
 }
 
-/// A segment that was replayed by itself.
+/// An older segment that was replayed on its own, after the log was opened.
 pub(crate) struct OlderSegment {
     pub header: SegmentHeader,
     pub groups: Groups,
-    /// Where its batches end.
+    /// The offset at which the segment's batches end.
     pub synced: u64,
 }
 
-/// Replays the segment before the one that begins with `next`.
+/// Replays `segment`, and checks that its batches lead up to `next`, the header of the following
+/// segment.
 pub(crate) fn replay_older(
     segment: &Segment<dyn DiskFile>,
     next: &SegmentHeader,
@@ -389,7 +395,7 @@ fn missing(dir: &Path, sequence: u64, next: u64) -> Damage {
     }
 }
 
-/// Reads these segments, the last of the log; changes nothing.
+/// Reads the segments in `sequences`, which are the newest of the log, without modifying them.
 fn examine<D: Disk>(
     disk: D,
     dir: &Path,
@@ -397,8 +403,8 @@ fn examine<D: Disk>(
     is_whole_log: bool,
 ) -> Result<Examination<D>, WalError> {
     let mut sequences = sequences.to_vec();
-    // If the last file is only preallocated, or its first write was torn, the one before it is the
-    // tail.
+    // If the last file is only preallocated, or its first write was torn, the segment before it is
+    // the tail.
     let mut waiting = None;
     if let Some(last) = sequences.last() {
         let segment = Segment::read(&disk, dir, *last)?;
@@ -458,7 +464,8 @@ fn conclude<D: Disk>(
     }
 }
 
-/// Reports corruption if there is proof that the missing next batch had been synced.
+/// Reports corruption if the batch after the last intact one is missing, although there is proof
+/// that it had been synced.
 fn check_end<F: DiskFile>(
     replay: &mut Replay,
     dir: &Path,
@@ -506,7 +513,8 @@ fn lost_batch<F: DiskFile>(
     let waiting = waiting?;
     let (blamed, at) = tail.map_or((waiting, 0), |tail| (tail, offset));
     let header = waiting.header();
-    // Its own torn first batch is no proof, so search from that batch's end, if known.
+    // A torn first batch of `waiting` is no proof of a sync, so search from that batch's end, if
+    // known.
     let from = match waiting.batch(SEGMENT_HEADER_BYTES, next_batch) {
         Batch::Bad { end } => end,
         _ => 0,
@@ -524,7 +532,8 @@ fn lost_batch<F: DiskFile>(
         let detail = "the segment is corrupt and the earlier segments have been deleted".to_owned();
         return Some(waiting.damage(0, detail));
     }
-    // A segment's first write happens only after all earlier batches are synced.
+    // A segment is first written only after all earlier batches are synced, so a header with a
+    // higher batch number is proof too.
     let header = header.filter(|header| header.first_batch > next_batch)?;
     let begins = format!(
         "{} begins with batch {}",

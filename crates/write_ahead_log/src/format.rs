@@ -1,7 +1,7 @@
 //! The encoding of segments, batches and records; see `docs/file_format.md`.
 //!
 //! All numbers are little-endian. Every checksum is CRC-32C seeded with the segment's sequence
-//! number, so that stale bytes in a recycled segment never validate.
+//! number, so that stale bytes in a recycled segment never pass as valid.
 
 /// The newest segment format this program reads, and the one it writes.
 pub(crate) const FORMAT_VERSION: u32 = 1;
@@ -64,9 +64,9 @@ impl Seed {
 pub(crate) struct SegmentHeader {
     pub version: u32,
     pub sequence: u64,
-    /// Number of its first batch.
+    /// The number of the segment's first batch.
     pub first_batch: u64,
-    /// The id of its log; 0 if none was recorded.
+    /// The id of the log that the segment belongs to; 0 if none was recorded.
     pub log_id: u64,
 }
 
@@ -83,7 +83,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// `None` unless these are the intact bytes of the header of segment `sequence`.
+    /// Returns `None` unless `bytes` starts with an intact header of segment `sequence`.
     pub fn decode(bytes: &[u8], sequence: u64) -> Option<Self> {
         let bytes = bytes.get(..SEGMENT_HEADER_BYTES)?;
         let checksum = Seed::of(sequence).checksum([&bytes[..12], &bytes[16..]]);
@@ -111,7 +111,7 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// The header of a body.
+    /// Computes the header for a batch with this `body`.
     pub fn of(seed: Seed, number: u64, records: u32, body: &[u8]) -> Self {
         Self {
             number,
@@ -133,7 +133,7 @@ impl BatchHeader {
         bytes
     }
 
-    /// `None` unless these are the intact bytes of a batch header of the seed's segment.
+    /// Returns `None` unless `bytes` starts with a batch header whose checksum is valid for `seed`.
     pub fn decode(bytes: &[u8], seed: Seed) -> Option<Self> {
         let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
         if u32_at(bytes, 0) != BATCH_MAGIC {
@@ -157,7 +157,7 @@ impl BatchHeader {
         self.body_checksum == seed.checksum([body, &[]])
     }
 
-    /// Length with body.
+    /// The length of the batch: header plus body.
     pub fn total_bytes(&self) -> usize {
         BATCH_HEADER_BYTES + self.body_bytes as usize
     }
@@ -180,7 +180,7 @@ impl Mark {
         bytes
     }
 
-    /// `None` unless these are the intact bytes of a mark in the seed's segment.
+    /// Returns `None` unless `bytes` starts with a mark whose checksum is valid for `seed`.
     pub fn decode(bytes: &[u8], seed: Seed) -> Option<Self> {
         let bytes = bytes.get(..MARK_BYTES)?;
         let intact = u32_at(bytes, 0) == MARK_MAGIC
@@ -199,9 +199,9 @@ pub(crate) enum RecordKind {
     Entry = 1,
     /// The payload is the group's state.
     State = 2,
-    /// Removes the entries up to `index`. The payload is the tag, 8 bytes.
+    /// Removes the entries up to `index`. The payload is the 8-byte `Start::tag`.
     Start = 3,
-    /// Removes all entries; the next is `index + 1`. The payload is the tag, 8 bytes.
+    /// Removes all entries; the next entry is `index + 1`. The payload is the 8-byte `Start::tag`.
     Reset = 4,
 }
 
@@ -363,12 +363,12 @@ impl RecordHeader {
         Ok((header, &record[RECORD_HEADER_BYTES..]))
     }
 
-    /// Length with payload.
+    /// The length of the record: header plus stored payload.
     pub fn total_bytes(&self) -> usize {
         RECORD_HEADER_BYTES + self.stored_bytes as usize
     }
 
-    /// The payload as it was appended.
+    /// The payload as it was appended, decompressed if necessary.
     pub fn payload(&self, stored: &[u8]) -> Result<Vec<u8>, BadRecord> {
         if !self.compressed {
             return Ok(stored.to_vec());
@@ -385,14 +385,15 @@ impl RecordHeader {
         Ok(payload)
     }
 
-    /// The tag of a `Start` or `Reset`.
+    /// Decodes the payload of a `Start` or `Reset` record, which is the `Start::tag`.
     pub fn tag(&self, stored: &[u8]) -> Result<u64, BadRecord> {
         let bytes = <[u8; 8]>::try_from(stored).map_err(|_| BadRecord::Short)?;
         Ok(u64::from_le_bytes(bytes))
     }
 }
 
-/// The records of a verified batch body: header, stored payload, offset within the body.
+/// Iterates over the records of a verified batch body. Yields each record's header, its stored
+/// payload and its offset within the body.
 pub(crate) fn records(
     body: &[u8],
     seed: Seed,

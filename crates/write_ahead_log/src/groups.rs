@@ -1,4 +1,4 @@
-//! Each group's state, start and entry locations, as derived from the synced records.
+//! Each group's state, start position and entry locations, as derived from the synced records.
 
 use std::collections::BTreeMap;
 
@@ -6,32 +6,33 @@ use crate::Start;
 use crate::format::{BadRecord, RecordHeader, RecordKind};
 use crate::locations::{Location, Locations};
 
-/// One group.
+/// One of the independent entry sequences that share the log.
 #[derive(Debug, Default)]
 pub(crate) struct Group {
     pub state: Option<Vec<u8>>,
     pub start: Start,
-    /// May begin beyond `start.index + 1`: while older segments are not indexed, and during
-    /// recovery, when removed entries' segments are deleted and the `Start` record has not been
-    /// replayed yet.
+    /// The locations of the entries. They may begin after `start.index + 1` in two cases: while
+    /// older segments are not indexed yet, and during recovery, when the segments of removed
+    /// entries are already deleted but the `Start` record has not been replayed yet.
     pub locations: Locations,
-    /// An entry or a reset was seen: then the last entry is known, even if the replay began in the middle.
+    /// Whether an entry or a reset was replayed. If so, the group's last entry is known, even if
+    /// the replay began in the middle of the log.
     pub end_known: bool,
 }
 
 impl Group {
-    /// Index of the first entry whose location is known, or of the one after the start if there is none.
+    /// The index of the first entry whose location is known, or `start.index + 1` if there is none.
     pub fn first(&self) -> u64 {
         self.locations.first().unwrap_or(self.start.index + 1)
     }
 
-    /// Index of the last entry, or of the start if there is none.
+    /// The index of the last entry, or `start.index` if there is none.
     pub fn last(&self) -> u64 {
         let range = self.locations.range();
         range.map_or(self.start.index, |range| *range.end())
     }
 
-    /// Whether the entries follow the start without a gap.
+    /// Whether the known entry locations begin right after `start`, so that every entry is indexed.
     pub fn is_whole(&self) -> bool {
         self.first() == self.start.index + 1
     }
@@ -47,7 +48,7 @@ impl Group {
     }
 }
 
-/// All groups.
+/// All groups, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Groups(pub BTreeMap<u64, Group>);
 
@@ -79,12 +80,12 @@ impl Groups {
         Ok(())
     }
 
-    /// Whether every entry has its location.
+    /// Whether the location of every entry of every group is known.
     pub fn are_whole(&self) -> bool {
         self.0.values().all(Group::is_whole)
     }
 
-    /// The oldest segment that may still hold an entry, if any does.
+    /// The oldest segment that may still hold an entry; `None` if there are no entries.
     pub fn oldest_segment(&self) -> Option<u32> {
         if !self.are_whole() {
             return Some(0);

@@ -1,4 +1,7 @@
-//! Segmented, checksummed log with group commit: opaque bytes at positions, for many groups in one log.
+//! A segmented, checksummed write-ahead log with group commit.
+//!
+//! Several *groups* share one log. Each group has a sequence of opaque entries at consecutive
+//! indexes, a *start* (the position before its first entry) and one opaque *state* value.
 //!
 //! One writer buffers records and makes them durable with [`WriteAheadLog::sync`]: one write and
 //! one `fdatasync` into a preallocated segment, so that no file system metadata changes. The
@@ -7,27 +10,28 @@
 //! **Order within a group.** An entry at index p supersedes every earlier entry at p and later: that is how a
 //! conflicting suffix is truncated. [`WriteAheadLog::reset`] replaces the whole log of a group.
 //!
-//! **Torn tail or corruption?** A batch is written only after the previous one was synced. So a bad
-//! batch is known to have been synced, and perhaps acknowledged, if it is followed by a batch with
-//! a higher number or by a *mark*, which the writer appends after a sync. Intact parts of the same
-//! batch prove nothing, because pages reach the disk out of order. A bad last batch without such
-//! proof is truncated and reported as [`TornTail`]; any other is [`WalError::Damaged`], and nothing
-//! is changed. The mark is not synced, so corruption of a last batch whose mark was lost in a power
-//! failure looks like a torn write.
+//! **Torn tail or corruption?** A batch is written only after the previous one was synced. So an
+//! invalid batch is known to have been synced, and perhaps acknowledged, if it is followed by a
+//! batch with a higher number or by a *mark*, a sync marker that the writer appends after a sync.
+//! Intact parts of the same batch prove nothing, because pages reach the disk out of order. An
+//! invalid last batch without such proof is truncated and reported as [`TornTail`]. Any other
+//! invalid batch is reported as [`WalError::Damaged`], and nothing is changed. The mark itself is
+//! not synced, so corruption of a last batch whose mark was lost in a power failure looks like a
+//! torn write.
 //!
 //! **Corrupt logs.** [`Examination`] reports what is still readable. If intact segments follow the
 //! corruption, and the caller has stored everything before them elsewhere,
 //! [`WriteAheadLog::open_examined`] drops the corrupt prefix.
 //!
-//! **A long log** need not be read to be opened. [`Examination::of_end`] reads the newest segments only, and
-//! [`WalReader`] indexes and verifies the older ones later, newest first.
+//! **A long log** need not be read in full to be opened. [`Examination::of_end`] reads the newest
+//! segments only, and [`WalReader`] indexes and verifies the older ones later, newest first.
 //!
 //! **Failures.** After a failed write or sync the handle is poisoned, because the kernel may serve
-//! pages from its cache that it will never write. Recovery rewrites the last batch before
-//! appending. The exception is a full disk ([`WalError::DiskFull`]): buffered records stay
-//! buffered, and the call can be retried. Segments are preallocated, so a full disk is usually
-//! detected while preparing the next one, when [`WriteAheadLog::housekeep`] still has a whole
-//! segment in reserve.
+//! pages from its cache that it will never write to disk. Recovery therefore rewrites the last
+//! batch before appending. A full disk ([`WalError::DiskFull`]) does not poison the handle:
+//! buffered records stay buffered, and the call can be retried. Segments are preallocated, so a
+//! full disk is usually detected while preparing the next segment, when
+//! [`WriteAheadLog::housekeep`] still has a whole segment in reserve.
 //!
 //! `docs/file_format.md` specifies the format. This crate knows nothing of Raft.
 
@@ -56,17 +60,19 @@ pub use recovery::cut_at_damage;
 pub use segment_allocator::BackgroundAllocator;
 pub use writer::WriteAheadLog;
 
-/// The memory that the log takes for each entry that it retains.
+/// The memory that the in-memory index uses for each retained entry.
 pub const INDEX_BYTES_PER_ENTRY: u64 = size_of::<u32>() as u64;
 
 /// The configuration of a log.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Length of a segment file. The first ones of a new log are shorter, so that small logs stay small.
+    /// The length of a segment file. The first segments of a new log are shorter, so that small
+    /// logs stay small.
     pub segment_bytes: u64,
-    /// Longest payload accepted.
+    /// The maximum length of a record's payload.
     pub record_bytes_max: usize,
-    /// The id of a new log, which detects a log from another data directory. 0 disables the check.
+    /// The id that a new log stores and an existing log must match, so that a log from another data
+    /// directory is detected. 0 disables the check.
     pub log_id: u64,
 }
 
@@ -80,19 +86,19 @@ impl Default for Options {
     }
 }
 
-/// The position before a group's first entry; `tag` is opaque (the term).
+/// The position just before a group's first entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    /// Index of the entry before the first.
+    /// The index that precedes the group's first entry.
     pub index: u64,
-    /// The tag of that entry.
+    /// An opaque value that the caller stores with that index; in Raft, its term.
     pub tag: u64,
 }
 
 /// The result of recovery.
 #[derive(Debug, Default)]
 pub struct Recovered {
-    /// By group id.
+    /// The recovered groups, by id.
     pub groups: BTreeMap<u64, RecoveredGroup>,
     /// The torn write that was truncated, if any.
     pub torn_tail: Option<TornTail>,
@@ -109,23 +115,24 @@ pub struct DroppedPrefix {
     pub set_aside: Vec<PathBuf>,
 }
 
-/// A group's part of the log.
+/// The recovered part of the log that belongs to one group.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RecoveredGroup {
-    /// The last state set.
+    /// The value last passed to `set_state`, if any.
     pub state: Option<Vec<u8>>,
     /// Position before the first entry.
     pub start: Start,
-    /// Consecutive entries after `start`, or after the index that the caller already holds.
+    /// Consecutive entries after `start`, or after the `held` position that was passed to
+    /// `open_examined`, if that is later.
     pub entries: Vec<RecoveredEntry>,
 }
 
-/// An entry read back.
+/// An entry that was read from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredEntry {
-    /// Its index.
+    /// The entry's index.
     pub index: u64,
-    /// Its bytes.
+    /// The entry's payload, as it was appended.
     pub payload: Vec<u8>,
 }
 
@@ -140,16 +147,16 @@ pub struct TornTail {
     pub detail: String,
 }
 
-/// Sizes and counts.
+/// The log's disk usage and I/O counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalStats {
-    /// Bytes of all segment files, prepared ones included.
+    /// The total size of all segment files, including preallocated ones.
     pub disk_bytes: u64,
-    /// Segment files holding records.
+    /// The number of segment files that hold records.
     pub segments: u64,
-    /// Syncs since the start.
+    /// The number of batches synced since the log was opened.
     pub fsyncs: u64,
-    /// Bytes written since the start.
+    /// The bytes written in batches since the log was opened.
     pub written_bytes: u64,
 }
 

@@ -1,7 +1,8 @@
 //! The index of one group: where each of its consecutive entries is stored.
 //!
-//! It takes [`crate::INDEX_BYTES_PER_ENTRY`] and grows and shrinks by pages, so a long log is never
-//! copied while the writer waits, and its memory is freed when the log is truncated.
+//! The index uses [`crate::INDEX_BYTES_PER_ENTRY`] per entry, and grows and shrinks by pages. So
+//! the writer never waits for a large index to be reallocated, and memory is freed when the log is
+//! truncated.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,7 +12,7 @@ const PAGE_ENTRIES: usize = 1024;
 /// The location of a record on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Location {
-    /// Sequence of the segment; 32 bits last for 64 PiB of log.
+    /// The segment's sequence number; 32 bits suffice for 64 PiB of log.
     pub segment: u32,
     pub offset: u32,
 }
@@ -20,9 +21,10 @@ pub(crate) struct Location {
 pub(crate) struct Locations {
     first: u64,
     count: u64,
-    /// By page number. Slots of indexes outside the range are meaningless.
+    /// Each entry's offset within its segment, in pages keyed by page number. Slots for indexes
+    /// outside `range()` are meaningless.
     offsets: BTreeMap<u64, Box<[u32; PAGE_ENTRIES]>>,
-    /// The first entry of each segment that has any.
+    /// Maps the index of the first entry in each segment to that segment's sequence number.
     segments: BTreeMap<u64, u32>,
 }
 
@@ -58,14 +60,16 @@ impl Locations {
         })
     }
 
-    /// Each segment with its entries, in order. Offsets ascend within a segment.
+    /// Each segment's sequence number with the range of entries that it holds, in order. Offsets
+    /// ascend within a segment.
     pub fn by_segment(&self) -> impl Iterator<Item = (u32, RangeInclusive<u64>)> {
         let ends = self.segments.keys().skip(1).copied().chain([self.end()]);
         let runs = self.segments.iter().zip(ends);
         runs.map(|((first, segment), end)| (*segment, *first..=end - 1))
     }
 
-    /// Supersedes the entries from `index` on, and all of them if `index` leaves a gap.
+    /// Stores the location of entry `index`, and discards the entries from `index` on. If `index`
+    /// would leave a gap, all earlier entries are discarded too.
     pub fn put(&mut self, index: u64, location: Location) {
         if index <= self.first || index > self.end() {
             *self = Locations {
@@ -83,7 +87,7 @@ impl Locations {
         self.count += 1;
     }
 
-    /// Removes the entries from `index` on, which is not before the first.
+    /// Removes the entries from `index` on. `index` must not be below the first entry's.
     fn truncate(&mut self, index: u64) {
         if index < self.end() {
             self.count = index - self.first;
@@ -108,8 +112,9 @@ impl Locations {
         self.segments.insert(first, location.segment);
     }
 
-    /// Adds the entries of earlier segments, except those that these supersede. Returns false, and
-    /// changes nothing, if entries are missing in between.
+    /// Prepends `older`, the locations from earlier segments, except for the entries that `self`
+    /// supersedes. Returns false, and changes nothing, if there is a gap between `older` and
+    /// `self`.
     pub fn prepend(&mut self, mut older: Locations) -> bool {
         if older.first().is_none_or(|first| first >= self.first) {
             return true;

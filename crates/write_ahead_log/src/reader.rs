@@ -20,7 +20,7 @@ use crate::{Damage, RecoveredEntry, Start, WalError};
 const WINDOW_BYTES_MAX: usize = 128 << 10;
 const WINDOW_BYTES_MIN: usize = 4 << 10;
 
-/// A file holding records.
+/// An open segment file that holds records.
 #[derive(Clone)]
 pub(crate) struct SegmentFile {
     pub file: Arc<dyn DiskFile>,
@@ -34,8 +34,8 @@ pub(crate) struct PublishedLog {
     pub dir: std::path::PathBuf,
     pub groups: Groups,
     pub files: BTreeMap<u32, SegmentFile>,
-    /// The oldest segment that has been read since the log was opened. A group that is not whole has
-    /// entries before it.
+    /// The header of the oldest segment that has been read since the log was opened. Entries in
+    /// older segments are not indexed yet.
     pub indexed_from: Option<SegmentHeader>,
 }
 
@@ -45,7 +45,7 @@ pub struct WalReader {
     published: Arc<RwLock<PublishedLog>>,
 }
 
-/// Part of a segment in memory.
+/// A read-ahead buffer that holds part of a segment.
 struct Window {
     segment: u32,
     offset: u32,
@@ -87,7 +87,7 @@ impl WalReader {
         Ok(entries)
     }
 
-    /// Index before the first entry and index of the last one, as synced.
+    /// The index before a group's first entry and the index of its last entry, as of the last sync.
     pub fn bounds(&self, group: u64) -> Option<(u64, u64)> {
         let published = self.published.read();
         published
@@ -97,14 +97,14 @@ impl WalReader {
             .map(|group| (group.start.index, group.last()))
     }
 
-    /// The position before a group's first entry, as synced.
+    /// The position before a group's first entry, as of the last sync.
     pub fn start(&self, group: u64) -> Start {
         let published = self.published.read();
         let group = published.groups.0.get(&group);
         group.map(|group| group.start).unwrap_or_default()
     }
 
-    /// The first entry of a group that is indexed, if there are older ones that are not.
+    /// A group's first indexed entry, if older entries are not indexed yet; otherwise `None`.
     pub fn indexed_from(&self, group: u64) -> Option<u64> {
         let published = self.published.read();
         let group = published.groups.0.get(&group)?;
@@ -117,9 +117,10 @@ impl WalReader {
         group.is_some_and(|group| group.start.index < index && index < group.first())
     }
 
-    /// Reads, verifies and indexes the newest segment that [`crate::Examination::of_end`] left out.
-    /// Returns false if every entry was indexed already. After an error the newer entries stay readable;
-    /// removing the prefix before them frees the corrupt segment.
+    /// Reads, verifies and indexes the newest segment that [`crate::Examination::of_end`] skipped
+    /// and that is still unindexed. Returns false if every entry was indexed already. If the
+    /// segment is corrupt, the entries in newer segments stay readable, and removing all older
+    /// entries frees the corrupt segment.
     pub fn index_older_segment(&self) -> Result<bool, WalError> {
         let published = self.published.read();
         let Some(next) = published
@@ -145,11 +146,12 @@ impl WalReader {
         let older = replay_older(&segment, &next)?;
 
         let mut published = self.published.write();
-        // Another reader may have been faster.
+        // Another reader may have indexed the segment while the lock was released.
         if published.indexed_from != Some(next) {
             return Ok(true);
         }
-        // The writer may have freed the segment meanwhile, but only after every group became whole.
+        // The writer may have freed the segment meanwhile. It does so only when all remaining
+        // entries are indexed, so nothing is left to do.
         let Some(file) = published.files.get_mut(&key) else {
             return Ok(true);
         };
@@ -194,7 +196,8 @@ impl WalReader {
                 }
             };
             while from <= last {
-                // Use a binary search for the end of the step, because this lock blocks the writer.
+                // Find the entry that completes `step` bytes by binary search, because the read
+                // lock held here blocks the writer.
                 let step_ends =
                     offset_of(from).saturating_add(step.saturating_sub(total - counted));
                 let (mut index, mut high) = (from, last);
@@ -220,7 +223,8 @@ impl WalReader {
     fn locate(&self, group: u64, index: u64) -> Option<(Location, SegmentFile)> {
         let published = self.published.read();
         let location = published.groups.0.get(&group)?.locations.get(index)?;
-        // A file that a reader holds is never reused, so its bytes stay while it is read.
+        // A file is never recycled while a reader holds a clone of its handle, so its bytes stay
+        // valid after the lock is released.
         let file = published
             .files
             .get(&location.segment)

@@ -14,7 +14,7 @@ use crate::scan::{Segment, sequences};
 use crate::segment::{self, PreparedSegment};
 use crate::{Damage, DroppedPrefix, Start, TornTail, WalError};
 
-/// The segment and offset at which the writer appends.
+/// The last segment, to which the writer appends, and the offset of the next write.
 pub(crate) struct Tail<F> {
     pub sequence: u64,
     pub file: Arc<F>,
@@ -35,8 +35,8 @@ pub(crate) struct Outcome<D: Disk> {
     pub moved_starts: BTreeMap<u64, Start>,
 }
 
-/// Recovers an examined log. `held` is the position up to which the caller has stored the effects
-/// of each group's entries.
+/// Recovers an examined log. For each group, `held` is the position up to which the caller has
+/// stored the entries' effects elsewhere, and so no longer needs the entries.
 pub(crate) fn settle<D: Disk>(
     found: Examination<D>,
     held: &BTreeMap<u64, Start>,
@@ -89,7 +89,8 @@ pub(crate) fn settle<D: Disk>(
     })
 }
 
-/// The groups after the corruption. Fails unless `held` covers every entry that may be missing.
+/// Returns the groups as read after the corruption, and the new start of each group that lost
+/// entries. Fails unless `held` covers every entry that may be missing.
 fn drop_prefix(
     mut after: Groups,
     before: &Groups,
@@ -118,7 +119,8 @@ fn drop_prefix(
     Ok((after, moved))
 }
 
-/// Whether `held` closes the gap before the group's first entry and is not past its last.
+/// Whether `held` covers all entries missing before the group's first readable entry, and is not
+/// past the group's last entry.
 fn reaches(group: &Group, held: Start) -> bool {
     held.index + 1 >= group.first() && held.index <= group.last()
 }
@@ -176,7 +178,7 @@ fn settle_tail<F: DiskFile>(
     }))
 }
 
-/// Erases the first write of a segment if it was torn.
+/// Erases the first write of the segment after the tail, if that write was torn.
 fn settle_waiting<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>, WalError> {
     if is_blank(waiting) {
         return Ok(None);
@@ -192,12 +194,12 @@ fn settle_waiting<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>,
 }
 
 /// Truncates a log at its first corruption. The corrupt segment is copied to `damaged-…`, and later
-/// ones are renamed likewise. **Loses all later records, acknowledged or not.** Returns the
-/// quarantined files; an intact log is left unchanged.
+/// segments are renamed to that pattern. **Loses all later records, acknowledged or not.** Returns
+/// the quarantined files; an intact log is left unchanged.
 pub fn cut_at_damage<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<PathBuf>, WalError> {
     let mut set_aside = Vec::new();
-    // Removing a segment leaves its predecessor with a mark for a missing batch, which the next
-    // pass erases.
+    // Several passes may be needed. After a segment is removed, its predecessor ends with a sync
+    // marker for a batch that is now missing, and the next pass erases that marker.
     while let Some(first) = Examination::of(disk.clone(), dir)?.damage.first() {
         set_aside.extend(cut_at(disk, dir, first)?);
     }
@@ -206,16 +208,16 @@ pub fn cut_at_damage<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<PathBuf>, WalE
 
 fn cut_at<D: Disk>(disk: &D, dir: &Path, first: &Damage) -> Result<Vec<PathBuf>, WalError> {
     let mut set_aside = Vec::new();
-    // Newest first, so that after a crash the log is either truncated or corrupt at the same
-    // offset.
+    // Process the newest segment first, so that after a crash the log is either fully truncated or
+    // still corrupt at the same offset.
     for sequence in sequences(disk, dir)?.into_iter().rev() {
         let path = segment::path(dir, sequence);
         let aside = segment::damaged_path(dir, sequence);
         if path < first.segment {
             break;
         }
-        // Keep an existing quarantined copy: it has the original bytes, which an earlier pass may
-        // have changed since.
+        // Do not overwrite an existing quarantined copy. It has the original bytes, whereas an
+        // earlier pass may have modified the segment.
         let kept = disk
             .exists(&aside)
             .map_err(WalError::io("look for", &aside))?;

@@ -1,4 +1,4 @@
-//! Loads a segment into memory, and finds its batches and marks.
+//! Loads a segment into memory, and finds its batches and sync markers.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub(crate) enum Batch {
     Bad {
         end: usize,
     },
-    /// No batch: zeros, a mark, or stale bytes of a recycled file.
+    /// No batch: zeros, a sync marker, or stale bytes of a recycled file.
     Absent,
 }
 
@@ -40,7 +40,8 @@ impl<F: DiskFile> Segment<F> {
         Self::read_into(disk, dir, sequence, Vec::new())
     }
 
-    /// Reuses the buffer `bytes`, because fresh memory would cost more than the read.
+    /// Like `read`, but reuses the buffer `bytes`, because allocating fresh memory would cost more
+    /// than the read itself.
     pub fn read_into<D: Disk<File = F>>(
         disk: &D,
         dir: &Path,
@@ -105,7 +106,7 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         }
     }
 
-    /// Whether its header and first batch are intact.
+    /// Whether the segment's header and first batch are intact.
     pub fn is_begun(&self) -> bool {
         self.header().is_some_and(|header| {
             let first = self.batch(SEGMENT_HEADER_BYTES, header.first_batch);
@@ -113,8 +114,8 @@ impl<F: DiskFile + ?Sized> Segment<F> {
         })
     }
 
-    /// Searches from `offset` for proof that batch `number` was synced, and returns its offset and
-    /// a description.
+    /// Searches from `offset` for proof that batch `number` was synced: a later batch or a sync
+    /// marker. Returns the offset and a description of the proof.
     pub fn proof_of_sync(&self, offset: usize, number: u64) -> Option<(usize, &'static str)> {
         let mut offsets =
             (offset.next_multiple_of(BATCH_ALIGNMENT)..self.bytes.len()).step_by(BATCH_ALIGNMENT);
@@ -153,12 +154,12 @@ impl<F: DiskFile + ?Sized> Segment<F> {
     }
 }
 
-/// Sequences of the segment files, ascending.
+/// The sequence numbers of the segment files, ascending.
 pub(crate) fn sequences<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<u64>, WalError> {
     Ok(lengths(disk, dir)?.into_keys().collect())
 }
 
-/// The length of each segment file, by sequence.
+/// The length of each segment file, by sequence number.
 pub(crate) fn lengths<D: Disk>(disk: &D, dir: &Path) -> Result<BTreeMap<u64, u64>, WalError> {
     let entries = disk.list(dir).map_err(WalError::io("list", dir))?;
     let segments = entries

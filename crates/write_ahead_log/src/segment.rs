@@ -1,9 +1,12 @@
 //! Segment file names, preallocation and recycling.
 //!
-//! In `wal/`, `<sequence>.wal` holds records or is the preallocated next segment, whose header is
-//! not yet valid for its name. `spare-<sequence>.wal` was freed and awaits reuse,
-//! `spare-reserve.wal` is the reserve for a full disk, and `prepare.tmp` is being zeroed.
-//! `damaged-<sequence>.wal` is a corrupt segment, quarantined for inspection.
+//! The files in `wal/` are:
+//! - `<sequence>.wal`: a segment with records, or the preallocated next segment, which has no valid
+//!   header for its sequence number yet.
+//! - `spare-<sequence>.wal`: a *spare*, a freed segment that awaits reuse.
+//! - `spare-reserve.wal`: the *reserve*, a spare that was allocated in case the disk fills up.
+//! - `prepare.tmp`: a new file that is being filled with zeros.
+//! - `damaged-<sequence>.wal`: a corrupt segment, quarantined for inspection.
 //!
 //! A full disk ([`WalError::DiskFull`]) is normally detected here. The operation can be retried,
 //! because no file with records was touched.
@@ -19,16 +22,18 @@ const PREPARING: &str = "prepare.tmp";
 const SPARE_PREFIX: &str = "spare-";
 const DAMAGED_PREFIX: &str = "damaged-";
 const SUFFIX: &str = ".wal";
-/// Freed segments kept for reuse; more are deleted.
+/// The maximum number of freed segments kept for reuse; further ones are deleted.
 const SPARES_MAX: usize = 4;
-/// Spare segments kept in addition to the next one. On a full disk, they and the rest of the
-/// current segment hold the writes in flight and the votes; 16 MiB fit 100,000 votes.
+/// The number of spares kept in addition to the preallocated next segment. On a full disk, these
+/// spares and the rest of the current segment take the writes in flight and Raft's votes; 16 MiB
+/// fit 100,000 votes.
 const RESERVE_SEGMENTS: usize = 1;
 /// The file name of a newly allocated reserve.
 const RESERVE: &str = "spare-reserve.wal";
-/// Zeros written by one step of preparation, so that a step stays short.
+/// The bytes zeroed by one step of preallocation, limited so that a step stays short.
 const STEP_BYTES: u64 = 256 << 10;
-/// The first segment of a log; each further one is four times as long, up to the configured length.
+/// The length of a log's first segment. Each further segment is four times as long, up to the
+/// configured length.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 pub(crate) const READ_WRITE: OpenOptions = OpenOptions {
@@ -46,7 +51,7 @@ pub(crate) fn damaged_path(dir: &Path, sequence: u64) -> PathBuf {
     dir.join(format!("{DAMAGED_PREFIX}{sequence:016}{SUFFIX}"))
 }
 
-/// The sequence in a segment's file name; `None` for other names.
+/// The sequence number in a segment's file name; `None` for other names.
 pub(crate) fn sequence(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
     let plain = digits.len() == 16 && digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -64,7 +69,7 @@ pub(crate) struct PreparedSegment<F> {
     pub len: u64,
 }
 
-/// Files that hold no records.
+/// The segment files that hold no records: the spares and the file being zeroed.
 pub(crate) struct FreeSegments<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -161,8 +166,8 @@ impl<D: Disk> FreeSegments<D> {
             .map_err(WalError::io("sync", &self.dir))
     }
 
-    /// Writes some more zeros to the file in preparation; its path once it is at least `len` bytes
-    /// long.
+    /// Writes one step's worth of zeros to `prepare.tmp`. Returns the file's path once it is at
+    /// least `len` bytes long.
     fn zero(&mut self, len: u64) -> Result<Option<PathBuf>, WalError> {
         let temporary = self.dir.join(PREPARING);
         let file = match self.preparing.take() {
@@ -208,8 +213,8 @@ impl<D: Disk> FreeSegments<D> {
         })
     }
 
-    /// Recycles a freed segment if it is `reusable` (no reader holds it) and needed as a spare, and
-    /// otherwise deletes it.
+    /// Keeps a freed segment as a spare if it is `reusable` (no reader holds it) and another spare
+    /// is needed. Otherwise deletes it.
     pub fn put_freed(&mut self, sequence: u64, len: u64, reusable: bool) -> Result<(), WalError> {
         let path = path(&self.dir, sequence);
         if reusable && len == self.segment_bytes && self.spares.len() < SPARES_MAX {

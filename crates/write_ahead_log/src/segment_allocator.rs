@@ -5,7 +5,10 @@
 //! first.
 //!
 //! The writer and the background thread exchange work through [`Handover`], whose lock is never
-//! held during I/O. The lock of [`FreeSegments`] is.
+//! held during I/O. Only the lock of [`FreeSegments`] is held during I/O.
+//!
+//! A *spare* is a file that is kept for reuse as a segment. The *reserve* is the one spare that is
+//! kept in case the disk fills up.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -30,17 +33,17 @@ pub(crate) struct SegmentAllocator<D: Disk> {
     free: Mutex<FreeSegments<D>>,
 }
 
-/// The writer's requests and their results.
+/// The writer's requests to the allocator, and their results.
 struct Handover<D: Disk> {
     /// The last segment that the writer has taken since the log was opened.
     taken: Option<u64>,
     /// The segment to preallocate next.
     wanted: Option<u64>,
-    /// The writer has also requested a reserve.
+    /// Whether the writer has requested a reserve.
     reserve_wanted: bool,
     has_reserve: bool,
     prepared: Option<PreparedSegment<D::File>>,
-    /// Oldest first.
+    /// The freed segments that await recycling or deletion, by sequence number, oldest first.
     freed: VecDeque<(u64, SegmentFile)>,
     /// Bytes of the spares on disk.
     spare_bytes: u64,
@@ -86,7 +89,8 @@ impl<D: Disk> SegmentAllocator<D> {
     /// Queues a freed segment for recycling or deletion.
     pub fn put_freed(&self, sequence: u64, file: SegmentFile) {
         let freed = &mut self.handover.lock().freed;
-        // Otherwise a crash could leave a gap, which recovery reports as corruption.
+        // Segments must be removed oldest first. Otherwise a crash could leave a gap, which
+        // recovery reports as corruption.
         assert!(
             freed.back().is_none_or(|(newest, _)| *newest < sequence),
             "WAL segment {sequence} is freed after a newer one"
@@ -132,7 +136,7 @@ impl<D: Disk> SegmentAllocator<D> {
         prepared + freed + handover.spare_bytes
     }
 
-    /// Does one short step; true if there is more to do.
+    /// Performs one short step, and returns whether more work remains.
     pub fn step(&self) -> Result<bool, WalError> {
         let mut free = self.free.lock();
         self.step_with(&mut free)?;
@@ -141,9 +145,9 @@ impl<D: Disk> SegmentAllocator<D> {
         Ok(self.has_work())
     }
 
-    /// The requested segment has priority, because the writer may be waiting for it. A freed
-    /// segment is processed first only if there is no spare, since it may be recycled for the
-    /// request.
+    /// Performs one step. Preallocating the requested segment has priority, because the writer may
+    /// be waiting for it. A freed segment is processed first only if there is no spare, since
+    /// recycling it may satisfy the request.
     fn step_with(&self, free: &mut FreeSegments<D>) -> Result<(), WalError> {
         let (wanted, freed, reserve_wanted) = {
             let mut handover = self.handover.lock();
@@ -164,7 +168,8 @@ impl<D: Disk> SegmentAllocator<D> {
         };
         let mut made = None;
         if let Some((sequence, mut segment)) = freed {
-            // No new reader can get it now, but an existing reader's bytes must not be overwritten.
+            // A freed segment gets no new readers, but recycling it would overwrite bytes that an
+            // existing reader may still need.
             let reusable = Arc::get_mut(&mut segment.file).is_some();
             free.put_freed(sequence, segment.len, reusable)?;
         } else if let Some(sequence) = wanted {
@@ -193,7 +198,7 @@ impl<D: Disk> SegmentAllocator<D> {
             let path = path(&self.dir, sequence);
             let extended = extend(&*prepared.file, &path, bytes);
             if let Err(error) = extended {
-                // There may be space for it later.
+                // Keep the segment for a retry, when there may be space to extend it.
                 self.handover.lock().prepared = Some(prepared);
                 return Err(error);
             }
@@ -211,7 +216,8 @@ impl<D: Disk> SegmentAllocator<D> {
         let mut free = self.free.lock();
         self.want(sequence);
         loop {
-            // The other thread may have finished it while this waited for the lock.
+            // The background thread may have finished the segment while this thread waited for the
+            // lock.
             if let Some(prepared) = self.take_prepared() {
                 return Ok(prepared);
             }

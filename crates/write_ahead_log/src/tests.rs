@@ -68,7 +68,7 @@ fn bytes_of(disk: &SimulatedDisk, path: &Path) -> Vec<u8> {
     bytes
 }
 
-/// Offset of the last occurrence.
+/// The offset of the last occurrence of `text` in the file.
 fn find(disk: &SimulatedDisk, path: &Path, text: &str) -> u64 {
     let bytes = bytes_of(disk, path);
     let at = bytes
@@ -503,7 +503,8 @@ fn with_an_allocator_beside_it_the_writer_only_ever_syncs_its_batches() {
     assert!(!allocator.step().unwrap(), "it has nothing left to do");
 }
 
-/// As when a process is killed while it replaces a hard-linked segment with a copy.
+/// An unsynced file name is left behind when a process is killed while it replaces a hard-linked
+/// segment with a copy.
 #[test]
 fn entries_survive_in_a_segment_whose_name_an_earlier_process_did_not_sync() {
     for seed in 0..20 {

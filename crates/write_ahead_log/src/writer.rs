@@ -36,16 +36,18 @@ pub struct WriteAheadLog<D: Disk> {
     tail: Option<Tail<D::File>>,
     segments: Arc<SegmentAllocator<D>>,
     next_batch: u64,
-    /// The number of the last batch that is followed by a mark.
+    /// The number of the last batch that is followed by a sync marker (`Mark`).
     marked: u64,
-    /// The previous segment, until a mark at its end records that it has a successor.
+    /// The previous segment, kept until a sync marker at its end records that it has a successor.
     finished: Option<FinishedSegment>,
-    /// A write at the tail failed on a full disk, but the batch may have reached the file.
+    /// Whether the last write to the tail segment failed on a full disk. The batch may have reached
+    /// the file nevertheless.
     refused_at_tail: bool,
-    /// The pending batch: space for its header, then records checksummed for the tail segment.
+    /// The pending batch: space for its header, then the records, with checksums seeded for the
+    /// tail segment.
     buffer: Vec<u8>,
     records: u32,
-    /// Each group's bounds, including buffered records.
+    /// Each group's start position and last index, including buffered records.
     ends: BTreeMap<u64, End>,
     /// The first fatal error; all later operations fail.
     poison: Option<String>,
@@ -53,15 +55,15 @@ pub struct WriteAheadLog<D: Disk> {
     written_bytes: u64,
 }
 
-/// A segment that takes no more batches.
+/// A segment to which no more batches are written.
 struct FinishedSegment {
     sequence: u64,
     file: Arc<dyn DiskFile>,
-    /// The end of its batches, with room for a mark after it.
+    /// The offset at which the segment's batches end. A sync marker fits after it.
     offset: u64,
 }
 
-/// A group's first and last position.
+/// A group's start position and last index.
 #[derive(Clone, Copy, Default)]
 struct End {
     start: Start,
@@ -76,9 +78,10 @@ impl<D: Disk> WriteAheadLog<D> {
         Self::open_examined(found, options, &BTreeMap::new())
     }
 
-    /// Opens an examined log. `held` is the position up to which the caller has durably stored the
-    /// effects of each group's entries. A corrupt prefix is dropped if no later entries are
-    /// missing. Entries up to `held` are not returned; [`WalReader`] reads them.
+    /// Opens an examined log. For each group, `held` is the position up to which the caller has
+    /// durably stored the entries' effects elsewhere. A corrupt prefix of the log is dropped if no
+    /// entry after `held` is missing. Entries up to `held` are not returned, but [`WalReader`] can
+    /// read them.
     pub fn open_examined(
         found: Examination<D>,
         options: Options,
@@ -165,8 +168,9 @@ impl<D: Disk> WriteAheadLog<D> {
             .collect()
     }
 
-    /// Buffers an entry whose payload is the concatenation of the parts; it supersedes every entry at `index`
-    /// and later. `index` is at most one past the group's last entry, and after its start.
+    /// Buffers an entry whose payload is the concatenation of the parts; it supersedes every entry
+    /// at `index` and later. `index` must be after the group's start, and at most one past its last
+    /// entry.
     pub fn append(&mut self, group: u64, index: u64, payload: &[&[u8]]) -> Result<(), WalError> {
         self.check_usable()?;
         let bytes = payload.iter().map(|part| part.len()).sum();
@@ -183,7 +187,7 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Buffers a group's state, which replaces the one before.
+    /// Buffers a group's state, which replaces its previous state.
     pub fn set_state(&mut self, group: u64, state: &[u8]) -> Result<(), WalError> {
         self.check_usable()?;
         self.check_length(state.len())?;
@@ -204,8 +208,8 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Buffers the removal of the entries up to and including `through.index`. Once that is synced,
-    /// `housekeep` frees the segments that no group needs.
+    /// Buffers the removal of the entries up to and including `through.index`. Once the removal is
+    /// synced, `housekeep` frees the segments that no group needs.
     pub fn remove_prefix(&mut self, group: u64, through: Start) -> Result<(), WalError> {
         self.check_usable()?;
         let end = self.ends.entry(group).or_default();
@@ -247,9 +251,10 @@ impl<D: Disk> WriteAheadLog<D> {
         self.records > 0
     }
 
-    /// Marks the last batch as synced and queues work for the [`BackgroundAllocator`], at the cost
-    /// of a write to the page cache. Call it after every sync. Returns whether the allocator has
-    /// work. Without it, the writer does that work synchronously when a segment is full.
+    /// Writes the sync marker for the last batch and queues work for the [`BackgroundAllocator`],
+    /// at the cost of a write to the page cache. Call it after every sync. Returns whether the
+    /// allocator has work. If no allocator runs, the writer does that work synchronously when a
+    /// segment is full.
     pub fn tidy(&mut self) -> Result<bool, WalError> {
         self.check_usable()?;
         let marked = self.mark();
@@ -260,7 +265,8 @@ impl<D: Disk> WriteAheadLog<D> {
             if half_full {
                 self.segments.want(tail.sequence + 1);
             }
-            // The log may stay small, so it gets no reserve until its first segment is half full.
+            // The log may stay small, so allocate no reserve segment for a full disk until the
+            // first segment is half full.
             if half_full || tail.sequence > 1 {
                 self.segments.want_reserve();
             }
@@ -296,7 +302,7 @@ impl<D: Disk> WriteAheadLog<D> {
         WalReader::new(Arc::clone(&self.published))
     }
 
-    /// Sizes and counts.
+    /// The log's disk usage and I/O counters.
     pub fn stats(&self) -> WalStats {
         let published = self.published.read();
         let live: u64 = published.files.values().map(|file| file.len).sum();
@@ -308,12 +314,14 @@ impl<D: Disk> WriteAheadLog<D> {
         }
     }
 
-    /// Writes a mark after the last batch, so that its corruption is not mistaken for a torn write,
-    /// and one at the end of the previous segment, so that the loss of the tail segment is
-    /// detected. Marks are not synced. On a full disk they are left for a later call.
+    /// Writes up to two sync markers. One follows the last batch, so that corruption of that batch
+    /// is not mistaken for a torn write. The other ends the previous segment, so that the loss of
+    /// the tail segment is detected. Markers are not synced. On a full disk they are left for a
+    /// later call.
     fn mark(&mut self) -> Result<(), WalError> {
         let number = self.next_batch - 1;
-        // A segment counts only once its first batch is synced.
+        // Write no markers until the tail segment's first batch is synced: before that, recovery
+        // does not treat the segment as part of the log.
         let Some(tail) = self.tail.as_ref().filter(|tail| tail.offset > 0) else {
             return Ok(());
         };
@@ -372,7 +380,8 @@ impl<D: Disk> WriteAheadLog<D> {
         let padded = self.buffer.len().next_multiple_of(BATCH_ALIGNMENT);
         let needed = (padded + MARK_BYTES) as u64;
         match &mut self.tail {
-            // This batch began the segment, but its write failed; it may have grown since.
+            // Retry of a segment's first batch, whose write failed. The batch may have grown since,
+            // so the segment may need extending.
             Some(tail) if tail.offset == 0 => {
                 if needed > tail.len {
                     extend(&*tail.file, &path(&self.dir, tail.sequence), needed)?;
@@ -421,7 +430,7 @@ impl<D: Disk> WriteAheadLog<D> {
     }
 
     /// Switches to the next segment. The batch is prefixed with the segment header and every
-    /// group's state and start, so that these do not depend on older segments.
+    /// group's state and start position, so that older segments can be deleted without losing them.
     fn begin_segment(&mut self) -> Result<(), WalError> {
         self.withdraw_refused_batch()?;
         self.free_segments();
@@ -447,7 +456,7 @@ impl<D: Disk> WriteAheadLog<D> {
         self.buffer = buffer;
         self.records += carried;
         self.finished = self.tail.take().and_then(|tail| {
-            // A segment from a release without marks may have no room for one.
+            // A segment written by a release without sync markers may have no room for a marker.
             let mark_fits = tail.offset + MARK_BYTES as u64 <= tail.len;
             mark_fits.then_some(FinishedSegment {
                 sequence: tail.sequence,
@@ -464,8 +473,9 @@ impl<D: Disk> WriteAheadLog<D> {
         Ok(())
     }
 
-    /// Erases a batch that failed on a full disk and has since outgrown this segment. If it
-    /// appeared in both segments, recovery would report corruption.
+    /// Erases a batch whose write failed on a full disk, before the batch is rewritten to the next
+    /// segment because it has outgrown the tail. If it appeared in both segments, recovery would
+    /// report corruption.
     fn withdraw_refused_batch(&mut self) -> Result<(), WalError> {
         if let Some(tail) = self.tail.as_ref().filter(|_| self.refused_at_tail) {
             let path = path(&self.dir, tail.sequence);
@@ -505,8 +515,9 @@ impl<D: Disk> WriteAheadLog<D> {
         }
     }
 
-    /// Passes the oldest segments that no group needs to the allocator. The tail segment has all
-    /// states and starts once its first batch is synced.
+    /// Passes the oldest segments that no group needs to the allocator. Nothing is freed before the
+    /// tail segment's first batch is synced, because that batch carries every group's state and
+    /// start position forward.
     fn free_segments(&mut self) {
         let Some(tail) = self.tail.as_ref().filter(|tail| tail.offset > 0) else {
             return;
@@ -531,7 +542,7 @@ impl<D: Disk> WriteAheadLog<D> {
     }
 }
 
-/// Where each group begins and ends.
+/// Each group's start position and last index.
 fn ends(groups: &Groups) -> BTreeMap<u64, End> {
     let ends = groups.0.iter().map(|(id, group)| {
         let end = End {
@@ -543,7 +554,7 @@ fn ends(groups: &Groups) -> BTreeMap<u64, End> {
     ends.collect()
 }
 
-/// Appends every group's state and start; returns the number of records.
+/// Appends records with every group's state and start position; returns the number of records.
 fn carry_forward(groups: &Groups, buffer: &mut Vec<u8>, seed: Seed) -> u32 {
     let mut carried = 0;
     for (id, group) in &groups.0 {

@@ -3,17 +3,18 @@
 //!
 //! On a busy machine, processes pause for longer than an election timeout, and syncs take longer
 //! than an election. A new leader would be no faster, and a candidate that times out before its
-//! votes are durable only starts another term. So after a false timeout a replica waits longer, for
-//! about half a minute. A reset connection still triggers a failover at once.
+//! votes are durable only starts another term. So after a false timeout (a member presumed dead
+//! proves to be alive), a replica uses longer timeouts for about half a minute. A reset connection
+//! still triggers a failover at once.
 //!
-//! Safety does not depend on this: it only lengthens timeouts, by a bounded time.
+//! Safety does not depend on this module: it only lengthens timeouts, by a bounded time.
 
 use crate::input::Config;
 use crate::position::NodeId;
 
-/// The limit on adapted waits, in maximum election timeouts.
+/// The upper limit of an adapted timeout, in multiples of the maximum election timeout.
 const LIMIT_ELECTION_TIMEOUTS: u32 = 4;
-/// The half-life of an observation, in maximum election timeouts.
+/// The half-life of an observed delay, in multiples of the maximum election timeout.
 const HALF_LIFE_ELECTION_TIMEOUTS: u32 = 100;
 
 /// A decaying maximum of durations, in ticks.
@@ -44,12 +45,13 @@ impl Longest {
 pub(crate) struct AdaptiveTimeouts {
     silence: Longest,
     disk: Longest,
-    /// The last leader that this replica stopped following, and the ticks since its last message.
+    /// The last leader that this replica stopped following, and the ticks since that leader's last
+    /// message.
     given_up: Option<(NodeId, u32)>,
 }
 
 impl AdaptiveTimeouts {
-    /// Records a member's silence that ended after `silent_ticks`.
+    /// Records that a member was heard from again after being silent for `silent_ticks`.
     pub(crate) fn came_back(&mut self, silent_ticks: u32, config: &Config) {
         // A longer silence was an outage, not slowness.
         if silent_ticks <= limit(config) {
@@ -57,12 +59,13 @@ impl AdaptiveTimeouts {
         }
     }
 
-    /// Records that this replica stopped following `leader` after `silent_ticks`.
+    /// Records that this replica stopped following `leader`, which was silent for `silent_ticks`.
     pub(crate) fn gave_up(&mut self, leader: NodeId, silent_ticks: u32) {
         self.given_up = Some((leader, silent_ticks));
     }
 
-    /// A reset connection is a real failure, so it must not count as a false timeout.
+    /// Records a reset connection. This is a real failure, so a later return of `peer` must not
+    /// count as a false timeout.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         self.given_up.take_if(|(leader, _)| *leader == peer);
     }

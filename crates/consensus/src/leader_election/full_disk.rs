@@ -2,17 +2,17 @@
 //!
 //! Each heartbeat reply reports whether the member's disk is full, and such a member campaigns
 //! later than others. A leader with a full disk transfers leadership to a voter that has free space
-//! and all committed entries. If there is none, it remains leader to serve reads, and its host
-//! refuses proposals.
+//! and all committed entries. If there is no such voter, it remains leader to serve reads, and its
+//! host refuses proposals.
 //!
-//! Safety does not depend on this: to Raft, a full disk is a slow disk.
+//! Safety does not depend on this module: to Raft, a full disk is a slow disk.
 
 use crate::position::NodeId;
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a leader with a full disk waits after a transfer timed out, in maximum election
-/// timeouts.
+/// How long a leader with a full disk waits before it retries a transfer that timed out, in
+/// multiples of the maximum election timeout.
 pub(crate) const HANDOVER_PAUSE_ELECTION_TIMEOUTS: u32 = 10;
 
 impl Replica {

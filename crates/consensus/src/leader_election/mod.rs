@@ -28,8 +28,8 @@ use crate::roles::{Candidate, Follower, Leader, PreCandidate, Role};
 use timer::ElectionTimer;
 use transfer::Transfer;
 
-/// A disk is stalled once a persist is pending for this many maximum election timeouts. Its replica
-/// must not lead.
+/// A disk counts as stalled once a write has been pending for this many maximum election timeouts.
+/// A replica with a stalled disk must not lead.
 const DISK_STALL_ELECTION_TIMEOUTS: u32 = 4;
 
 impl Replica {
@@ -92,7 +92,7 @@ impl Replica {
         }));
     }
 
-    /// Changes the role; reads that waited on the old one fail.
+    /// Changes the role, and fails the reads that were waiting in the old role.
     fn enter(&mut self, role: Role) {
         match std::mem::replace(&mut self.role, role) {
             Role::Follower(follower) => {
@@ -126,9 +126,9 @@ impl Replica {
         }
     }
 
-    /// Whether this replica is a voter and eligible to lead. Until its removal or demotion is known
-    /// to be committed it still campaigns, without counting its own vote, because its log may be
-    /// the only one that can win (Raft thesis §4.2.2).
+    /// Whether this replica is a voter and eligible to lead. A removed or demoted voter still
+    /// campaigns until it knows that the change is committed, because its log may be the only one
+    /// that can win (Raft thesis §4.2.2). It does not count its own vote in that case.
     pub(crate) fn may_campaign(&self) -> bool {
         let own = self.config.id;
         let latest = self.memberships.latest();
@@ -175,16 +175,17 @@ impl Replica {
         }
     }
 
-    /// Starts a new term and requests votes. Its own vote counts, and the requests are sent, only
-    /// once that vote is durable, so that no vote is based on entries that a crash could still
-    /// lose.
+    /// Starts a new term and requests votes. The candidate counts its own vote, and the requests
+    /// are sent, only once that vote is durable, so that no vote is based on entries that a crash
+    /// could still lose.
     pub(crate) fn campaign(&mut self, transfer: bool) {
         assert!(self.may_campaign(), "{} must not campaign", self.config.id);
         let timer = self.timer().unwrap_or_else(ElectionTimer::at_once);
         let timeouts = self.timeouts();
         let mut timer = timer.for_vote(&mut self.random, timeouts);
         if transfer {
-            // No pre-vote round has measured the voters' reply times.
+            // A transfer skips the pre-vote, which would have measured the voters' reply times, so
+            // allow extra time.
             timer.extend(self.config.election_ticks_max);
         }
         self.term = self.term.next();
@@ -270,8 +271,8 @@ impl Replica {
             if let Some(timer) = self.role.timer_mut() {
                 timer.yield_to_other(&mut self.random, timeouts);
             }
-            // With distant members, both could win their pre-votes before either learns of the
-            // other's campaign.
+            // Suspend this replica's own campaign. With distant members, both pre-candidates could
+            // otherwise win their pre-votes and then split the vote.
             if let Role::PreCandidate(candidate) = &mut self.role
                 && self.precedence.stand_back()
             {
@@ -285,7 +286,7 @@ impl Replica {
         }
     }
 
-    /// `term` is the one in which this replica would campaign.
+    /// Handles a granted pre-vote. `term` is the term in which this replica would campaign.
     pub(crate) fn pre_vote_granted(&mut self, from: NodeId, term: Term) {
         if term != self.term.next() {
             return;
@@ -331,8 +332,8 @@ impl Replica {
         self.become_follower_with(self.term, None, timer);
     }
 
-    /// The request's term is already adopted. A learner votes too: it may not know yet that it was
-    /// promoted.
+    /// Handles a vote request whose term this replica has already adopted. A learner votes too: it
+    /// may not know yet that it was promoted.
     pub(crate) fn vote_requested(&mut self, from: NodeId, last: LogPosition) {
         let undecided = self.vote.is_none() && self.leader().is_none();
         let granted =
@@ -398,7 +399,8 @@ impl Replica {
     // ---- timeouts and liveness ----
 
     /// Whether this replica is the leader or heard from one within the minimum election timeout.
-    /// With leases this holds despite later role changes, because a lease may depend on it.
+    /// With leases, a role change does not end this period, because the leader's lease may depend
+    /// on it.
     pub(crate) fn hears_leader(&self) -> bool {
         if self.config.lease_ticks.is_some()
             && self.leader_heard_ticks < self.config.election_ticks_min
@@ -415,7 +417,8 @@ impl Replica {
         }
     }
 
-    /// Accepts `from` as the leader of the current term. `false` if the term has another leader.
+    /// Accepts `from` as the leader of the current term. Returns `false` if the term has another
+    /// leader.
     pub(crate) fn hear_leader(&mut self, from: NodeId) -> bool {
         let known = self.leader();
         if known == Some(self.config.id) || known.is_some_and(|leader| leader != from) {
@@ -428,8 +431,9 @@ impl Replica {
                 .came_back(follower.timer.elapsed(), &self.config);
             self.restart_timer(from);
         } else {
-            // A non-voter that timed out too early starts no new term, so `receive_outdated` would
-            // not detect the false timeout.
+            // `receive_outdated` detects a false timeout by a message from the leader of an older
+            // term. A non-voter that times out starts no new term, so its false timeout must be
+            // detected here.
             if !self.memberships.latest().is_voter(self.config.id) {
                 self.adaptive_timeouts.still_leads(from, &self.config);
             }
@@ -441,7 +445,7 @@ impl Replica {
         true
     }
 
-    /// A tick for a replica that does not lead.
+    /// Advances the election timer of a replica that is not the leader.
     pub(crate) fn tick_election(&mut self) {
         if self.config.lease_ticks.is_some() {
             self.leader_heard_ticks = self.leader_heard_ticks.saturating_add(1);
@@ -460,9 +464,9 @@ impl Replica {
         }
     }
 
-    /// Whether this replica's vote, for itself or another, is still being written. The vote cannot
-    /// have been counted yet, and another campaign would only start a term that waits for the same
-    /// disk.
+    /// Whether this replica's vote, for itself or another candidate, is still being written. The
+    /// election timer pauses meanwhile: the vote cannot have been counted yet, and another campaign
+    /// would only start a term that waits for the same disk.
     fn waits_for_own_vote(&self) -> bool {
         let undecided = self.vote.is_some() && self.leader().is_none();
         undecided && self.durability.waiting_ticks() > 0 && !self.disk_is_stalled()
@@ -521,7 +525,8 @@ impl Replica {
                     progress.disconnected();
                 }
             }
-            // A lease outlives the connection.
+            // With leases, the follower waits for its normal timeout, because the leader's lease
+            // outlives the connection.
             Role::Follower(_) if self.config.lease_ticks.is_some() => {}
             Role::Follower(follower) if follower.leader == Some(peer) => {
                 let timeouts = self.timeouts();

@@ -4,10 +4,14 @@
 //! voter of higher priority that has been ready for a while. The wait doubles with each transfer,
 //! so that leadership does not flap with an unstable member.
 //!
-//! A voter of priority 0 campaigns only after refusing a pre-vote because its own log is longer.
-//! Those entries may be committed, so no other voter could win. It then leads until another has
-//! caught up. A voter that missed the change of its own priority from 0 never requests that
-//! pre-vote, so after a long time without a leader the voter of priority 0 probes it instead.
+//! A voter of priority 0 campaigns only after it has refused a pre-vote because its own log is
+//! longer than the requester's. Its extra entries may be committed, in which case no other voter
+//! could win. It then leads until another voter has caught up.
+//!
+//! That rule needs a pre-vote request from an electable voter, one with a priority above 0. A voter
+//! that missed the entry raising its own priority from 0 never sends one. So after a long time
+//! without a leader, the voter of priority 0 *probes* the electable voters with pre-vote requests
+//! of its own, and campaigns if two consecutive probes are granted.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +21,15 @@ use crate::position::NodeId;
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a preferred voter must be ready before a transfer, in maximum election timeouts.
+/// How long a voter of higher priority must be ready (active and nearly caught up) before
+/// leadership is transferred to it, in multiples of the maximum election timeout.
 const READY_ELECTION_TIMEOUTS: u32 = 10;
-/// How often a leaderless voter of priority 0 probes the electable voters, in maximum election
-/// timeouts.
+/// The interval at which a leaderless voter of priority 0 probes the electable voters, in multiples
+/// of the maximum election timeout.
 const PROBE_ELECTION_TIMEOUTS: u32 = 5;
-/// Each transfer doubles the wait for the next, up to this many times.
+/// Each transfer doubles the wait before the next transfer, up to this many times.
 const DOUBLINGS_MAX: u32 = 6;
-/// A ready voter lacks at most this many of the committed entries.
+/// The maximum number of committed entries that a voter may lack and still count as ready.
 const READY_LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// A ready voter of higher priority than the leader.
@@ -41,16 +46,16 @@ pub(crate) struct Precedence {
     outranked_by: u32,
     /// The membership version for which `outranked_by` was computed.
     version: Option<u64>,
-    /// Recent transfers to voters of higher priority.
+    /// The number of recent transfers to voters of higher priority.
     hand_overs: u32,
-    /// Ticks since the last of them.
+    /// Ticks since the last such transfer.
     since_ticks: u32,
-    /// Since the last known leader, another voter was refused for its shorter log, or granted two
-    /// probes.
+    /// Whether this replica must campaign even at priority 0: since it last knew a leader, it has
+    /// refused a voter with a shorter log, or two consecutive probes were granted.
     needed: bool,
-    /// Since the last known leader, this replica has yielded to a better candidate.
+    /// Whether this replica has yielded to a better pre-candidate since it last knew a leader.
     stood_back: bool,
-    /// Whether the probe before the last, and the last, were granted.
+    /// Whether each of the last two probes was granted, oldest first.
     granted_probes: [bool; 2],
 }
 
@@ -69,8 +74,8 @@ impl Precedence {
         self.needed = true;
     }
 
-    /// Whether to yield to a better concurrent pre-candidate. True only once, because that replica
-    /// may be able to send but not receive.
+    /// Whether to yield to a better concurrent pre-candidate. Returns true only once until a leader
+    /// is found, because the other replica may be able to send but not receive, and so never win.
     pub(crate) fn stand_back(&mut self) -> bool {
         !std::mem::replace(&mut self.stood_back, true)
     }
@@ -88,7 +93,7 @@ impl Replica {
         self.timeouts_at_distance(0)
     }
 
-    /// Its election timeouts under a leader that is `round_trip` ticks away.
+    /// This replica's election timeouts when its round trip to the leader is `round_trip` ticks.
     pub(crate) fn timeouts_at_distance(&self, round_trip: u32) -> TimeoutRange {
         // A full disk counts as one priority rank lower.
         let behind = self.precedence.outranked_by + u32::from(self.disk_full);
@@ -106,7 +111,8 @@ impl Replica {
         latest.is_voter(own) && latest.priority(own) == 0 && self.leader().is_none()
     }
 
-    /// Requests a pre-vote from each voter that should have campaigned during the last `silent_ticks`.
+    /// Requests a pre-vote from each voter with a priority above 0, once per probe interval.
+    /// `silent_ticks` is how long this replica has been without a leader.
     pub(super) fn probe_electable_voters(&mut self, silent_ticks: u32) {
         let period = (self.config.election_ticks_max).saturating_mul(PROBE_ELECTION_TIMEOUTS);
         if !self.awaits_electable_voter() || !silent_ticks.is_multiple_of(period) {
@@ -122,7 +128,8 @@ impl Replica {
         }
     }
 
-    /// An electable voter is running and has no leader. The first time, it may only just have started.
+    /// Handles a granted probe, which shows that an electable voter is running and has no leader.
+    /// One grant is not enough to campaign, because that voter may only just have started.
     pub(super) fn probe_granted(&mut self) {
         if self.awaits_electable_voter() {
             self.precedence.granted_probes[1] = true;
@@ -174,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// 0 while this replica abstains.
+    /// This replica's election priority; 0 while it declines leadership.
     fn own_priority(&self) -> u32 {
         if self.abstains {
             return 0;

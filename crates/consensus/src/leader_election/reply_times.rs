@@ -1,9 +1,9 @@
 //! How long the other voters take to reply in the current election, in ticks.
 //!
-//! Unlike a ping's round trip, this includes their syncs: a candidate that gave up before slow
-//! disks can have written their votes would only start another term. A reply is timed from the
-//! first unanswered request, so a repeated request makes the time too long, never too short. The
-//! times are forgotten when a leader is found.
+//! Unlike a ping's round trip, a reply time includes the voter's disk sync. A candidate that timed
+//! out before slow disks had written the votes would only start another term. A reply is timed from
+//! the first unanswered request, so a repeated request makes the measured time too long, never too
+//! short. The times are reset when a leader is found.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ impl ReplyTimes {
         }
     }
 
-    /// The request was lost with the connection.
+    /// Forgets the pending request to `peer`, which was lost with the connection.
     pub(crate) fn disconnected(&mut self, peer: NodeId) {
         self.asked.remove(&peer);
     }

@@ -1,14 +1,15 @@
-//! The network round trip to each other member, and the waits that follow from it, in ticks.
+//! The network round trip to each other member, and the timeouts derived from it, in ticks.
 //!
 //! The host measures continuously ([`crate::Input::RoundTrip`]). The estimate is the median of the
-//! latest samples, so a single stall changes nothing. Below one tick it is zero, and every wait is
-//! the configured one.
+//! latest samples, so a single stall changes nothing. A round trip below one tick counts as zero,
+//! so every timeout keeps its configured value.
 //!
-//! A wait for one member follows the round trip to that member, and a wait for an election follows
-//! the farthest voter. A non-voter therefore never delays a voter.
+//! A timeout that concerns one member grows with the round trip to that member, and the timeouts
+//! during an election grow with the round trip to the farthest voter. A non-voter therefore never
+//! delays a voter.
 //!
-//! Safety does not depend on these values. They only lengthen waits, by a bounded time; leases and
-//! the refusal of votes rest on [`Config::election_ticks_min`] alone.
+//! Safety does not depend on these values. They only lengthen timeouts, by a bounded time; leases
+//! and the refusal of votes depend on [`Config::election_ticks_min`] alone.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +19,7 @@ use crate::replica::Replica;
 
 /// The number of samples whose median is the estimate.
 const SAMPLES: usize = 5;
-/// A longer sample shows a stall rather than a distance, and is dropped.
+/// The longest sample that is used. A longer one indicates a stall rather than network latency.
 const SAMPLE_TICKS_MAX: u32 = 100;
 
 /// The latest samples of one member, oldest first, and their lower median.
@@ -53,8 +54,9 @@ impl RoundTrips {
 }
 
 impl Config {
-    /// How much longer than configured a member at this distance may be silent. One lost packet
-    /// holds up a connection, heartbeats included, for about a round trip.
+    /// How much longer than configured a member with this `round_trip` may be silent. The
+    /// retransmission of one lost packet blocks a connection, heartbeats included, for about a
+    /// round trip.
     pub(crate) fn extra_silence_ticks(&self, round_trip: u32) -> u32 {
         if self.fixed_election_timeout {
             0
@@ -69,7 +71,8 @@ impl Replica {
         if ticks > SAMPLE_TICKS_MAX {
             return;
         }
-        // A replica that joins hears its leader before it knows any members.
+        // Drop the estimates of non-members, except `peer`'s: a joining replica hears from its
+        // leader before it knows any members.
         let members = &self.memberships.latest().members;
         let estimates = &mut self.round_trips.0;
         estimates.retain(|id, _| *id == peer || members.contains_key(id));
@@ -91,7 +94,8 @@ impl Replica {
     }
 
     /// The minimum election timeout in effect: how long the leader may be silent before this
-    /// replica presumes it dead. A replica that follows no leader assumes the farthest voter.
+    /// replica presumes it dead. A replica that follows no leader uses the round trip to the
+    /// farthest voter.
     #[must_use]
     pub fn election_timeout_ticks(&self) -> u32 {
         let round_trip = match self.leader() {

@@ -1,9 +1,10 @@
 //! Shortcuts that keep a failover between distant voters to four round trips: pre-vote, vote, the
 //! new leader's first entry, and the first write.
 //!
-//! Each trades a few messages for a wait, and is taken only where a round trip lasts a tick or
-//! more. They use only messages that older releases understand, and none affects safety: pre-votes
-//! bind no replica, and a rejection only tells the leader where to probe next.
+//! Each shortcut sends a few extra messages to save a wait, and is taken only where a round trip
+//! lasts a tick or more. The shortcuts use only messages that older releases understand, and none
+//! affects safety: pre-votes are not binding, and a rejected append only shows the leader where to
+//! probe next.
 
 use crate::messages::{AppendOutcome, Message};
 use crate::position::{LogPosition, NodeId};
@@ -11,8 +12,9 @@ use crate::replica::Replica;
 use crate::roles::Role;
 
 impl Replica {
-    /// A voter whose leader times out slightly later than this replica's refuses the first request.
-    /// Waiting for that refusal before retrying would cost a round trip.
+    /// Repeats the pre-vote request without waiting for replies. A voter whose election timer lags
+    /// slightly behind this replica's refuses the first request, and waiting for that refusal
+    /// before retrying would cost a round trip.
     pub(super) fn repeat_pre_vote(&mut self) {
         let Role::PreCandidate(candidate) = &self.role else {
             return;
@@ -28,8 +30,9 @@ impl Replica {
         }
     }
 
-    /// `refused` has timed out, but its log is shorter than this one. A follower that has also lost
-    /// contact with the leader campaigns without waiting for its own timeout.
+    /// Called after refusing a pre-vote to `refused`, whose log is shorter than this replica's.
+    /// This follower has also lost contact with the leader, so it campaigns without waiting for its
+    /// own timeout.
     pub(super) fn campaign_in_place_of(&mut self, refused: NodeId) {
         let Role::Follower(follower) = &self.role else {
             return;
@@ -41,8 +44,8 @@ impl Replica {
         }
     }
 
-    /// The first append of `candidate` will follow `last`. A voter that lacks that entry sends the
-    /// rejection with its vote.
+    /// Sends the rejection of the candidate's first append in advance, together with the vote. That
+    /// append will follow `last`, so a voter that lacks this entry is certain to reject it.
     pub(super) fn reject_first_append_early(&mut self, candidate: NodeId, last: LogPosition) {
         if self.round_trips.to(candidate) > 0 && self.log.last() != last {
             let outcome = AppendOutcome::Rejected {
@@ -53,7 +56,8 @@ impl Replica {
         }
     }
 
-    /// A candidate keeps such a rejection until it has won.
+    /// Stores a rejection that arrived with a vote, so that the candidate can process it once it
+    /// has won.
     pub(crate) fn keep_early_rejection(&mut self, from: NodeId, outcome: AppendOutcome) {
         if let Role::Candidate(candidate) = &mut self.role
             && matches!(outcome, AppendOutcome::Rejected { .. })

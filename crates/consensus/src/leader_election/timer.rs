@@ -1,13 +1,13 @@
 //! The election timer.
 //!
 //! A replica normally campaigns after a random time between the minimum and maximum election
-//! timeout. If it gets no quorum, it retries once soon after, because other voters may time out a
-//! tick later. After a reset of the leader's connection the timer is *hurried*: the replica
-//! campaigns within a few ticks, and retries quickly a bounded number of times, in case the others
-//! have not noticed yet or are campaigning too.
+//! timeout. If its pre-vote gets no quorum, it retries once soon after, because other voters may
+//! time out a tick later. After a reset of the leader's connection the timer is *hurried*: the
+//! replica campaigns within a few ticks, and retries quickly a bounded number of times, in case the
+//! other voters have not noticed the reset yet or are campaigning too.
 //!
-//! A replica that waits for answers, or for the outcome of another's campaign, waits longer by the
-//! measured round trip to the voters.
+//! While a replica waits for replies, or for the outcome of another replica's campaign, its timeout
+//! is extended by the measured round trip to the voters.
 
 use std::hash::{Hash, Hasher};
 
@@ -20,7 +20,7 @@ use crate::input::Config;
 pub(crate) struct TimeoutRange {
     min: u32,
     max: u32,
-    /// The number of priorities above this replica's, up to [`RANKS_MAX`].
+    /// The number of distinct voter priorities above this replica's, capped at [`RANKS_MAX`].
     outranked_by: u32,
     /// The expected reply time of the other voters.
     round_trip: u32,
@@ -39,7 +39,7 @@ impl TimeoutRange {
         }
     }
 
-    /// The same, but no shorter than `ticks`.
+    /// Shifts the range so that its minimum is at least `ticks`.
     pub(crate) fn at_least(self, ticks: u32) -> TimeoutRange {
         self.longer_by(ticks.saturating_sub(self.min))
     }
@@ -56,30 +56,33 @@ impl TimeoutRange {
         self.min
     }
 
-    /// How long to wait for replies: the round trip plus a random time in the range.
+    /// How long to wait for replies: the round trip plus a random time from `min` to `max`.
     fn answer_ticks(self, (min, max): (u32, u32), random: &mut Random) -> u32 {
         let spread = random.between(min, max).min(self.max);
         spread.saturating_add(self.round_trip)
     }
 }
 
-/// Priority ranks beyond this add no further delay.
+/// The maximum number of higher priorities that delay a replica's campaign.
 const RANKS_MAX: u32 = 3;
 /// The extra delay of a hurried timer for each priority above the replica's.
 const HURRIED_RANK_TICKS: u32 = 4;
 
 /// The number of hurried campaigns before ordinary timeouts apply again.
 const HURRIED_TRIES: u32 = 8;
-/// The jitter of the first campaign after a reset connection, so that followers rarely collide.
+/// The jitter of the first campaign after a reset connection, so that followers rarely campaign at
+/// the same time.
 const SPREAD_TICKS_MAX: u32 = 2;
-/// The delay before a hurried retry after a refusal.
+/// The range of the delay before a hurried retry after a refusal.
 const RETRY_TICKS: (u32, u32) = (1, 4);
-/// The wait for pre-votes, which need no sync. Applies to hurried tries, and otherwise once.
+/// The range of the wait for pre-votes, which is short because they need no sync. It applies to
+/// every hurried try, and to the first try after an ordinary timeout.
 const PRE_VOTE_TICKS: (u32, u32) = (3, 6);
-/// For how long a pre-vote request to distant voters is repeated. Voters lose contact with their
-/// leader at most a heartbeat interval and some jitter apart.
+/// For how long a pre-vote request to distant voters is repeated. This covers the time between two
+/// voters losing contact with their leader: at most a heartbeat interval plus jitter.
 const REPEAT_TICKS_MAX: u32 = 8;
-/// The wait for votes in a hurried campaign. Votes need two syncs.
+/// The range of the wait for votes in a hurried campaign. It allows for two syncs, the candidate's
+/// and the voter's.
 const VOTE_TICKS: (u32, u32) = (8, 15);
 
 /// Counts ticks up to the next campaign.
@@ -89,9 +92,10 @@ pub(crate) struct ElectionTimer {
     timeout: u32,
     /// Hurried campaigns left; 0 for an ordinary timer.
     tries_left: u32,
-    /// An ordinary pre-vote is in progress and gets one quick retry.
+    /// Whether the first pre-vote after an ordinary timeout is in progress. It gets one quick
+    /// retry.
     asks_again: bool,
-    /// Another replica was granted a pre-vote since the timer was set.
+    /// Whether this replica has granted a pre-vote since the timer was set.
     yielded: bool,
 }
 
@@ -115,7 +119,8 @@ impl ElectionTimer {
         }
     }
 
-    /// An ordinary election timeout while no leader is known: another may be campaigning.
+    /// An ordinary election timeout while no leader is known. It is extended by a round trip,
+    /// because another replica may be campaigning.
     pub(crate) fn without_leader(random: &mut Random, timeouts: TimeoutRange) -> ElectionTimer {
         let timer = ElectionTimer::ordinary(random, timeouts);
         ElectionTimer {
@@ -207,8 +212,9 @@ impl ElectionTimer {
         self.elapsed.is_power_of_two() && self.elapsed <= round_trip.min(REPEAT_TICKS_MAX)
     }
 
-    /// Leaves time for the campaign of a replica that was just granted a pre-vote. The delay is
-    /// bounded, because a replica that cannot receive the replies retries indefinitely.
+    /// Postpones the timeout, to leave time for the campaign of a replica that was just granted a
+    /// pre-vote. The total delay is bounded, because a replica that cannot receive replies requests
+    /// pre-votes forever, and would otherwise block every other campaign.
     pub(crate) fn yield_to_other(&mut self, random: &mut Random, timeouts: TimeoutRange) {
         let wait = timeouts.answer_ticks(PRE_VOTE_TICKS, random);
         self.yielded = true;

@@ -2,9 +2,11 @@
 //!
 //! The leader refuses proposals, brings its successor's log up to date, and then sends
 //! `TimeoutNow`. If the successor does not take over within an election timeout plus the required
-//! round trips, the leader aborts the transfer. A leader whose removal is committed instead waits
-//! until all its proposals are committed, so that it can report their results, tries one successor
-//! after another, and finally steps down without one.
+//! round trips, the leader aborts the transfer.
+//!
+//! A leader whose removal is committed differs in two ways. It delays `TimeoutNow` until all its
+//! proposals are committed, so that it can report their results. And it does not abort: it tries
+//! one successor after another, and finally steps down without a successor.
 
 use crate::effects::LeadEnd;
 use crate::leader_election::full_disk::HANDOVER_PAUSE_ELECTION_TIMEOUTS;
@@ -13,9 +15,10 @@ use crate::position::{LogIndex, NodeId};
 use crate::replica::Replica;
 use crate::roles::Role;
 
-/// How long a removed leader looks for a successor, in transfer timeouts.
+/// How long a removed leader tries to find a successor, in multiples of the transfer timeout.
 const DEPARTURE_TRANSFER_TIMEOUTS: u32 = 4;
-/// One round trip completes the successor's log, and a second brings back its vote request.
+/// The round trips that a transfer needs: one to complete the successor's log, and one for
+/// `TimeoutNow` and the successor's vote request.
 const TRANSFER_ROUND_TRIPS: u32 = 2;
 
 /// A transfer in progress.
@@ -31,7 +34,7 @@ pub(crate) struct Transfer {
 #[derive(Clone, Copy, Debug, Default, Hash)]
 pub(crate) struct Departure {
     elapsed: u32,
-    /// The successor whose transfer timed out.
+    /// The successor of the last transfer that timed out. Other voters are tried first.
     avoid: Option<NodeId>,
 }
 
@@ -76,7 +79,7 @@ impl Replica {
         id != self.config.id && latest.voters.contains(&id) && latest.priority(id) > 0 && !abstains
     }
 
-    /// Records whether a heartbeat reply declined leadership.
+    /// Records whether `from` declined leadership in its heartbeat reply.
     pub(crate) fn heard_of_abstention(&mut self, from: NodeId, abstains: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&from)
@@ -108,8 +111,8 @@ impl Replica {
             .map(|(id, _)| *id)
     }
 
-    /// The voter with the longest log, preferably a recently active one. It can win without this
-    /// leader's help.
+    /// The voter with the longest log, preferably a recently active one. That voter can win without
+    /// receiving further entries from this leader.
     fn longest_log(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -145,7 +148,8 @@ impl Replica {
             return;
         };
         transfer.elapsed += 1;
-        // The request may be lost: repeat it.
+        // `TimeoutNow` may have been lost, so clear `asked` after a heartbeat interval to have it
+        // resent.
         transfer.asked = transfer
             .asked
             .map(|ago| ago + 1)
@@ -225,7 +229,7 @@ impl Replica {
         }
     }
 
-    /// The first entry of the leader's term, if this replica leads.
+    /// The index of the first entry of the current term, if this replica is the leader.
     pub(crate) fn term_start(&self) -> Option<LogIndex> {
         match &self.role {
             Role::Leader(leader) => Some(leader.term_start),

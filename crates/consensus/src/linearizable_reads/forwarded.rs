@@ -1,8 +1,8 @@
 //! A follower's reads that wait for the leader's read index.
 //!
-//! The delay depends on the network and the leader. An unanswered request is resent under the same
-//! id in case it was lost, and a reply to any copy counts. The reads fail only after a much longer
-//! timeout.
+//! The time until the leader replies depends on the network and the leader's load. An unanswered
+//! request is resent under the same id in case it was lost, and a reply to any copy counts. The
+//! reads fail only after a timeout that is much longer than the resend interval.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ struct Question {
     age_ticks: u32,
 }
 
-/// The reads waiting on a follower. All reads of one wake-up share one request.
+/// The reads waiting on a follower. All reads that arrive in one batch of inputs share one request.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ForwardedReads {
     gathering: Vec<ReadTicket>,
@@ -57,8 +57,8 @@ impl ForwardedReads {
         tickets
     }
 
-    /// Returns the reads that have waited longer than `ticks_max`, and the requests to resend, each
-    /// once every `again_ticks`.
+    /// Advances time by one tick. Returns the reads that have waited longer than `ticks_max`, and
+    /// the ids of the requests to resend. A request is resent every `again_ticks`.
     pub(crate) fn tick(&mut self, ticks_max: u32, again_ticks: u32) -> (Vec<ReadTicket>, Vec<u64>) {
         for question in self.asked.values_mut() {
             question.age_ticks += 1;

@@ -21,7 +21,8 @@ pub(crate) struct Lease {
     newest: u64,
     /// The send time of the latest heartbeat that each follower has acknowledged.
     answered: BTreeMap<NodeId, u64>,
-    /// A successor was asked to campaign: it may be elected at any time from then on.
+    /// Set once a successor was asked to campaign, because it may be elected at any time from then
+    /// on.
     ended: bool,
 }
 

@@ -16,13 +16,14 @@ use crate::replica::Replica;
 use crate::roles::Role;
 use rounds::Reader;
 
-/// Reads that may wait on one replica; further ones fail at once.
+/// The maximum number of reads waiting on one replica; further reads fail at once.
 pub(crate) const READS_WAITING_MAX: usize = 65_536;
-/// The timeout of a forwarded read, in maximum election timeouts. It covers a leader that reaches
-/// the follower but cannot receive from it.
+/// The timeout of a forwarded read, in multiples of the maximum election timeout. It is needed when
+/// the follower receives the leader's heartbeats, but the leader does not receive the follower's
+/// requests.
 const READ_ELECTION_TIMEOUTS: u32 = 100;
-/// A forwarded read takes a round trip to the leader, the rest of the leader's current round of
-/// confirmation, and a round of its own.
+/// The round trips that a forwarded read may take: one to the leader, one for the ReadIndex round
+/// already in flight, and one for the read's own round.
 const FORWARDED_READ_ROUND_TRIPS: u32 = 3;
 
 impl Replica {
@@ -92,7 +93,7 @@ impl Replica {
         }
     }
 
-    /// Sends one read index request for all reads of the wake-up.
+    /// Sends the leader one read index request for all reads in this batch of inputs.
     pub(crate) fn forward_reads(&mut self) {
         let Role::Follower(follower) = &mut self.role else {
             return;
@@ -106,7 +107,8 @@ impl Replica {
         self.send_now(leader, Message::ReadIndexRequest { request });
     }
 
-    /// Completes the current round if it is confirmed, and starts the next.
+    /// Completes the current ReadIndex round if a quorum has confirmed it, and starts the next
+    /// round.
     pub(crate) fn advance_read_rounds(&mut self) {
         loop {
             let own = self.config.id;
@@ -159,7 +161,8 @@ impl Replica {
         }
     }
 
-    /// Asks the remaining voters for a round that the fastest ones have not confirmed.
+    /// If the current round was sent only to the fastest voters and is still unconfirmed, sends it
+    /// to all voters.
     pub(crate) fn tick_read_rounds(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && leader.reads.tick()

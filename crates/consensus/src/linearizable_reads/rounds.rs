@@ -5,8 +5,9 @@
 //! that no other leader had committed anything by then (Raft thesis §6.4). Round numbers are never
 //! reused.
 //!
-//! The first round of each tick asks every voter. Later ones ask only the voters that confirmed it
-//! first, which saves the others' messages; if one of those fails, the next tick asks the rest.
+//! The first round of each tick asks every voter. Later rounds in that tick ask only the voters
+//! that formed the previous round's quorum, which saves messages. If one of those voters fails to
+//! reply, the next tick asks all voters.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +17,9 @@ use crate::position::{LogIndex, NodeId, ReadTicket};
 /// The origin of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reader {
-    /// The host of the leader.
+    /// A read that was submitted on the leader itself.
     Local(ReadTicket),
-    /// A follower, with its request id.
+    /// A read that a follower forwarded, with the follower's request id.
     Remote { from: NodeId, request: u64 },
 }
 
@@ -28,7 +29,7 @@ struct Round {
     index: LogIndex,
     readers: Vec<Reader>,
     confirmed_by: BTreeSet<NodeId>,
-    /// Some voters have not been asked.
+    /// Whether the round was sent only to the fastest voters.
     is_partial: bool,
 }
 
@@ -52,7 +53,7 @@ impl ReadRounds {
                 .map_or(0, |round| round.readers.len())
     }
 
-    /// The newest round started, 0 before the first.
+    /// The number of the newest round started; 0 before the first round.
     pub(crate) fn newest(&self) -> u64 {
         self.newest
     }
@@ -98,7 +99,8 @@ impl ReadRounds {
         asked.into_iter().filter(|id| *id != own).collect()
     }
 
-    /// Returns whether a round is waiting that has not asked every voter.
+    /// Starts a new tick. Returns whether the round in flight was sent only to the fastest voters,
+    /// and must now be sent to all.
     pub(crate) fn tick(&mut self) -> bool {
         self.fastest.clear();
         let round = self.under_way.as_mut();

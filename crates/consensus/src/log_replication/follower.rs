@@ -91,7 +91,8 @@ impl Replica {
         self.log.truncate(from);
         self.durability.truncated(from);
         self.memberships.truncate(from);
-        // Withdraw this wake-up's acknowledgements of the truncated entries.
+        // Withdraw the acknowledgements of the truncated entries that earlier inputs of this batch
+        // have queued.
         self.out.send_after_sync.retain(|envelope| {
             !matches!(
                 envelope.message,

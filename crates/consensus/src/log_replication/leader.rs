@@ -1,7 +1,9 @@
-//! The leader's side: proposals, appends, acknowledgements, the commit rule, heartbeats.
+//! The leader's side of replication: proposals, appends, acknowledgements, the commit rule and
+//! heartbeats.
 //!
-//! The proposals of one wake-up are batched into as few requests per follower as the size limit
-//! allows. Like a follower's, the leader's copy counts towards a quorum only once it is durable.
+//! The proposals in one batch of inputs are sent in as few requests per follower as the size limit
+//! allows. The leader's own copy of an entry, like a follower's, counts towards a quorum only once
+//! it is durable.
 
 use crate::effects::{Fetch, ProposalResult};
 use crate::input::Proposal;
@@ -36,7 +38,8 @@ impl Replica {
         ProposalResult::Accepted(self.append_own(kind))
     }
 
-    /// Appends an entry of the leader's term; it is sent at the end of the wake-up.
+    /// Appends an entry of the leader's term. The entry is sent once the current batch of inputs is
+    /// processed.
     pub(crate) fn append_own(&mut self, kind: EntryKind) -> LogPosition {
         let entry = Entry {
             index: self.log.last_index().next(),
@@ -132,7 +135,7 @@ impl Replica {
             .position_at(first.index.previous())
             .filter(|_| known)
         else {
-            // The log was compacted meanwhile; `send_appends` decides again.
+            // The log was compacted during the fetch; `send_appends` will choose the next action.
             return;
         };
         let bytes = entries.iter().map(Entry::bytes).sum();
@@ -261,7 +264,8 @@ impl Replica {
         leader
             .progress
             .retain(|_, progress| !progress.is_gone(commit, config));
-        // Followers learn of a new commit index within a tick.
+        // Send an early heartbeat to each follower that lacks the latest commit index, so that it
+        // learns the index within a tick.
         let commit = self.commit;
         let to: Vec<NodeId> = leader
             .progress
@@ -275,7 +279,7 @@ impl Replica {
         self.send_heartbeats(&to);
     }
 
-    /// Heartbeats never wait for the disk.
+    /// Sends heartbeats to these members at once, without waiting for the disk.
     pub(crate) fn send_heartbeats(&mut self, to: &[NodeId]) {
         for to in to {
             let Role::Leader(leader) = &mut self.role else {

@@ -10,13 +10,14 @@ use crate::input::Config;
 use crate::log::Log;
 use crate::position::{LogIndex, LogPosition};
 
-/// How long after its delivery a snapshot may take to be installed, in longest election timeouts.
+/// How long a follower may take to install a delivered snapshot, in multiples of the maximum
+/// election timeout.
 const INSTALL_ELECTION_TIMEOUTS: u32 = 10;
 
 /// Append requests in flight.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Window {
-    /// The last index and size in bytes of each.
+    /// The last index and the size in bytes of each request.
     requests: VecDeque<(LogIndex, usize)>,
     bytes: usize,
 }
@@ -42,16 +43,17 @@ impl Window {
 /// A follower's replication state.
 #[derive(Clone, Debug, Hash)]
 enum State {
-    /// The match point is unknown: one request at a time.
+    /// The match index is unknown, so only one request is sent at a time.
     Probe { outstanding: bool },
-    /// Entries are sent ahead of their acknowledgements.
+    /// Entries are pipelined: they are sent without waiting for earlier acknowledgements.
     Replicate(Window),
     /// Entries are being read from disk. `window` is kept if the state was `Replicate`.
     Fetching {
         from: LogIndex,
         window: Option<Window>,
     },
-    /// The host streams a snapshot, or has delivered it up to `delivered`.
+    /// The host is streaming a snapshot (`None`), or has delivered one that ends at index
+    /// `delivered`.
     Snapshot { delivered: Option<LogIndex> },
 }
 
@@ -59,9 +61,9 @@ enum State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     Wait,
-    /// Send entries from `Progress::next_index` on, perhaps none.
+    /// Send the entries starting at `Progress::next_index`, or an empty probe if there are none.
     Append,
-    /// Read entries from `Progress::next_index` on from disk.
+    /// Read the entries starting at `Progress::next_index` from disk.
     Fetch,
     Snapshot,
 }
@@ -72,26 +74,27 @@ pub(crate) struct Progress {
     match_index: Option<LogIndex>,
     next_index: LogIndex,
     state: State,
-    /// Ticks since something was sent without any progress being seen.
+    /// How long the leader has waited for a request or a snapshot to make progress.
     waiting_ticks: u32,
-    /// Ticks since its last message, or since its first reply could have arrived.
+    /// Ticks since the follower's last message, or since its first reply could have arrived.
     silent_ticks: u32,
-    /// Ticks until its first reply can arrive.
+    /// Ticks until the follower's first reply can arrive. This time does not count as silence.
     answer_ticks: u32,
-    /// The ticks to allow for a round trip to it.
+    /// The ticks to allow for a round trip to the follower.
     pub(crate) round_trip: u32,
-    /// Whether this leader ever heard from it.
+    /// Whether this leader has ever heard from the follower.
     heard: bool,
-    /// Its connection was reset, and nothing has arrived from it since.
+    /// Whether the connection was reset and nothing has arrived from the follower since.
     connection_lost: bool,
-    /// The index of the membership that removed it. It is still sent the log up to there, and the
-    /// commit index.
+    /// The index of the membership entry that removed the follower. The leader keeps replicating to
+    /// it until it learns that this entry is committed.
     pub(crate) departs_at: Option<LogIndex>,
     /// The highest commit index sent to the follower.
     pub(crate) commit_sent: LogIndex,
-    /// The disk state from its last heartbeat reply.
+    /// Whether the follower's last heartbeat reply reported a full disk; `None` before the first
+    /// reply.
     pub(crate) disk_full: Option<bool>,
-    /// Its last heartbeat reply declined leadership.
+    /// Whether the follower declined leadership in its last heartbeat reply.
     pub(crate) abstains: bool,
 }
 
@@ -135,34 +138,35 @@ impl Progress {
         self.answer_ticks = 0;
     }
 
-    /// Whether it has been silent for less than the maximum election timeout, counted from its last
-    /// message or from when its first reply was due. Used by check-quorum.
+    /// Whether the follower has been silent for less than the maximum election timeout, counted
+    /// from its last message or from when its first reply was due. Used by check-quorum.
     pub(crate) fn is_in_touch(&self, config: &Config) -> bool {
         let extra = config.extra_silence_ticks(self.round_trip);
         self.silent_ticks < config.election_ticks_max.saturating_add(extra)
     }
 
-    /// Ticks since its last message, or since its first reply could have arrived.
+    /// Ticks since the follower's last message, or since its first reply could have arrived.
     pub(crate) fn silent_ticks(&self) -> u32 {
         self.silent_ticks
     }
 
-    /// Whether it was heard from within a longest election timeout.
+    /// Whether the follower was heard from within the maximum election timeout.
     pub(crate) fn is_recently_active(&self, config: &Config) -> bool {
         self.heard && self.is_in_touch(config)
     }
 
-    /// Whether it is recently active and not known to be disconnected.
+    /// Whether the follower is recently active and not known to be disconnected.
     pub(crate) fn is_reachable(&self, config: &Config) -> bool {
         self.is_recently_active(config) && !self.connection_lost
     }
 
-    /// Ticks since it was heard from.
+    /// Ticks since the follower's last message; `None` if this leader has never heard from it.
     pub(crate) fn heard_ticks_ago(&self) -> Option<u32> {
         self.heard.then_some(self.silent_ticks)
     }
 
-    /// Whether a removed member can be dropped: it was notified of the commit, or is inactive.
+    /// Whether the leader can stop tracking a removed member: the removal is committed, and the
+    /// member either was sent that commit index or is inactive.
     pub(crate) fn is_gone(&self, commit: LogIndex, config: &Config) -> bool {
         self.departs_at.is_some_and(|index| {
             commit >= index && (self.commit_sent >= index || !self.is_recently_active(config))
@@ -214,7 +218,8 @@ impl Progress {
                     self.waiting_ticks = 0;
                 }
                 window.sent(last, bytes);
-                // Late acknowledgements may have overtaken entries that were fetched from disk meanwhile.
+                // `next_index` may already be past `last`, if acknowledgements arrived while these
+                // entries were being fetched from disk.
                 self.next_index = self.next_index.max(last.next());
             }
             State::Fetching { .. } | State::Snapshot { .. } => {
@@ -234,7 +239,8 @@ impl Progress {
         };
     }
 
-    /// Completes a fetch. `false` if none was in progress from that index.
+    /// Completes a fetch whose first entry is `from`. Returns `false` if no such fetch was in
+    /// progress.
     pub(crate) fn fetched(&mut self, from: Option<LogIndex>) -> bool {
         let State::Fetching {
             from: asked,
@@ -258,7 +264,7 @@ impl Progress {
         self.waiting_ticks = 0;
     }
 
-    /// The host's snapshot stream ended.
+    /// Records that the host has finished sending a snapshot, successfully or not.
     pub(crate) fn snapshot_sent(&mut self, position: LogPosition, delivered: bool) {
         if !matches!(self.state, State::Snapshot { delivered: None }) {
             return;
@@ -269,12 +275,13 @@ impl Progress {
                 delivered: Some(position.index),
             }
         } else {
-            // Retry only after the follower has replied again.
+            // Mark a probe as outstanding, so that the snapshot is retried only after the follower
+            // has replied again.
             State::Probe { outstanding: true }
         };
     }
 
-    /// The follower's log equals the leader's up to `match_index`.
+    /// Records that the follower's log equals the leader's up to `match_index`.
     pub(crate) fn accepted(&mut self, match_index: LogIndex, log: &Log) {
         let known = self
             .match_index
@@ -326,7 +333,8 @@ impl Progress {
         };
         let lowest = self.match_index.map_or(LogIndex(1), LogIndex::next);
         let next_index = guess.min(previous).max(lowest);
-        // A follower that lacks acknowledged entries has lost its disk, so throttle the probes.
+        // A follower that lacks entries it has acknowledged has lost its disk, and will reject
+        // every probe. Throttle the probes by marking one as outstanding.
         let outstanding = next_index > previous;
         self.next_index = next_index;
         self.state = State::Probe { outstanding };
@@ -355,7 +363,8 @@ impl Progress {
     }
 
     /// Handles a heartbeat reply, and unblocks replication if a request was probably lost. Returns
-    /// `true` if an empty append at the end of the window should probe the follower's progress.
+    /// `true` if the caller should send an empty append after the last entry in flight, to learn
+    /// whether the entries arrived.
     pub(crate) fn alive(&mut self, config: &Config) -> bool {
         self.heard();
         if self.waiting_ticks < config.heartbeat_ticks.saturating_add(self.round_trip) {

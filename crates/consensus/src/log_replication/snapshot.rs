@@ -1,7 +1,7 @@
 //! Snapshot installation and log compaction.
 //!
-//! The host streams and stages snapshots; the core decides whether to install a staged one. A
-//! snapshot holds only committed state, so it may be installed from any sender.
+//! The host streams snapshots and stages them on disk; the replica decides whether to install a
+//! staged snapshot. A snapshot holds only committed state, so it may be installed from any sender.
 
 use crate::input::SnapshotMeta;
 use crate::messages::{AppendOutcome, Message};

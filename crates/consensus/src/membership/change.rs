@@ -8,7 +8,7 @@ use crate::membership::{
 use crate::position::{NodeId, Payload};
 
 impl Membership {
-    /// The membership after `change`: a joint one if more than one voter changes.
+    /// The membership after `change`. It is a joint membership if more than one voter changes.
     ///
     /// # Errors
     /// If the change is invalid for this membership.
@@ -71,8 +71,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The membership that follows a joint one. Voters that are only in the outgoing half are
-    /// removed.
+    /// The membership that follows this joint membership; `None` if it is not joint. Members that
+    /// are only among the outgoing voters are removed.
     #[must_use]
     pub fn left_joint(&self) -> Option<Membership> {
         let outgoing = self.outgoing.as_ref()?;

@@ -1,9 +1,9 @@
-//! The membership at every index the log may still be truncated to.
+//! The history of memberships, kept so that truncating the log can restore an earlier one.
 
 use crate::membership::Membership;
 use crate::position::LogIndex;
 
-/// Memberships with the index from which each is in force, ascending; never empty.
+/// The memberships in log order, each with the index at which it takes effect. Never empty.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct MembershipHistory {
     entries: Vec<(LogIndex, Membership)>,
@@ -29,12 +29,12 @@ impl MembershipHistory {
         &self.newest().1
     }
 
-    /// Where the membership in force begins.
+    /// The index at which the latest membership took effect.
     pub(crate) fn latest_index(&self) -> LogIndex {
         self.newest().0
     }
 
-    /// The membership that was in force at `index`, and where it begins.
+    /// The membership that was in force at `index`, and the index at which it took effect.
     pub(crate) fn as_of(&self, index: LogIndex) -> (LogIndex, &Membership) {
         let after = self.entries.partition_point(|(from, _)| *from <= index);
         let (from, membership) = &self.entries[after.saturating_sub(1)];
@@ -45,7 +45,7 @@ impl MembershipHistory {
         self.version
     }
 
-    /// A membership entry was appended.
+    /// Records an appended membership entry.
     pub(crate) fn append(&mut self, index: LogIndex, membership: Membership) {
         assert!(
             index > self.latest_index(),
@@ -55,7 +55,7 @@ impl MembershipHistory {
         self.version += 1;
     }
 
-    /// Entries from `from` on were truncated.
+    /// Rolls back the memberships at index `from` and later, whose entries were truncated.
     pub(crate) fn truncate(&mut self, from: LogIndex) {
         while self.entries.len() > 1 && self.latest_index() >= from {
             self.entries.pop();
@@ -69,7 +69,7 @@ impl MembershipHistory {
         self.entries.drain(..after.saturating_sub(1));
     }
 
-    /// The log was replaced by a snapshot.
+    /// Replaces the history with the membership of an installed snapshot.
     pub(crate) fn reset(&mut self, index: LogIndex, membership: Membership) {
         self.entries = vec![(index, membership)];
         self.version += 1;

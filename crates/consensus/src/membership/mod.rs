@@ -26,11 +26,11 @@ pub const DEFAULT_PRIORITY: u32 = 1;
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Member {
-    /// Opaque to consensus: the host's addresses.
+    /// The host's data about the member, such as its addresses. Opaque to this crate.
     pub context: Payload,
     /// The election priority. Voters of higher priority campaign sooner, and leadership is
     /// transferred to them. A voter of priority 0 campaigns only if its log is the only one that
-    /// can win, and then leads only until another has caught up.
+    /// can win, and then leads only until another voter has caught up.
     pub priority: u32,
 }
 
@@ -45,12 +45,13 @@ impl Member {
     }
 }
 
-/// The members of the cluster. Learners are the members that are in neither half of the voters.
+/// The members of the cluster. Learners are the members that are in neither `voters` nor
+/// `outgoing`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// All members: voters and learners.
     pub members: BTreeMap<NodeId, Member>,
-    /// The voters; the incoming half during joint consensus.
+    /// The voters; during joint consensus, the new voters.
     pub voters: BTreeSet<NodeId>,
     /// During joint consensus: the former voters, whose majority is also required.
     pub outgoing: Option<BTreeSet<NodeId>>,
@@ -63,34 +64,35 @@ pub struct Membership {
 pub enum MembershipChange {
     /// Adds a member that receives the log but does not vote.
     AddLearner {
-        /// Its id, never used before.
+        /// The learner's id, which must never have been used before.
         id: NodeId,
-        /// Its addresses.
+        /// The learner's addresses.
         context: Payload,
-        /// Its election priority, once it votes.
+        /// The learner's election priority, which applies once it is a voter.
         priority: u32,
     },
-    /// A learner becomes a voter.
+    /// Turns a learner into a voter.
     Promote(NodeId),
-    /// A voter becomes a learner; a learner stays one.
+    /// Turns a voter into a learner. A learner stays a learner.
     Demote {
-        /// Which member.
+        /// The member to demote.
         id: NodeId,
-        /// Its new context, in which the host records that it is not to be promoted again.
+        /// The member's new context, in which the host records that the member must not be promoted
+        /// again.
         context: Payload,
     },
-    /// A member leaves.
+    /// Removes a member.
     Remove(NodeId),
-    /// A member's addresses or priority change.
+    /// Changes a member's addresses or priority.
     UpdateContext {
-        /// Which member.
+        /// The member to update.
         id: NodeId,
-        /// Its new addresses.
+        /// The member's new addresses.
         context: Payload,
-        /// Its new election priority.
+        /// The member's new election priority.
         priority: u32,
     },
-    /// Several members' records change and learners are added, all at once. The voters stay the same.
+    /// Atomically updates several members and adds learners. The set of voters stays the same.
     Update {
         /// The new records of existing members.
         members: BTreeMap<NodeId, Member>,
@@ -101,19 +103,20 @@ pub enum MembershipChange {
     Replace {
         /// The new learner's id, never used before.
         id: NodeId,
-        /// Its addresses.
+        /// The new learner's addresses.
         context: Payload,
-        /// Its election priority, once it votes.
+        /// The new learner's election priority, which applies once it is a voter.
         priority: u32,
-        /// The member that leaves.
+        /// The member to remove.
         removes: NodeId,
     },
-    /// Promotes learners and removes members atomically. If more than one voter changes, a joint
-    /// membership comes first, which the leader leaves automatically once it is committed.
+    /// Promotes learners and removes members atomically. If more than one voter changes, the
+    /// cluster first enters a joint membership, and the leader ends it automatically once it is
+    /// committed.
     Reconfigure {
         /// Learners that become voters.
         promote: BTreeSet<NodeId>,
-        /// Members that leave.
+        /// Members to remove.
         remove: BTreeSet<NodeId>,
     },
 }
@@ -152,10 +155,10 @@ pub enum MembershipRefusal {
     WouldLoseQuorum {
         /// Reachable voters of the new membership, including the leader if it stays.
         reachable: usize,
-        /// The majority of the new membership.
+        /// The number of voters that form a majority of the new membership.
         needed: usize,
     },
-    /// The member is to be promoted and removed at once.
+    /// The change both promotes and removes this member.
     PromotedAndRemoved(NodeId),
     /// No voter would have an election priority above 0, so no leader could be elected.
     NobodyCampaigns,

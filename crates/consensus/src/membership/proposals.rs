@@ -29,9 +29,9 @@ impl Replica {
         self.out.proposals.push((id, result));
     }
 
-    /// One change at a time, and none before the leader has committed an entry of its term.
-    /// Otherwise two leaders could commit with disjoint majorities (the correction to Raft thesis
-    /// §4.1).
+    /// Validates and appends a change. Only one change may be in progress, and none may start
+    /// before the leader has committed an entry of its term. Otherwise two leaders could commit
+    /// with disjoint majorities (the correction to Raft thesis §4.1).
     fn change_membership(
         &mut self,
         change: &MembershipChange,
@@ -55,7 +55,8 @@ impl Replica {
         Ok(self.append_membership(next))
     }
 
-    /// A voter that lacks much of the log would hold up every commit that needs it.
+    /// Refuses to promote a lagging learner, which would delay every commit that needs its
+    /// acknowledgement.
     fn require_caught_up<'a>(
         &self,
         promoted: impl Iterator<Item = &'a NodeId>,
@@ -73,7 +74,8 @@ impl Replica {
         Ok(())
     }
 
-    /// A majority of the new voters must be reachable, or the change could not even be reverted.
+    /// Requires a majority of the new voters to be reachable. Otherwise nothing could commit after
+    /// the change, not even a change that reverts it.
     fn require_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), MembershipRefusal> {
         let reachable = voters.iter().filter(|id| self.reaches(**id)).count();
         let needed = voters.len() / 2 + 1;
@@ -83,7 +85,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether `id` is this leader, or a member that answers it and is not known to be disconnected.
+    /// Whether `id` is this leader, or a recently active member that is not known to be
+    /// disconnected.
     fn reaches(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;

@@ -1,4 +1,5 @@
-//! Quorum calculations. In a joint membership both halves must agree.
+//! Quorum calculations. A joint membership has two *halves*, the old and the new voters, and a
+//! quorum needs a majority of each.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,7 @@ pub(crate) enum VoteOutcome {
     Won,
     /// A quorum in favour is no longer possible.
     Lost,
-    /// Either may still happen.
+    /// The election can still be won or lost.
     Pending,
 }
 

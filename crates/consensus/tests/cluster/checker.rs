@@ -38,7 +38,7 @@ impl Checker {
         self.leaders.len()
     }
 
-    /// How often the committed membership changed.
+    /// The number of committed membership changes.
     pub fn membership_changes(&self) -> usize {
         let kinds = self.applied.values().map(|entry| &entry.kind);
         kinds
@@ -46,7 +46,7 @@ impl Checker {
             .count()
     }
 
-    /// How often several voters changed at once.
+    /// The number of committed joint memberships, which change several voters at once.
     pub fn joint_memberships(&self) -> usize {
         let kinds = self.applied.values().map(|entry| &entry.kind);
         kinds
@@ -83,7 +83,8 @@ impl Checker {
             .unwrap_or_else(|| self.first_membership.clone())
     }
 
-    /// A read must observe every entry that was committed on any replica when it started.
+    /// Records the highest committed index of the cluster when reads start. Each read must observe
+    /// at least that index.
     pub fn read_asked(&mut self, tickets: &[ReadTicket]) {
         for ticket in tickets {
             self.reads.insert(*ticket, self.committed_through());
@@ -117,7 +118,7 @@ impl Checker {
         }
     }
 
-    /// Election safety, and leader completeness when a leader appears.
+    /// Checks election safety, and leader completeness when a new leader appears.
     pub fn watch(&mut self, replica: &Replica) {
         if replica.role() != RoleName::Leader {
             return;
@@ -149,7 +150,8 @@ impl Checker {
         }
     }
 
-    /// State-machine safety at the level of commit indexes.
+    /// Records the replica's committed entries, and checks that no replica has committed a
+    /// different entry at the same index (state machine safety).
     pub fn note_commit(&mut self, replica: &Replica, running: &[&Replica]) {
         let before = self.committed_through();
         let from = replica.first_index().previous().0;
@@ -188,7 +190,7 @@ impl Checker {
         }
     }
 
-    /// Log matching between two replicas.
+    /// Checks the log matching property between two replicas.
     pub fn check_matching(&self, one: &Replica, other: &Replica) {
         let low = one.first_index().max(other.first_index());
         let high = one.last().index.min(other.last().index);

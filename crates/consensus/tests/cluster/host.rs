@@ -16,7 +16,8 @@ pub struct Host {
     pub log_start: LogPosition,
     pub membership: Membership,
     pub entries: Vec<Entry>,
-    /// The state machine's durable point, with the membership there.
+    /// The position up to which the state machine is durable. `applied_membership` is the
+    /// membership at that position.
     pub applied_durable: LogPosition,
     pub applied_membership: Membership,
     // In memory.
@@ -73,6 +74,7 @@ impl Host {
         self.synced = PersistPosition(0);
         Recovered {
             hard_state: self.hard_state,
+            // Alternate between the membership at the applied index and the one at the log's start.
             // Both are valid, because the changes between them are in the log.
             membership: if self.starts.is_multiple_of(2) {
                 self.applied_membership.clone()
@@ -90,7 +92,7 @@ impl Host {
         for _ in 0..kept {
             self.sync();
         }
-        // A torn write keeps its first part.
+        // Tear the next write: only the first half of its entries reaches the disk.
         if kept > 0
             && let Some(torn) = self.writes.pop_front()
         {
@@ -172,7 +174,7 @@ impl Host {
         self.entries.extend(persist.entries);
     }
 
-    /// One write reaches the disk.
+    /// Completes the oldest pending write, and returns its position.
     pub fn sync(&mut self) -> Option<PersistPosition> {
         let persist = self.writes.pop_front()?;
         let position = persist.position;
@@ -205,7 +207,7 @@ impl Host {
             .collect()
     }
 
-    /// The state machine flushes up to `position`.
+    /// Makes the state machine durable up to `position`.
     pub fn flush(&mut self, position: LogPosition, membership: Membership) {
         if position.index > self.applied_durable.index && position.index <= self.applied {
             self.applied_durable = position;
@@ -213,7 +215,8 @@ impl Host {
         }
     }
 
-    /// Removes the log up to `position`, if it is applied and reported so.
+    /// Removes the log up to `position`, provided that the replica has been told that `position` is
+    /// applied. Returns whether the log was compacted.
     pub fn compact(&mut self, position: LogPosition, membership: Membership) -> bool {
         let reported = self.replica.as_ref().map_or(LogIndex(0), Replica::applied);
         if position.index > reported

@@ -27,7 +27,7 @@ pub struct Cluster {
     pub hosts: BTreeMap<NodeId, Host>,
     pub network: Vec<Envelope>,
     pub shipments: Vec<Shipment>,
-    /// Messages from the first to the second are lost.
+    /// The cut links, as (sender, receiver) pairs. Messages on them are lost.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     pub checker: Checker,
     pub events: Vec<String>,
@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers the message at `place`, or drops it if the link is cut.
+    /// Delivers the message at index `place` of `network`, or drops it if the link is cut.
     pub fn deliver(&mut self, place: usize) {
         let envelope = self.network.remove(place);
         if self.cut.contains(&(envelope.from, envelope.to)) || !self.is_up(envelope.to) {
@@ -242,7 +242,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers a snapshot, or fails to.
+    /// Ends the transfer of the snapshot at index `place` of `shipments`. The transfer fails if
+    /// `delivered` is false or the receiver is unreachable.
     pub fn deliver_shipment(&mut self, place: usize, delivered: bool) {
         let Shipment { to, meta } = self.shipments.remove(place);
         let delivered = delivered && self.is_up(to) && !self.cut.contains(&(meta.leader, to));
@@ -263,7 +264,7 @@ impl Cluster {
         );
     }
 
-    /// Compacts the replica's log up to `through`, if that is applied.
+    /// Compacts the replica's log up to `through`, if that index is applied.
     pub fn compact(&mut self, id: NodeId, through: consensus::LogIndex) {
         let position = LogPosition {
             index: through,
@@ -276,7 +277,7 @@ impl Cluster {
         }
     }
 
-    /// The connections of `id` to all others are reset: both ends see it.
+    /// Reports to every other replica that its connection to `id` was reset.
     pub fn reset_connections_of(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self
             .hosts

@@ -4,10 +4,10 @@
 //! lose its connection or get a proposal, within the scenario's limits. Messages are never removed,
 //! which models loss (never received), duplication (received twice), reordering (received late) and
 //! partitions. After each step, any number of the node's pending writes may reach the disk; a crash
-//! loses the others.
+//! loses the remaining writes.
 //!
 //! **Reductions.** A write that completes between two steps of its node is equivalent to one that
-//! completes right after the first, because the messages that it releases can be delayed
+//! completes right after the earlier step, because the messages that it releases can be delayed
 //! arbitrarily. So syncs are not interleaved with other nodes' steps. A crashed node restarts at
 //! once, because being down is equivalent to receiving nothing. States are compared by a hash that
 //! excludes random values; the search decides when timers fire. Replies of a term below the
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use consensus::{LogIndex, MembershipChange, NodeId, RoleName, Term};
 use node::{Event, Letter, Node, Outcome, hash_of};
 
-/// How often each kind of event may occur.
+/// How many times each kind of event may occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget {
     pub proposals: u8,
@@ -41,7 +41,8 @@ pub struct Budget {
     pub lags: u8,
 }
 
-/// The nodes, by position, that each fault may hit, and the membership changes to propose.
+/// The membership changes to propose, and the nodes that each kind of fault may hit, as indexes
+/// into `World::nodes`.
 #[derive(Clone, Default)]
 pub struct Scenario {
     pub changes: Vec<MembershipChange>,
@@ -49,7 +50,7 @@ pub struct Scenario {
     pub quiet: Vec<usize>,
     pub crash: Vec<usize>,
     pub lag: Vec<usize>,
-    /// The partition: messages from the first to the second and back are lost.
+    /// A pair of nodes between which all messages are lost, in both directions.
     pub cut: Option<(usize, usize)>,
 }
 
@@ -57,7 +58,8 @@ pub struct Scenario {
 #[derive(Clone, Debug, Default, Hash)]
 struct History {
     leaders: BTreeMap<Term, NodeId>,
-    /// From index 1 on: the term of the entry, and the term in which it was committed.
+    /// For each committed entry, starting at index 1: its term, and the term in which it was
+    /// committed.
     committed: Vec<(Term, Term)>,
 }
 
@@ -134,7 +136,7 @@ impl World {
         &self.nodes[place].replica
     }
 
-    /// The enabled events of the node at `place`, each with the remaining budget.
+    /// The enabled events of the node at index `place`, each with the budget that remains after it.
     fn events(&self, place: usize, scenario: &Scenario) -> Vec<(Event, Budget)> {
         let node = &self.nodes[place];
         let id = node.replica.id();
@@ -180,7 +182,7 @@ impl World {
         events
     }
 
-    /// The state after an outcome; `None` if it is the same.
+    /// The state after the node at index `place` reaches `outcome`; `None` if nothing changed.
     fn next(&self, place: usize, outcome: &Outcome, left: Budget) -> Option<World> {
         let mut sent: Option<Vec<Arc<Letter>>> = None;
         if outcome.node.term_on_disk() > self.nodes[place].term_on_disk() {

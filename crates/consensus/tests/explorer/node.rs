@@ -32,15 +32,16 @@ pub enum Event {
     Deliver(Arc<Letter>),
     Propose(u64),
     Change(consensus::MembershipChange),
-    /// Ticks until it campaigns, or gives up a campaign.
+    /// Ticks the node until it requests pre-votes or starts a new term.
     Timeout,
-    /// Ticks until its leader no longer counts as recently heard, but does not campaign.
+    /// Ticks a follower until its leader no longer counts as recently heard, but not until it
+    /// campaigns.
     Quiet,
     /// One tick of a leader, which sends heartbeats.
     Heartbeat,
     /// Ticks a leader until it steps down; its messages are lost meanwhile.
     LoseTouch,
-    /// The connection to its leader is reset.
+    /// Resets the node's connection to its leader.
     Reset,
     /// Crashes and restarts; the first `kept` pending writes survive.
     Crash {
@@ -61,7 +62,7 @@ pub struct Node {
     pub hash: u64,
 }
 
-/// A node after an event, and what it sent.
+/// A node after an event, and the messages that it sent.
 pub struct Outcome {
     pub node: Arc<Node>,
     pub sent: Vec<Arc<Letter>>,
@@ -83,7 +84,7 @@ impl Node {
         Node::with_log(id, membership, Term(0), &[])
     }
 
-    /// A node that starts in `term` with entries of these terms on its disk.
+    /// A node that starts in `term`. `log` lists the term of each entry on its disk.
     pub fn with_log(id: NodeId, membership: Membership, term: Term, log: &[u64]) -> Node {
         let entries = (1..).zip(log).map(|(index, term)| Entry {
             index: LogIndex(index),
@@ -197,7 +198,7 @@ impl Node {
         }
     }
 
-    /// Ticks until it requests pre-votes or, as the sole voter, campaigns.
+    /// Ticks the node until it requests pre-votes or, as the sole voter, campaigns.
     fn time_out(&mut self) -> Vec<Envelope> {
         let mut sent = Vec::new();
         for _ in 0..2 * ELECTION_TICKS_MAX {
@@ -226,7 +227,8 @@ impl Node {
     fn take(&mut self, effects: Effects) -> Vec<Envelope> {
         let mut sent = effects.send_now;
         for envelope in &mut sent {
-            // Only the host reads this field, so replies that differ in it are the same state.
+            // Only the host reads `applied`. Clear it, so that replies that differ only in this
+            // field do not multiply the states.
             if let Message::HeartbeatReply { applied, .. } = &mut envelope.message {
                 *applied = consensus::LogIndex(0);
             }

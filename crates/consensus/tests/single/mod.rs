@@ -36,7 +36,8 @@ pub fn position(index: u64, term: u64) -> LogPosition {
     }
 }
 
-/// Replica 1 with this membership, term and log on disk.
+/// Replica 1, recovered with `membership` and `term`. `terms` lists the term of each entry in its
+/// log.
 pub fn replica_of(membership: Membership, term: u64, terms: &[u64]) -> Replica {
     let hard_state = HardState {
         term: Term(term),
@@ -102,7 +103,8 @@ pub fn sync(replica: &mut Replica, effects: &Effects) -> Effects {
     step(replica, Input::Durable(effects.sync_position))
 }
 
-/// Makes the replica campaign and win with the votes of `supporters`; nothing of its term is durable yet.
+/// Makes the replica campaign and win with the votes of `supporters`. Returns the effects of the
+/// win, which hold the still unsynced first entry of the new term.
 pub fn win(replica: &mut Replica, supporters: &[NodeId]) -> Effects {
     let mut ticks = 0;
     while replica.role() != RoleName::PreCandidate {

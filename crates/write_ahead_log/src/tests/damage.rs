@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A log of some segments; a state was set before the first entry, and the last batch is marked.
+/// Writes a state record and then entries, until the log has `segments` segments. The last batch is
+/// followed by a sync marker. Returns the last index.
 fn several_segments(disk: &SimulatedDisk, segments: u64) -> u64 {
     let (mut log, _) = open(disk);
     log.set_state(1, b"term 1").unwrap();
@@ -34,7 +35,7 @@ fn open_held(
     WriteAheadLog::open_examined(examine(disk), options(), &held(index))
 }
 
-/// The first entry stored in a segment.
+/// The index of the first entry stored in a segment.
 fn first_entry_of(disk: &SimulatedDisk, sequence: u64) -> u64 {
     let bytes = bytes_of(disk, &segment(sequence));
     let at = bytes.windows(6).position(|it| it == b"entry ").unwrap();
@@ -219,7 +220,7 @@ fn lost_newest_segments_are_damage() {
     for lost in [&[4][..], &[3, 4], &[2, 3, 4]] {
         let disk = SimulatedDisk::new(1);
         several_segments(&disk, 4);
-        // A preallocated segment may follow them.
+        // Also remove the preallocated next segment, if there is one.
         disk.remove_file(&segment(5)).ok();
         for sequence in lost {
             disk.remove_file(&segment(*sequence)).unwrap();
@@ -232,7 +233,7 @@ fn lost_newest_segments_are_damage() {
     }
 }
 
-/// A log of at least three segments with the given `log_id`.
+/// Writes a log of at least three segments with the given `log_id`.
 fn several_segments_of(disk: &SimulatedDisk, log_id: u64) {
     let options = Options {
         log_id,
@@ -311,7 +312,8 @@ fn a_missing_segment_in_the_middle_is_treated_like_a_damaged_one() {
     assert_eq!(recovered.groups[&1].start.index, third - 1);
 }
 
-/// A suffix with only state and start records does not determine the last entry.
+/// If the segments after the corruption hold only state and start records, the last entry is
+/// unknown.
 #[test]
 fn an_end_that_nothing_after_the_damage_tells_is_not_guessed() {
     let disk = SimulatedDisk::new(1);
@@ -361,7 +363,8 @@ fn a_cut_keeps_what_stands_before_the_damage_and_puts_the_rest_aside() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
-    /// One flipped bit, anywhere in a log whose last batch is marked: the log opens with everything, or is refused.
+    /// After one bit is flipped anywhere in a log that ends with a sync marker, the log either
+    /// opens without losing a needed entry, or is rejected as corrupt.
     #[test]
     fn a_flipped_bit_loses_nothing_in_silence(
         sequence in 1..4_u64, at in 0..4096_u64, bit in 0..8_u32, held_to in 0..30_u64

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// About one batch.
+/// The payload length of a test entry; most batches hold one such entry.
 const TEXT_BYTES: usize = 300;
 
 fn text() -> String {
@@ -20,7 +20,7 @@ fn incompressible(bytes: usize) -> String {
     (0..bytes).map(|_| noise()).collect()
 }
 
-/// Writes and housekeeps until the log finds the disk full; returns the last index that is durable.
+/// Appends and syncs entries until a sync fails on a full disk; returns the last durable index.
 fn write_until_full(log: &mut WriteAheadLog<SimulatedDisk>, mut index: u64) -> u64 {
     loop {
         append(log, index + 1, &text());
@@ -105,7 +105,8 @@ fn a_full_disk_is_met_with_a_segment_in_reserve() {
     assert!(when_full.unwrap().is_disk_full());
     assert!(last > 30);
     let segments = log.stats().segments;
-    // Votes, until the segment in use is full, and some into the reserve.
+    // Write small state records, as Raft's votes do, until the current segment is full and the
+    // reserve segment is in use.
     let mut votes = 0_u64;
     while log.stats().segments == segments || votes < 40 {
         votes += 1;
@@ -135,7 +136,8 @@ fn a_write_that_finds_the_disk_full_is_written_again_and_not_believed_before() {
     for seed in 0..60 {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk);
-        // Vary the failing batch, to include the first of a segment, which carries the header.
+        // Vary which batch fails, so that some seeds hit a segment's first batch, which carries the
+        // segment header.
         let before = seed % 14 + 1;
         for index in 1..=before {
             append_synced(&mut log, index, &text());

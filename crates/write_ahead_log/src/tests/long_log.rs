@@ -85,7 +85,7 @@ fn a_missing_segment_is_found_at_once() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Each step goes back by some entries, appends a batch, and perhaps removes a prefix.
+    /// Each step may truncate some entries, then appends a batch, and may remove a prefix.
     #[test]
     fn a_log_reads_the_same_however_it_was_opened(
         steps in prop::collection::vec((0..150_u64, 1..100_u64, 0..8_u64), 40..90),

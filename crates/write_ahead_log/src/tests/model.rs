@@ -70,7 +70,7 @@ struct Run {
     log: Option<WriteAheadLog<SimulatedDisk>>,
     synced: State,
     buffered: State,
-    /// A sync failed, so the disk may hold either state.
+    /// Whether a sync failed, so that the disk may hold either `synced` or `buffered`.
     in_doubt: bool,
     /// The state of each sync that hit a full disk since the last success. Any of them may be
     /// recovered: a short write may lack only padding, and an interrupted retry may leave an
@@ -152,7 +152,8 @@ impl Run {
                 }
                 let log = self.log.as_mut().unwrap();
                 let dirty = log.is_dirty();
-                // Preparing a segment may take the failing sync; the batch is in doubt either way.
+                // The injected failure may hit the sync of a segment's preallocation instead of the
+                // batch's; the batch is in doubt either way.
                 assert_eq!(log.sync().is_err(), dirty);
                 self.disk.disarm();
                 self.in_doubt = dirty;
@@ -209,7 +210,6 @@ impl Run {
                 }
             }
             Step::Sync => match log.sync() {
-                // A group is known to the log once it has a record.
                 Ok(()) => {
                     self.synced = copy(&self.buffered);
                     self.attempted.clear();
@@ -260,7 +260,8 @@ impl Run {
         );
         let mut attempted = self.attempted.drain(..).map(without_empty);
         if attempted.any(|attempted| found == attempted) {
-            // Equivalent to a sync that the crash interrupted.
+            // A write that hit a full disk survived. This is valid, as for a sync that a crash
+            // interrupted.
         } else if self.in_doubt {
             assert!(
                 found == synced || found == buffered,
@@ -276,7 +277,8 @@ impl Run {
     }
 }
 
-/// A group without records is not known to the log; a group with an empty record is. Both mean the same.
+/// Removes the empty groups, so that states can be compared. Recovery omits a group without records
+/// but returns a group with only an empty record, and the two are equivalent.
 fn without_empty(mut state: State) -> State {
     state.retain(|_, group| *group != RecoveredGroup::default());
     state

@@ -1,13 +1,13 @@
 //! Invariants of the writer, checked in production at every sync.
 //!
 //! - A batch is written directly after the synced bytes of the tail segment, and leaves room for
-//!   its mark in the preallocated file.
+//!   its sync marker in the preallocated file.
 //! - After a sync, readers find exactly the entries that the caller has appended. The index is
 //!   built from the encoded records, as recovery builds it, so a restart finds them too.
 //! - A segment is freed only if no group has an entry in it.
 //!
-//! [`WriteAheadLog::append`] checks that entries are contiguous, and the segment allocator that
-//! segments are used and freed in order. Corrupt bytes on disk are errors, never assertions.
+//! [`WriteAheadLog::append`] checks that entries are contiguous, and the segment allocator checks
+//! that segments are used and freed in order. Corrupt bytes on disk are errors, never assertions.
 
 use platform::Disk;
 
@@ -34,7 +34,8 @@ impl<D: Disk> WriteAheadLog<D> {
         );
     }
 
-    /// Panics unless the index agrees with the calls that were just synced.
+    /// Panics unless each group's start and last index, as readers see them, match what the writer
+    /// had buffered before the sync.
     pub(super) fn check_after_sync(&self) {
         let published = self.published.read();
         for (id, end) in &self.ends {

@@ -1,7 +1,7 @@
 //! Builds a complete engine directory from entries in key order, for snapshot install.
 //!
-//! The directory is complete and durable when `finish` returns, and not before: a load that was
-//! interrupted leaves a directory to be removed.
+//! The directory is complete and durable only once `finish` returns. After an interrupted load, the
+//! caller must remove the directory.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,8 @@ use crate::lsm::table::{Codec, TableBuilder, TableStore, TableStyle};
 use crate::lsm::{BULK_VERSION, MARKER_KEY, directory, manifest};
 use crate::{Options, StorageFault, TableFormat, Version};
 
-/// Bytes of entries between two writebacks; see [`crate::lsm::throttle`].
+/// Writeback is started each time this many bytes of entries have been added; see
+/// [`crate::lsm::throttle`].
 const PIECE_BYTES: u64 = 1 << 20;
 
 /// Writes a new engine directory.
@@ -49,7 +50,8 @@ impl BulkLoader {
                 detail: "the directory is not empty",
             });
         }
-        // It deletes nothing: by the time that it is dropped, another load may have the directory.
+        // File deletion is disabled: by the time this loader is dropped, another load may be using
+        // the directory.
         let store = TableStore::new(Arc::new(disk), dir, 0, None);
         directory::prepare(&store, None).map_err(io)?;
         let style = TableStyle {
@@ -106,7 +108,8 @@ impl BulkLoader {
     pub fn finish(self, version: Version) -> Result<(), StorageFault> {
         let store = &self.store;
         let finish = || {
-            // The marker is the first key, but its value is known last.
+            // The durable-version marker sorts before all other keys, but its value is known only
+            // now, so it gets a table of its own.
             let mut marker = TableBuilder::create(store, self.style)?;
             marker.add(&MARKER_KEY, BULK_VERSION, Some(&version.to_be_bytes()))?;
             let run = [vec![marker.finish()?], self.writer.finish()?].concat();

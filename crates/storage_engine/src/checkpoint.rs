@@ -1,8 +1,9 @@
 //! A checkpoint: the SSTables that hold an engine's durable state, as a stream of chunks from which
 //! a [`CheckpointReceiver`] builds a copy (`docs/file_format.md`, "Checkpoint chunks").
 //!
-//! Taking one writes nothing. It keeps each file from being deleted until that file is sent. Both
-//! ends verify every file, so a corrupt one is reported by its owner and never copied.
+//! Taking a checkpoint writes nothing; it only prevents the deletion of each file until that file
+//! is sent. Both ends verify every file, so a corrupt file is reported by the sender and never
+//! copied.
 //!
 //! Files are identified by their checksums. A receiver therefore keeps what an interrupted stream
 //! has delivered, and needs only the files that a later checkpoint adds.
@@ -26,21 +27,24 @@ mod receiver;
 
 pub use receiver::{CheckpointReceiver, ReceiveError};
 
-/// The first byte of a chunk.
+/// The chunk types. A chunk's first byte is its type.
 const MANIFEST_PART: u8 = 1;
 const MANIFEST_END: u8 = 2;
 const TABLE_PART: u8 = 3;
 
-/// The receiver writes a chunk to its disk at once, and its WAL may have to wait for that.
+/// The maximum payload of a chunk. The receiver writes each chunk to disk at once, which can delay
+/// its WAL syncs.
 const PART_BYTES_MAX: u64 = 1 << 20;
 
-/// Identifies a file that the receiver already has. After a collision, the receiver discards the
-/// file and rejects the incomplete stream.
+/// A truncated checksum, by which the receiver reports a file that it already has. If two files
+/// collide, one is wrongly left out, and the receiver rejects the stream as incomplete and discards
+/// its own file.
 fn fingerprint(checksum: u128) -> [u8; 8] {
     (checksum as u64).to_le_bytes()
 }
 
-/// See the module. The engine's directory must exist for as long as this does.
+/// The pinned SSTables of an engine's durable state. The engine's directory must outlive the
+/// checkpoint.
 pub struct Checkpoint {
     shared: Arc<Shared>,
     tables: Tables,
@@ -57,7 +61,7 @@ impl Checkpoint {
         })
     }
 
-    /// The durable version that a copy has.
+    /// The durable version of the checkpoint, and thus of an engine built from it.
     pub fn version(&self) -> Version {
         self.version
     }
@@ -67,8 +71,8 @@ impl Checkpoint {
         self.tables.disk_bytes
     }
 
-    /// Whether no later checkpoint can be taken for now, because the files are held or the disk is
-    /// full.
+    /// Whether the engine cannot flush, and so cannot produce a newer checkpoint, because
+    /// `Engine::hold_files` is in effect or the disk is full.
     pub fn is_flush_blocked(&self) -> bool {
         self.shared.maintenance.is_flush_blocked()
     }
@@ -84,7 +88,8 @@ impl Checkpoint {
         }
     }
 
-    /// The chunks for a receiver that has reported this [`CheckpointReceiver::progress`].
+    /// Returns the chunk stream, without the tables that the receiver has reported in its
+    /// [`CheckpointReceiver::progress`].
     pub fn into_chunks(self, progress: &[u8]) -> CheckpointChunks {
         let runs = self.tables.runs.iter();
         let runs = runs.map(|run| (run.tier, run.tables.to_vec())).collect();
@@ -110,9 +115,9 @@ impl Checkpoint {
         }
     }
 
-    /// The same stream in sections, for a receiver that keeps each table's chunks: first the
-    /// manifest, and then every table. A table's section is named, and sections of one engine that
-    /// have the same name are equal.
+    /// Splits the chunk stream into sections, for a receiver that stores each table's chunks
+    /// separately: first the manifest, then one section per table. Only table sections have a name.
+    /// Two sections from the same engine with the same name have the same contents.
     pub fn into_sections(self) -> Vec<(Option<String>, CheckpointChunks)> {
         let mut manifest = self.into_chunks(&[]);
         let tables = std::mem::take(&mut manifest.unsent).into_iter().rev();
@@ -138,7 +143,8 @@ pub struct CheckpointChunks {
     shared: Arc<Shared>,
     part_bytes: u64,
     head: std::vec::IntoIter<Vec<u8>>,
-    /// Taken from the end, oldest first: a later checkpoint most probably has those too.
+    /// The tables left to send. They are popped from the end, so the oldest is sent first: if the
+    /// stream is interrupted, old tables are the most likely to be in the next checkpoint too.
     unsent: Vec<Table>,
     sending: Option<OutgoingTable>,
     done_bytes: u64,
@@ -152,7 +158,7 @@ struct OutgoingTable {
 }
 
 impl CheckpointChunks {
-    /// How much of [`Checkpoint::bytes`] is sent, or did not have to be.
+    /// How much of [`Checkpoint::bytes`] has been sent, or was skipped because the receiver has it.
     pub fn done_bytes(&self) -> u64 {
         self.done_bytes
     }
@@ -191,7 +197,8 @@ impl CheckpointChunks {
         if outgoing.offset < table.summary.file_bytes {
             self.sending = Some(outgoing);
         } else if outgoing.hasher.digest128() != table.checksum {
-            // Some releases listed wrong checksums, which only a full verification recognizes.
+            // Some earlier releases recorded wrong checksums for intact tables. Only a full
+            // verification can distinguish that from corruption.
             verify_table(store, table.id(), table.checksum, || true)?;
         }
         Ok(Some(chunk))

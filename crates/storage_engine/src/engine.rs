@@ -4,13 +4,14 @@ use std::ops::Bound;
 
 use crate::{Checkpoint, Readers, Slice, StorageFault};
 
-/// A log index; values written by the command at that index carry it.
+/// An MVCC version: the log index of the command that wrote a value.
 pub type Version = u64;
 
 /// Keys and their new values; `None` deletes. Keys are unique within a batch.
 pub type Batch = [(Vec<u8>, Option<Vec<u8>>)];
 
-/// Keys and values in ascending key order, from either end; owns what it reads.
+/// An iterator over keys and values in ascending key order, usable from either end. It does not
+/// borrow from the engine.
 pub type RangeIterator =
     Box<dyn DoubleEndedIterator<Item = Result<(Slice, Slice), StorageFault>> + Send>;
 
@@ -20,34 +21,34 @@ pub type Lookup = Box<dyn FnMut(&[u8]) -> Result<Option<Slice>, StorageFault> + 
 /// Consecutive measurements of one time series, as SSTables store them.
 pub type ColumnBlock = columns::Block<Slice>;
 
-/// How to read the next keys of a range.
+/// The next part of a key range, and whether to read it as columns or as rows.
 pub enum Piece {
-    /// From this column block, whose first rows may precede the range.
+    /// Read this column block. Its first rows may precede the range.
     Columns(ColumnBlock),
-    /// With [`Engine::range`], up to this key.
+    /// Read rows with [`Engine::range`], up to this key (exclusive).
     RowsUntil(Vec<u8>),
 }
 
-/// Tests a key and its value.
+/// A predicate on a key and its value.
 pub type EntryTest<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// A range in ascending order; see [`Engine::forward_scan`].
+/// A filtering scan of a range in ascending order; see [`Engine::forward_scan`].
 pub trait ForwardScan: Send {
-    /// Shows the next entries to `is_wanted`, and returns the first that it accepts.
+    /// Calls `is_wanted` on successive entries, and returns the first entry that it accepts.
     fn next_where(
         &mut self,
         is_wanted: EntryTest<'_>,
     ) -> Option<Result<(Slice, Slice), StorageFault>>;
 }
 
-/// Divides ranges into pieces; see [`Engine::column_scan`].
+/// Splits key ranges into column blocks and ranges of rows; see [`Engine::column_scan`].
 pub trait ColumnScan: Send {
-    /// The first piece from `from` to `to` (exclusive), which is not empty. The next call must start
-    /// no earlier than this one, and after the block if one was returned.
+    /// Returns the first piece of the non-empty range from `from` to `to` (exclusive). `from` must
+    /// not decrease between calls, and must be past any column block already returned.
     fn piece_at(&mut self, from: &[u8], to: &[u8]) -> Result<Piece, StorageFault>;
 }
 
-/// The format in which an engine writes its files. It reads both.
+/// The format in which an engine writes its files. Every engine can read both formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TableFormat {
     /// Format 3, which releases up to feature level 8 can open.
@@ -64,13 +65,13 @@ pub trait Engine: Send + Sync + 'static {
 
     /// A faster [`Engine::get`] for a series of keys, if the engine has one. It keeps its position
     /// in each table, so that nearby keys share block loads, and it uses the cache as a scan does.
-    /// Like a range, it holds memtables and files until it is dropped.
+    /// Like a range iterator, it pins memtables and files until it is dropped.
     fn lookup(&self, _as_of: Version) -> Option<Lookup> {
         None
     }
 
-    /// Access to column blocks, if the engine has any. Like a range, it holds memtables and files
-    /// until it is dropped.
+    /// A scan that exposes column blocks, if the engine supports them. Like a range iterator, it
+    /// pins memtables and files until it is dropped.
     fn column_scan(&self, _as_of: Version) -> Option<Box<dyn ColumnScan>> {
         None
     }
@@ -89,8 +90,8 @@ pub trait Engine: Send + Sync + 'static {
     /// The entries between the bounds as of a version. Bounds may be longer than any stored key.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>, as_of: Version) -> RangeIterator;
 
-    /// [`Engine::range`] as one part of a scan of `scan_bytes` in total, whose parts together must
-    /// not displace the cache's working set.
+    /// [`Engine::range`] for one part of a larger scan of `scan_bytes` in total. The total lets the
+    /// engine keep the parts from evicting the block cache's working set.
     fn partial_range(
         &self,
         from: Bound<&[u8]>,
@@ -101,7 +102,8 @@ pub trait Engine: Send + Sync + 'static {
         self.range(from, to, as_of)
     }
 
-    /// A faster [`Engine::partial_range`] for a reader that keeps few entries, if the engine has one.
+    /// A faster [`Engine::partial_range`] for a reader that filters out most entries, if the engine
+    /// has one.
     fn forward_scan(
         &self,
         _from: Bound<&[u8]>,
@@ -132,24 +134,25 @@ pub trait Engine: Send + Sync + 'static {
     /// Seals and waits until everything written is durable.
     fn flush_all(&self) -> Result<(), StorageFault>;
 
-    /// Deletes every key that starts with `prefix`, as a write at `version` does, in constant time.
-    /// No such key may be written at this or a later version. Their space is freed once no reader
-    /// is older. Implies [`Engine::upgrade_format`].
+    /// Deletes every key that starts with `prefix` as of `version`, in constant time. No such key
+    /// may be written at this or a later version. The keys' space is freed once no reader is older
+    /// than `version`. Implies [`Engine::upgrade_format`].
     fn delete_prefix(&self, version: Version, prefix: &[u8]);
 
-    /// Allows [`TableFormat::Current`] from now on, after restarts too once something is flushed.
+    /// Switches to [`TableFormat::Current`] for new files. The switch survives a restart once the
+    /// next flush has completed.
     fn upgrade_format(&self) {}
 
-    /// Declares which versions can still be read. A version that one call leaves out must be left
-    /// out by all later calls.
+    /// Declares which versions can still be read, so that the others can be garbage collected. Once
+    /// a call omits a version, no later call may include it.
     fn set_readers(&self, readers: Readers);
 
-    /// [`Engine::set_readers`] for all versions from this one on.
+    /// Calls [`Engine::set_readers`] with all versions from `since` on.
     fn set_oldest_reader(&self, since: Version) {
         self.set_readers(Readers::new(since, []));
     }
 
-    /// The files of the durable state; `None` if there are none.
+    /// Pins the SSTables of the durable state for copying; `None` if there are none.
     fn checkpoint(&self) -> Option<Checkpoint> {
         None
     }
@@ -159,7 +162,7 @@ pub trait Engine: Send + Sync + 'static {
     /// may still be deleted.
     fn hold_files(&self) {}
 
-    /// Resumes after [`Engine::hold_files`].
+    /// Resumes flushes and compactions after [`Engine::hold_files`].
     fn release_files(&self) {}
 
     /// Stops flushes and compactions and waits for their threads, so that the directory can be
@@ -188,7 +191,7 @@ pub struct EngineStats {
     pub memtable_bytes: u64,
     /// Memtables sealed and not yet flushed.
     pub sealed_memtables: u64,
-    /// Bytes in them.
+    /// Bytes in the sealed memtables.
     pub sealed_bytes: u64,
     /// Tables on disk.
     pub tables: u64,
@@ -200,9 +203,9 @@ pub struct EngineStats {
     pub cache_bytes: u64,
     /// Bytes of tables' indexes and filters that are always in memory.
     pub table_memory_bytes: u64,
-    /// Blocks that reads did not find in the cache, since the start.
+    /// Block cache misses since the start.
     pub blocks_read: u64,
-    /// The file reads that loaded them; fewer where scans read ahead.
+    /// The file reads that served those misses. With read-ahead, one read loads several blocks.
     pub file_reads: u64,
     /// Tombstones and versions that finished scans stepped over, since the start.
     pub entries_skipped: u64,
@@ -212,7 +215,7 @@ pub struct EngineStats {
     pub garbage_entries: u64,
     /// Flushes since the start.
     pub flushes: u64,
-    /// Compactions that did something since the start.
+    /// Compactions completed since the start.
     pub compactions: u64,
     /// Requested full compactions completed since the start.
     pub full_compactions: u64,

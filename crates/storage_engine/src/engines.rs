@@ -69,8 +69,8 @@ pub trait BulkLoad: Send {
     /// Adds an entry; keys must ascend.
     fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageFault>;
 
-    /// Makes it durable; reads as of `version` or later see every entry, and a restart replays from
-    /// there.
+    /// Makes the new engine durable. Reads as of `version` or later see every entry, and a restart
+    /// replays the WAL after `version`.
     fn finish(self: Box<Self>, version: Version) -> Result<(), StorageFault>;
 }
 

@@ -103,7 +103,7 @@ impl StorageFault {
     }
 }
 
-/// Names the directory in every fault.
+/// Builds faults that include the engine's directory.
 #[derive(Clone)]
 pub(crate) struct FaultContext {
     dir: std::sync::Arc<Path>,

@@ -85,7 +85,7 @@ pub(crate) fn corrupt(what: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what.into())
 }
 
-/// Whether a file that must exist is missing or has the wrong contents.
+/// Whether the error means that a required file is missing or has the wrong contents.
 pub(crate) fn is_corruption(error: &io::Error) -> bool {
     use ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     matches!(error.kind(), InvalidData | NotFound | UnexpectedEof)
@@ -96,7 +96,8 @@ pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), StorageFull | QuotaExceeded)
 }
 
-/// Names the file in a report of corruption. Other errors keep their system error code.
+/// Adds the file's path to a corruption error. Other errors are returned unchanged, so that they
+/// keep their system error code.
 pub(crate) fn in_file(path: &Path, error: io::Error) -> io::Error {
     if !is_corruption(&error) {
         return error;

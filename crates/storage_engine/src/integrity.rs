@@ -15,7 +15,8 @@ use crate::lsm::manifest::{self, Manifest};
 use crate::lsm::table::{TableId, TableStore, short_write};
 
 const CHUNK_BYTES: usize = 1 << 20;
-/// The largest table written by the releases that recorded wrong checksums.
+/// The size of the largest table that could have a wrong checksum from an earlier release; see
+/// `short_write`.
 const SHORT_WRITE_TABLE_BYTES_MAX: u64 = 128 << 20;
 
 /// Totals reported by [`verify`].

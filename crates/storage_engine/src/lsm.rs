@@ -1,10 +1,10 @@
 //! The engine on disk: memtables over runs of SSTables (`docs/storage_engine.md`).
 //!
-//! Readers see an immutable [`view::View`] that is swapped whole: `get`, `range` and `write` never
-//! wait for a flush or a compaction.
+//! Readers see an immutable [`view::View`] that is replaced atomically, so `get`, `range` and
+//! `write` never wait for a flush or a compaction.
 //!
-//! Rules that make versions safe:
-//! - Flush and compaction drop a version only if every reader that would see it sees a newer one.
+//! These rules keep garbage collection safe:
+//! - Flush and compaction drop a version only if a newer version hides it from every reader.
 //! - Compaction drops a tombstone only if no older entry of its key can remain.
 //! - Keys of a deleted prefix are dropped only once the deletion is durable and no reader is older.
 //! - The engine's own key [`MARKER_KEY`] carries the durable version, so that it survives the
@@ -80,9 +80,9 @@ pub struct Options {
     pub memtable_bytes: u64,
     /// The capacity of the block cache, which is allocated on demand.
     pub cache_bytes: u64,
-    /// Tables in level 0 before they are compacted.
+    /// The number of tables in level 0 that triggers a compaction.
     pub level_0_tables_max: u8,
-    /// Size of the tables that compaction writes in a small tree.
+    /// The target size of the tables that compaction writes. It grows once the tree is large.
     pub table_bytes: u64,
     /// Disables flushes, compactions and verification. No file in the directory is modified.
     pub read_only: bool,
@@ -147,10 +147,11 @@ pub(crate) struct Shared {
     pub options: Options,
     /// If false, the caller drives flushes and compactions, or the engine is read-only.
     pub has_threads: bool,
-    /// The table that is being verified.
+    /// The id of the table that the background verification has reached.
     pub verification_cursor: AtomicU64,
     is_upgraded: AtomicBool,
-    /// The active memtable has a deletion that frees whole tables.
+    /// Set if a prefix deletion in the active memtable covers whole tables. It requests an early
+    /// rotation, because their space is freed only after the flush.
     frees_tables: AtomicBool,
     writer: Mutex<Writer>,
 }
@@ -165,11 +166,12 @@ impl Shared {
         }
     }
 
-    /// The readers whose versions new tables of this format must keep.
+    /// The readers whose versions must be kept when writing tables in `format`.
     pub fn readers(&self, format: TableFormat) -> Readers {
         let readers = self.maintenance.state.lock().readers.clone();
         match format {
-            // After a rollback, the old release reads any version from its oldest reader on.
+            // After a downgrade, the old release may read any version from its oldest reader on, so
+            // none of those may be dropped.
             TableFormat::Legacy => Readers::new(readers.oldest(), []),
             TableFormat::Current => readers,
         }
@@ -180,7 +182,8 @@ impl Shared {
         Picker { list, options }
     }
 
-    /// Changes the manifest and then the view; returns the view that was replaced.
+    /// Applies `change` to the table list, persists the manifest and installs a new view. Returns
+    /// the view that was replaced.
     pub fn change_list(
         &self,
         flushed: Option<&SealedMemtable>,
@@ -226,9 +229,9 @@ impl LsmEngine {
         Self::open_in(Arc::new(OsDisk), dir, options, has_threads)
     }
 
-    /// Opens an engine without threads, on any disk. It flushes and compacts only in
-    /// [`LsmEngine::flush_step`], [`LsmEngine::compaction_step`] and [`Engine::flush_all`], which
-    /// must not be called concurrently.
+    /// Opens a *stepped* engine, which has no background threads, on any disk. It flushes and
+    /// compacts only in [`LsmEngine::flush_step`], [`LsmEngine::compaction_step`] and
+    /// [`Engine::flush_all`], which must not be called concurrently.
     pub fn open_stepped(
         disk: impl Disk,
         dir: &Path,
@@ -285,7 +288,8 @@ impl LsmEngine {
                 memtables,
             }),
         });
-        // Otherwise compaction starts after the first flush, which a backlog would stall.
+        // Start compaction now if there is work. Otherwise it would start only after the first
+        // flush, and a backlog in level 0 would stall the writes that lead to that flush.
         let tables = shared.views.current().tables.clone();
         let has_backlog = tables.level_0_runs > 2 * usize::from(shared.options.level_0_tables_max);
         if has_backlog || !tables.deleted.is_empty() {
@@ -299,7 +303,8 @@ impl LsmEngine {
         }))
     }
 
-    /// Flushes the oldest sealed memtable of a stepped engine; false if there is none.
+    /// Flushes the oldest sealed memtable; false if there is none. Only for an engine from
+    /// `open_stepped`.
     pub fn flush_step(&self) -> Result<bool, StorageFault> {
         let shared = &self.shared;
         if !self.may_step() || shared.views.current().sealed.is_empty() {
@@ -311,7 +316,8 @@ impl LsmEngine {
             .map_err(|error| self.step_fault("flush", error))
     }
 
-    /// Compacts about `bytes` of entries in a stepped engine; false if there is nothing to do.
+    /// Compacts about `bytes` of entries; false if there is nothing to do. Only for an engine from
+    /// `open_stepped`.
     pub fn compaction_step(&self, bytes: u64) -> Result<bool, StorageFault> {
         let shared = &self.shared;
         if !self.may_step() {
@@ -399,7 +405,8 @@ fn durable_version(tables: &Tables) -> io::Result<Option<Version>> {
     Ok(Some(Version::from_be_bytes(bytes)))
 }
 
-/// Makes `version` the durable one once the active memtable is flushed.
+/// Writes the durable-version marker, so that `version` becomes the durable version once the active
+/// memtable is flushed.
 fn write_marker(view: &View, version: Version) {
     let marker = (&MARKER_KEY[..], Some(&version.to_be_bytes()[..]));
     view.active.insert(version, [marker]);
@@ -516,7 +523,8 @@ impl Engine for LsmEngine {
                 key.len()
             );
         }
-        // First, so that no scan finds a put in the memtable and its key in a dead range.
+        // Remove the keys from the cached tombstone ranges before inserting them. Otherwise a scan
+        // could skip a key that already has a value in the memtable.
         let puts = batch.iter().filter(|(_, value)| value.is_some());
         self.shared.dead_ranges.cut(puts.map(|(key, _)| &key[..]));
         let entries = batch.iter();
@@ -574,7 +582,7 @@ impl Engine for LsmEngine {
         let mut writer = self.shared.writer.lock();
         writer.advance_to(version);
         let view = self.shared.views.current();
-        // The memtable must not be empty, or it would not be sealed.
+        // `rotate` ignores an empty memtable, so write the marker to get the deletion flushed.
         write_marker(&view, version);
         let mut tables = view
             .tables
@@ -585,7 +593,7 @@ impl Engine for LsmEngine {
         {
             self.shared.frees_tables.store(true, Ordering::Relaxed);
         }
-        // Without this reference, the view is usually changed in place.
+        // Drop our reference, so that `Arc::make_mut` can usually avoid cloning the view.
         drop(view);
         self.shared.views.delete_prefix(prefix, version);
     }
@@ -604,12 +612,13 @@ impl Engine for LsmEngine {
             self.shared.compactor.lock().cancel();
         }
         for thread in self.threads.lock().drain(..) {
-            // The other threads delete their last files first.
+            // The deletion thread is joined last, and stopped only now, so that the other threads
+            // can still delete their files as they exit.
             if thread.thread().name() == Some(maintenance::DELETION_THREAD) {
                 self.shared.stop_deletions();
             }
-            // If a callback drops the last reference, this runs on a thread that cannot join
-            // itself.
+            // If a callback drops the last reference to the engine, this runs on one of the
+            // engine's threads, which cannot join itself.
             if thread.thread().id() != std::thread::current().id() {
                 let _ = thread.join();
             }

@@ -2,11 +2,12 @@
 
 use crate::Version;
 
-/// Every version from `since` on, and individual older ones.
+/// The readable versions: a contiguous *window* of every version from `since` on, plus individual
+/// older snapshots.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Readers {
     since: Version,
-    /// Ascending, and below `since`.
+    /// The versions of the older snapshots, ascending and all below `since`.
     older: Vec<Version>,
 }
 

@@ -5,9 +5,10 @@ use std::ops::{Deref, Range};
 
 use byteview::ByteView;
 
-/// Large values are copied in pieces. For a long copy, glibc uses `rep movsb`, which some AMD CPUs run
-/// eight times slower if the destination is a few bytes further into its page than the source. That
-/// is the usual case here, because large allocations are aligned and the data follow a short header.
+/// Large values are copied in pieces of this size. For a longer copy, glibc uses `rep movsb`, which
+/// some AMD CPUs run eight times slower if the destination is a few bytes further into its page
+/// than the source. That is the usual case here, because large allocations are aligned and the data
+/// follow a short header.
 pub(crate) const COPY_BYTES: usize = 2 << 10;
 const LARGE_BYTES: usize = 32 << 10;
 
@@ -39,7 +40,7 @@ impl Slice {
         &self.0
     }
 
-    /// `length` bytes that `fill` writes in place.
+    /// Allocates `length` bytes and lets `fill` initialize them in place.
     pub(crate) fn build<E>(
         length: usize,
         fill: impl FnOnce(&mut [u8]) -> Result<(), E>,
@@ -49,7 +50,7 @@ impl Slice {
         Ok(Self(builder.freeze()))
     }
 
-    /// A part that shares the allocation.
+    /// Returns a subslice that shares this slice's allocation.
     #[inline]
     pub fn share(&self, range: Range<usize>) -> Self {
         Self(self.0.slice(range))

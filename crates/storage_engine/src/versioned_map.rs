@@ -8,7 +8,8 @@ use crate::{Batch, Readers, Slice, Version};
 
 type Versions = BTreeMap<Version, Option<Slice>>;
 
-/// The keys of an engine. A key's invisible versions are dropped when it is written.
+/// An ordered map from keys to their versions. Versions that no reader can see are dropped when
+/// their key is next written.
 #[derive(Debug, Default)]
 pub struct VersionedMap {
     keys: BTreeMap<Vec<u8>, Versions>,
@@ -91,7 +92,8 @@ impl VersionedMap {
         self.readers = readers;
     }
 
-    /// Keeps every version from this one on, regardless of readers: a restart may roll back to any.
+    /// Retains every version from `version` on, regardless of readers, because a simulated restart
+    /// may roll back to any of them.
     pub fn set_restart_version(&mut self, version: Version) {
         self.restart_version = Some(version);
     }
@@ -134,7 +136,8 @@ fn visible(versions: &Versions, as_of: Version) -> Option<&Slice> {
     versions.range(..=as_of).next_back()?.1.as_ref()
 }
 
-/// Among versions with the same oldest reader, keeps only the newest.
+/// Drops the versions that no reader can see: of those that become visible to the same reader
+/// first, only the newest is kept.
 fn prune(versions: &mut Versions, readers: &Readers, restart_version: Option<Version>) {
     let end = readers.since().min(restart_version.unwrap_or(Version::MAX));
     let mut newer = None;

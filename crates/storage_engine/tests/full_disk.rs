@@ -190,7 +190,7 @@ fn a_compaction_that_finds_the_disk_full_loses_nothing_and_holds_up_no_flush() {
     let (engine, hears) = open(&disk);
     write(&engine, 1);
     engine.flush_all().unwrap();
-    // Space for another memtable, not for all of them merged.
+    // Leave enough space to flush another memtable, but not to compact all tables.
     disk.fill(1 << 20);
     write(&engine, 2);
     wait_flushed(&engine, 2);

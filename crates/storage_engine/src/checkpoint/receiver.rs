@@ -1,7 +1,8 @@
 //! Builds an engine's directory from the chunks of a checkpoint.
 //!
-//! Tables gather in a directory of their own, named by their checksums. A file has that name only
-//! once it is verified and synced, so the names alone show what can be kept after a crash.
+//! Received tables are stored in a staging directory, each under its checksum as the file name. A
+//! file gets that name only once it is verified and synced, so after a crash the names alone show
+//! which tables are complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,16 +18,17 @@ use crate::integrity::verify_file;
 use crate::lsm::manifest;
 use crate::lsm::table::{TableId, TableStore};
 
-/// The table that is being received.
+/// The temporary file name of the table that is being received.
 const PARTIAL: &str = "partial";
 const MANIFEST_BYTES_MAX: usize = 1 << 30;
-/// Keeps a progress report within a small frame. Further files are sent again.
+/// The maximum number of files in a progress report, so that the report fits a small frame.
+/// Unreported files are sent again.
 const REPORTED_FILES_MAX: usize = 30_000;
 
 /// A failure to receive a checkpoint. The tables that were already complete remain valid.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// The chunks are not those of a checkpoint.
+    /// The chunks do not form a valid checkpoint.
     #[error("invalid checkpoint: {0}")]
     Invalid(&'static str),
     /// A table differs from the one that the sender's manifest lists.
@@ -37,7 +39,7 @@ pub enum ReceiveError {
     Io(#[from] io::Error),
 }
 
-/// The receiving end of one stream. After an error, the next stream needs a new one.
+/// The receiving end of one stream. After an error, open a new receiver for the next stream.
 pub struct CheckpointReceiver {
     files: Arc<dyn Files>,
     dir: PathBuf,
@@ -45,7 +47,7 @@ pub struct CheckpointReceiver {
     held: BTreeMap<u128, u64>,
     held_bytes: u64,
     manifest: Vec<u8>,
-    /// Once the manifest is complete.
+    /// The tables that the manifest lists; `None` until the whole manifest has arrived.
     listed: Option<BTreeMap<TableId, ExpectedTable>>,
     receiving: Option<IncomingTable>,
 }
@@ -91,19 +93,20 @@ impl CheckpointReceiver {
         })
     }
 
-    /// For [`super::Checkpoint::into_chunks`].
+    /// The fingerprints of the tables already received, which the sender passes to
+    /// [`super::Checkpoint::into_chunks`].
     pub fn progress(&self) -> Vec<u8> {
         let held = self.held.keys().take(REPORTED_FILES_MAX);
         held.flat_map(|checksum| fingerprint(*checksum)).collect()
     }
 
-    /// The size of the received tables. It includes those of another checkpoint until the manifest
-    /// has arrived.
+    /// The total size of the tables received so far. Until the manifest has arrived, this may
+    /// include tables left over from a different checkpoint.
     pub fn bytes(&self) -> u64 {
         self.held_bytes + self.receiving.as_ref().map_or(0, |table| table.offset)
     }
 
-    /// Takes the next chunk.
+    /// Validates and stores the next chunk.
     pub fn chunk(&mut self, chunk: &[u8]) -> Result<(), ReceiveError> {
         let mut fields = Fields(chunk);
         let malformed = || ReceiveError::Invalid("a malformed or misplaced chunk");

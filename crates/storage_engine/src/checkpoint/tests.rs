@@ -28,7 +28,7 @@ struct Source {
 }
 
 impl Source {
-    /// A tree with several tiers and tables, in both formats.
+    /// Builds a tree with several tiers and tables, in both formats.
     fn new() -> Self {
         let (disk, faults) = (SimulatedDisk::new(1), Arc::new(Mutex::new(Vec::new())));
         let reported = faults.clone();

@@ -229,7 +229,8 @@ fn the_verification_after_a_start_finds_what_nobody_reads() {
     assert!(fault.is_damage(), "{fault}");
 }
 
-/// A loop of symbolic links stands in for EMFILE, which would affect the other tests.
+/// A loop of symbolic links makes the open fail. Provoking `EMFILE` instead would affect the other
+/// tests in the process.
 #[test]
 fn a_table_that_cannot_be_opened_is_not_called_corrupt() {
     let dir = tempfile::tempdir().unwrap();

@@ -2,7 +2,8 @@
 
 use std::sync::OnceLock;
 
-/// Chunk sizes double every `1 << STEP_BITS` chunks, so that at most an eighth is unused.
+/// Chunk sizes double every `1 << STEP_BITS` chunks, so that at most an eighth of the allocated
+/// elements is unused.
 const STEP_BITS: u32 = 3;
 /// The first chunks have `1 << FIRST_BITS` elements.
 const FIRST_BITS: u32 = 5;

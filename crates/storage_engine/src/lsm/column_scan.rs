@@ -1,7 +1,7 @@
-//! Finds the column blocks that a reader may use in place of a scan.
+//! Finds the column blocks that a reader may use directly, instead of merging rows from all runs.
 //!
-//! That is the case if all rows of a block are visible, and no other run or memtable has a key among
-//! them. Measurements mostly arrive in the order of their times, so it is the usual one.
+//! A block is usable if all its rows are visible, and no other run or memtable has a key within its
+//! range. That is the usual case, because measurements mostly arrive in time order.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::lsm::view::View;
 use crate::lsm::{Shared, maintenance};
 use crate::{Slice, StorageFault};
 
-/// While no block can be used, pieces of rows double up to this many blocks: each costs a seek.
+/// The limit on `RunHeads::further_blocks`. While no column block is usable, each range of rows is
+/// about twice as long as the last, because each range costs the reader a seek.
 const ROW_BLOCKS_MAX: usize = 32;
 
 pub(crate) struct RunHeads {
@@ -22,21 +23,23 @@ pub(crate) struct RunHeads {
     view: Arc<View>,
     as_of: Version,
     allowance: Allowance,
-    /// For each run of the view.
+    /// The position in each run of the view; `None` if the run is exhausted or not yet positioned.
     heads: Vec<Option<Head>>,
-    /// The blocks that the next piece of rows includes after the first.
+    /// How many blocks beyond the first the next `Piece::RowsUntil` may cover.
     further_blocks: usize,
 }
 
-/// What a run has next.
+/// The next column block or key of one run.
 struct Head {
     table: usize,
     cursor: TableCursor,
-    /// The first key of the column block, or else the next key.
+    /// The first key of the column block; if there is no block, the run's next key.
     key: Vec<u8>,
-    /// The head is valid for positions up to this.
+    /// The last key of the column block, or else `key`. Once the scan is past it, the run needs a
+    /// new seek.
     last: Vec<u8>,
-    /// Taken when it is returned, after which the position must pass it.
+    /// The column block, if any. It is moved out when returned, so the next call must start after
+    /// it.
     columns: Option<ColumnBlock>,
 }
 
@@ -95,7 +98,7 @@ impl RunHeads {
             ));
         }
 
-        // Rows end where a column block may be usable again.
+        // No block is usable here. Return rows up to the next key at which one may be.
         let next_key = in_memory
             .into_iter()
             .fold(&first.key[..], Ord::min)

@@ -1,9 +1,10 @@
 //! Schedules compactions on one low-priority thread, throttled to leave CPU time for clients.
 //!
-//! The [`picker`] chooses them. A sweep of a large tree takes hours, so running compactions are
-//! time-sliced in proportion to their weights. When the garbage estimate is high, or on request, a
-//! *major compaction* merges everything into the last level and then rewrites that level: nothing
-//! else reclaims versions that reached it while they still had readers.
+//! The [`picker`] chooses the compactions. Merging into the last level of a large tree (a *sweep*)
+//! takes hours, so running compactions are time-sliced in proportion to their weights. When the
+//! garbage estimate is high, or on request, a *major compaction* merges everything into the last
+//! level and then rewrites that level: nothing else reclaims versions that were still readable when
+//! they reached the last level.
 
 use std::io;
 use std::sync::Arc;
@@ -27,18 +28,23 @@ mod purge;
 use job::Job;
 use picker::{Compaction, Picker, Reason};
 
-/// Level 0 compaction waits for the readable window to advance, so that it can drop old versions,
-/// until level 0 has this multiple of the trigger's run count.
+/// Level 0 compaction is deferred until the window of readable versions (`Readers::since`) passes
+/// the flushed versions, so that it can drop more of them. It stops waiting once level 0 has this
+/// multiple of `level_0_trigger` runs.
 const READERS_AWAITED: usize = 2;
-/// Up to this multiple of the trigger, compaction is fully throttled; beyond it, pauses shorten.
+/// Compaction is fully throttled while level 0 has at most this multiple of `level_0_trigger` runs.
+/// With more runs, its pauses shorten.
 const FULL_REST: usize = 1;
-/// From this multiple on, compaction is unthrottled. That is after the write stall begins, because
-/// unthrottled compaction on all members makes clients wait for the CPU.
+/// Compaction is unthrottled once level 0 has this multiple of `level_0_trigger` runs. The write
+/// stall deliberately begins earlier, because unthrottled compaction on all members makes clients
+/// wait for the CPU.
 const NO_REST: usize = 5;
-/// The fraction of its pause that compaction takes when the upper runs are far over budget.
+/// The factor by which pauses are shortened when the upper runs (those between level 0 and the last
+/// level) are far over their size budget.
 const REST_WHEN_URGENT: f64 = 0.1;
-/// Clients have only slightly higher priority: when compaction falls behind, reads slow down and
-/// writes stall. At 8, CPU-bound processes starve compaction, and with it the writers.
+/// The nice value of the compaction thread. It is small because reads slow down and writes stall
+/// when compaction falls behind. At 8, CPU-bound processes starve compaction, and with it the
+/// writers.
 pub(crate) const COMPACTION_NICENESS: i32 = 2;
 /// The backoff after a full disk: each attempt temporarily takes space that other writers need.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(20);
@@ -68,7 +74,8 @@ struct MajorCompaction {
     rewritten_to: Vec<u8>,
     /// The value of `rewritten_to` once the rewrite in progress succeeds.
     rewriting_to: Option<Vec<u8>>,
-    /// Set at the start to the latest request number, or 0. A later request needs another pass.
+    /// The latest full compaction request that this pass satisfies, or 0 if none. It is fixed when
+    /// the pass starts, so a later request needs another pass.
     answers: Option<u64>,
 }
 
@@ -106,7 +113,8 @@ pub(crate) fn run_compactions(shared: &Shared) {
     shared.compactor.lock().cancel();
 }
 
-/// The fraction of the pause to take: 1 while level 0 has few runs, falling to 0 with many.
+/// The fraction of the full throttling pause to sleep: 1 while level 0 has few runs, falling to 0
+/// as they accumulate.
 fn part_of_rest(shared: &Shared) -> f64 {
     let trigger = usize::from(shared.options.level_0_tables_max);
     let runs = shared.views.current().tables.level_0_runs;
@@ -115,7 +123,8 @@ fn part_of_rest(shared: &Shared) -> f64 {
 }
 
 impl Compactor {
-    /// Does one piece of work; false if there is none. An error cancels all compactions.
+    /// Compacts about `bytes` of entries; false if there is no work. An error cancels all
+    /// compactions.
     pub fn step(
         &mut self,
         shared: &Shared,
@@ -155,7 +164,8 @@ impl Compactor {
         done.map(drop)
     }
 
-    /// Drops the compactions in progress, with the outputs that they have not installed.
+    /// Cancels the compactions in progress, and deletes their outputs that are not yet in the
+    /// manifest.
     pub fn cancel(&mut self) {
         self.turns.clear();
         self.major.rewriting_to = None;
@@ -222,7 +232,8 @@ impl Compactor {
                 .iter()
                 .all(|it| it.reason != Reason::Rewrite && !it.runs.contains(&plan.target()))
         };
-        // Rewrites come last, or a stream of deletions could keep level 0 from being compacted.
+        // Rewrites that purge deleted prefixes have the lowest priority. Otherwise a stream of
+        // prefix deletions could starve level 0 compaction.
         let picked = picker.pick(&running);
         let is_idle = picked.is_none() && running.is_empty();
         let plan = picked.filter(|plan| !waits_for_window(plan));
@@ -264,8 +275,9 @@ impl Compactor {
         Ok(())
     }
 
-    /// Removes dead tables, or deleted prefixes that have no keys left, from the list. If there are
-    /// none, returns false and the `rewrites` that would free more.
+    /// Removes from the list the tables that hold only keys of deleted prefixes, or else the
+    /// deleted prefixes that have no keys left. If there are neither, returns false and fills
+    /// `rewrites` with the compactions that would drop the remaining keys.
     fn purge(
         &mut self,
         shared: &Shared,
@@ -298,7 +310,8 @@ impl Compactor {
                 ..Edit::default()
             };
             retired.add(shared.change_list(None, |list| list.apply(&edit))?, None);
-            // A new sweep would start at the first key again, and might never reach the last.
+            // Resume the interrupted compactions without the removed tables. A newly picked sweep
+            // would start at the first key again, and might never reach the last.
             for plan in plans.into_iter().filter(|plan| !plan.inputs.is_empty()) {
                 self.start(shared, &shared.lists.current(), plan, retired)?;
             }
@@ -306,7 +319,8 @@ impl Compactor {
         }
         let remains = purge::remains(list, through)?;
         if remains.needed != *list.deleted {
-            // A flush may add prefixes meanwhile.
+            // Remove only the finished prefixes instead of replacing the set, because a concurrent
+            // flush may have added new ones.
             let is_done =
                 |prefix: &[u8]| list.deleted.contains(prefix) && !remains.needed.contains(prefix);
             let forget = |list: &mut TableList| {
@@ -325,7 +339,8 @@ impl Compactor {
             let wanted = shared.maintenance.wanted_full_compaction();
             let tables = shared.views.current().tables.clone();
             let is_due = wanted.is_some() || shared.garbage.lock().is_high(&tables);
-            // While older readers remain, it would drop nothing but still reset the estimate.
+            // While readers older than the durable version remain, a major compaction would drop
+            // nothing but still reset the garbage estimate.
             if !is_due || shared.maintenance.awaits_readers(durable(shared)) {
                 return None;
             }
@@ -341,7 +356,8 @@ impl Compactor {
                 self.major.rewriting_to = Some(successor(inputs.last()?.last()).to_vec());
                 return Some(rewrite);
             }
-            // The remaining entries cannot be dropped, so any remaining estimate is too high.
+            // The pass is complete. The remaining entries cannot be dropped, so reset the garbage
+            // estimate.
             let done = std::mem::take(&mut self.major);
             shared.garbage.lock().compacted_all(&tables);
             shared

@@ -19,32 +19,32 @@ use crate::engine::Version;
 use crate::lsm::order::{Direction, compare};
 
 const RANGES_MAX: usize = 128;
-/// Sample keys of one range.
+/// The maximum number of sample keys stored per range.
 const SAMPLES_MAX: usize = 16;
 /// A scan checks for a known range after every this many consecutive tombstones.
 const CHECKPOINT_INTERVAL: usize = 4;
 /// Shorter runs of tombstones cost less to scan than to cache.
 const TOMBSTONES_MIN: usize = 32;
 
-/// The known ranges of an engine.
+/// An engine's cache of *dead ranges*: key ranges that hold only tombstones.
 #[derive(Default)]
 pub(crate) struct DeadRanges {
     list: RwLock<RangeList>,
 }
 
-/// How far a scan may jump.
+/// The target of a scan's jump over dead ranges.
 pub(crate) struct Jump {
-    /// The last key that is known to be dead.
+    /// The last key, in scan order, that is known to have no value.
     pub to: Slice,
     since: Version,
 }
 
-/// The run of tombstones that a scan is walking.
+/// The consecutive tombstones that a scan has just stepped over: a candidate for a dead range.
 #[derive(Default)]
 pub(crate) struct Trail {
     /// Evenly spaced keys, in the order of the scan. The trail starts at the first.
     samples: Vec<Slice>,
-    /// The latest checkpoint, where the trail ends.
+    /// The last key of the trail: the latest at which the scan checked for a known range.
     last: Vec<u8>,
     /// The number of times that the distance between samples has doubled.
     thinnings: u32,
@@ -58,23 +58,26 @@ pub(crate) struct Trail {
 struct RangeList {
     /// In key order.
     ranges: Vec<DeadRange>,
-    /// The priority of the last range that was evicted.
+    /// The priority of the last range that was evicted, which is the aging clock of the GreedyDual
+    /// policy.
     clock: u64,
 }
 
 struct DeadRange {
-    /// At least two ascending keys, the ends among them. A cut shrinks the range to its samples on
-    /// either side, so that further puts at the same place miss it.
+    /// At least two ascending keys of the range, including both ends. A put splits the range and
+    /// shrinks each half to its nearest sample, so that further puts nearby need no split.
     samples: Vec<Slice>,
     since: Version,
-    /// An estimate.
+    /// The estimated number of tombstones in the range.
     tombstones: u64,
-    /// The clock at the last use plus `tombstones`; the lowest is evicted (GreedyDual).
+    /// The eviction priority: `RangeList::clock` at the last use, plus `tombstones`. The range with
+    /// the lowest is evicted (GreedyDual).
     priority: AtomicU64,
 }
 
 impl DeadRanges {
-    /// How far a scan as of a version may jump from `key`.
+    /// Returns how far a scan at version `as_of` may skip from `key`; `None` if no usable range
+    /// contains the key.
     pub fn jump(&self, key: &[u8], direction: Direction, as_of: Version) -> Option<Jump> {
         let list = self.list.read();
         let ranges = &list.ranges;
@@ -102,7 +105,8 @@ impl DeadRanges {
         reached.cloned().map(|to| Jump { to, since })
     }
 
-    /// Removes keys that are about to get a value. The caller is the writer.
+    /// Splits the ranges that contain keys about to get a value. Only the engine's writer calls
+    /// this.
     pub fn cut<'a>(&self, puts: impl Iterator<Item = &'a [u8]>) {
         let list = self.list.read();
         if list.ranges.is_empty() {
@@ -117,8 +121,9 @@ impl DeadRanges {
         }
     }
 
-    /// Adds a trail, valid from `floor` on at the earliest, without the `puts` that its scan may
-    /// have missed. The caller excludes the writer.
+    /// Caches a trail as a dead range that is valid from version `floor` on at the earliest. `puts`
+    /// are the keys written since the scan began, which are cut out of the range. The caller must
+    /// hold the writer lock.
     pub fn add<'a>(
         &self,
         trail: Trail,
@@ -146,8 +151,8 @@ impl DeadRanges {
 }
 
 impl Trail {
-    /// Records a key whose newest version is a tombstone. True at a checkpoint, where the scan
-    /// should check for a known range.
+    /// Records a key whose newest version is a tombstone. Returns true every `CHECKPOINT_INTERVAL`
+    /// keys, when the scan should check for a known range.
     #[inline]
     pub fn pass(&mut self, key: &[u8], version: Version) -> bool {
         self.tombstones += 1;
@@ -167,7 +172,8 @@ impl Trail {
         true
     }
 
-    /// Starts again at the end of a jump from the latest checkpoint; returns the trail so far.
+    /// Ends the trail because the scan jumps, and returns it. A new trail starts at the jump's
+    /// target.
     pub fn jump(&mut self, jump: Jump) -> Trail {
         self.ends_in_range = true;
         let next = Trail {
@@ -232,9 +238,9 @@ impl RangeList {
         }
     }
 
-    /// Joins neighbors that together have no more tombstones than the younger ranges of their
-    /// chain. A chain then stays logarithmic in length, and a snapshot that is too old for a joined
-    /// range walks no more tombstones than were written after it.
+    /// Joins adjacent ranges that together have no more tombstones than the ranges of their chain
+    /// with a later `since`. This keeps a chain's length logarithmic, and a snapshot that is too
+    /// old for a joined range steps over no more tombstones than were written after the snapshot.
     fn coalesce(&mut self) {
         let ranges = std::mem::take(&mut self.ranges);
         let mut joins = Vec::with_capacity(ranges.len());
@@ -294,14 +300,14 @@ impl DeadRange {
         self.priority.store(clock + self.tombstones, Relaxed);
     }
 
-    /// The part between the first and the last of `samples`.
+    /// The subrange from the first to the last of `samples`, with a proportional tombstone count.
     fn part(&self, samples: Vec<Slice>, clock: u64) -> Option<Self> {
         let intervals = samples.len().saturating_sub(1) as u64;
         let tombstones = (self.tombstones * intervals).div_ceil(self.samples.len() as u64 - 1);
         Self::new(samples, self.since, tombstones).inspect(|part| part.touch(clock))
     }
 
-    /// Appends the range that starts at this one's end.
+    /// Extends this range by `next`, which starts at its last key.
     fn append(&mut self, next: DeadRange, clock: u64) {
         self.since = self.since.max(next.since);
         self.tombstones += next.tombstones;

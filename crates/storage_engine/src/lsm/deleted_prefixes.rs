@@ -40,7 +40,7 @@ impl DeletedPrefixes {
             .collect()
     }
 
-    /// A prefix of `key` that is deleted as of a version.
+    /// Returns a prefix of `key` that is deleted as of version `as_of`, if there is one.
     #[inline]
     pub fn covering<'k>(&self, key: &'k [u8], as_of: Version) -> Option<&'k [u8]> {
         let mut prefixes = self.lengths.iter().map_while(|length| key.get(..*length));

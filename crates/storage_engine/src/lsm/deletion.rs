@@ -17,14 +17,16 @@ use crate::lsm::Shared;
 
 /// The minimum number of bytes freed per step.
 const PIECE_BYTES: u64 = 1 << 20;
-/// With a large backlog, each step frees this fraction of it, so it shrinks exponentially.
+/// With a large backlog, each step frees the backlog divided by this, so that it shrinks
+/// exponentially.
 const PIECES: u64 = 256;
 /// The pause between steps.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Unlinked files whose space has yet to be freed.
 pub(crate) struct Deletions {
-    /// Each queued file holds a descriptor. Files beyond this limit are freed immediately.
+    /// The maximum queue length, because each queued file holds a descriptor. Files beyond it are
+    /// freed immediately.
     files_max: usize,
     state: Mutex<State>,
     changed: Condvar,
@@ -32,7 +34,7 @@ pub(crate) struct Deletions {
 
 #[derive(Default)]
 struct State {
-    /// Each file with its remaining size.
+    /// The queued files, each with its remaining size.
     files: VecDeque<(File, u64)>,
     stopping: bool,
 }
@@ -49,7 +51,8 @@ impl Deletions {
     /// Unlinks a file that has no readers left. If that fails, the next start removes it.
     pub fn delete(&self, files: &dyn Files, path: &Path) {
         let state = self.state.lock();
-        // The directory may belong to another engine by now, which may reuse the name.
+        // After the engine has closed, another engine may own the directory and reuse the file
+        // name.
         if state.stopping {
             return;
         }
@@ -80,7 +83,7 @@ impl Deletions {
         self.changed.notify_all();
     }
 
-    /// Frees one piece, or everything if `at_once`.
+    /// Frees one step's worth of space, or all of it if `at_once`.
     fn free_piece(&self, at_once: bool) {
         let waiting: u64 = self.state.lock().files.iter().map(|(_, bytes)| bytes).sum();
         let mut piece = if at_once {
@@ -105,7 +108,7 @@ impl Deletions {
         }
     }
 
-    /// Pauses, and waits until there is a file; false when the engine is closing.
+    /// Sleeps for `PAUSE`, then waits until a file is queued; false if the engine is closing.
     fn wait(&self) -> bool {
         let mut state = self.state.lock();
         self.changed
@@ -135,7 +138,7 @@ mod tests {
 
     use super::*;
 
-    /// Creates a file of 3.5 pieces and returns a descriptor for it.
+    /// Creates a file of 3.5 times `PIECE_BYTES` and returns a descriptor for it.
     fn file(path: &Path) -> File {
         std::fs::write(path, vec![1; 7 * PIECE_BYTES as usize / 2]).unwrap();
         File::open(path).unwrap()

@@ -39,7 +39,7 @@ pub(crate) fn read(store: &Arc<TableStore>) -> io::Result<Option<TableList>> {
     }
     let mut list = TableList::new(manifest.format, runs);
     for run in list.runs.iter_mut().filter(|run| run.tier == Tier::Level0) {
-        // A table that cannot be read is reported by its verification.
+        // Ignore a read error here: the background verification will report it.
         if let [table] = &run.tables[..] {
             run.extent = Extent::read(table).ok().map(Arc::new);
         }
@@ -91,7 +91,8 @@ fn open_table(
         (_, None) => "the file is missing".to_owned(),
         (None, _) => return Table::open_legacy(store, listed.id, listed.checksum),
         (Some(summary), Some(mut length)) => {
-            // The listing has the length of a symbolic link, not that of its target.
+            // For a symbolic link, the directory listing has the link's own length, so check the
+            // target.
             if length != summary.file_bytes {
                 length = store.open(listed.id)?.len()?;
             }

@@ -1,4 +1,6 @@
-//! The key ranges of a flushed table, which are tighter than its first and last key.
+//! The *extent* of a flushed table: one key range per *kind* of key, which is tighter than the
+//! table's first and last key. A kind is the keys with the same 5-byte prefix, such as those of one
+//! collection or index.
 //!
 //! A memtable holds keys of every kind, so each level 0 table spans the whole key space, and a
 //! lookup would have to probe every table's Bloom filter. But new keys of one kind mostly sort
@@ -15,10 +17,10 @@ use crate::lsm::table::{Allowance, Table};
 
 /// The length of the key prefix that defines a kind.
 const KIND_BYTES: usize = 5;
-/// Further kinds are merged into the last range.
+/// The maximum number of ranges in an extent. Further kinds are merged into the last range.
 const KINDS_MAX: usize = 64;
 
-/// First and last keys, kind by kind, in ascending order.
+/// The first and last key of each kind, in ascending order.
 #[derive(Debug, Default)]
 pub(crate) struct Extent {
     kinds: Vec<(Slice, Slice)>,
@@ -75,12 +77,12 @@ impl Extent {
     }
 }
 
-/// The prefix that keys of one kind share.
+/// The kind of a key: its first `KIND_BYTES` bytes.
 pub(crate) fn kind(key: &[u8]) -> &[u8] {
     &key[..key.len().min(KIND_BYTES)]
 }
 
-/// The smallest key above all keys of this one's kind.
+/// The smallest key above all keys of the same kind as `key`.
 fn end_of_kind(key: &[u8]) -> Option<Slice> {
     if key.len() < KIND_BYTES {
         return Some(successor(key));

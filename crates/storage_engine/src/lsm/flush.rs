@@ -22,7 +22,7 @@ use crate::lsm::view::{RetiredViews, SealedMemtable};
 use crate::lsm::{MARKER_KEY, Shared};
 
 const FLUSH_NICENESS: i32 = 2;
-/// Divides the pauses of a flush relative to those of compaction, because unflushed writes must be
+/// A flush pauses this many times less than compaction does, because unflushed writes must be
 /// replayed after a crash.
 const FLUSH_HURRY: u32 = 2;
 /// Bounds of the backoff before retrying a flush that found the disk full.
@@ -37,7 +37,8 @@ pub(crate) fn run_flushes(shared: &Shared) {
     let (mut retired, mut pause) = (RetiredViews::default(), PAUSE_MIN);
     while maintenance.wait_for(&mut retired, |state| &mut state.flush_wanted) {
         while !shared.views.current().sealed.is_empty() {
-            // The hard limit on runs; writers are throttled long before it.
+            // Wait at the manifest's hard limit on runs. Writers are throttled long before it is
+            // reached.
             let is_stalled = shared.views.current().tables.runs.len() >= RUNS_MAX;
             let flushed = (!is_stalled).then(|| flush_oldest(shared, &mut retired));
             maintenance.free(&mut retired);
@@ -108,7 +109,8 @@ fn flush(shared: &Shared, sealed: &SealedMemtable, retired: &mut RetiredViews) -
     Ok(())
 }
 
-/// Returns the synced table, its extent, and an estimate of the older values that it supersedes.
+/// Writes a sealed memtable as a synced table. Also returns the table's extent (its key ranges),
+/// and an estimate of how many older values it supersedes.
 fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, Extent, u64)> {
     let format = shared.format();
     let style = TableStyle {

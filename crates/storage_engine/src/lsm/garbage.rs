@@ -43,9 +43,10 @@ impl Sampler {
 /// The garbage estimate. It is not persisted across restarts.
 #[derive(Default)]
 pub(crate) struct Garbage {
-    /// Values in tables that newer entries supersede.
+    /// The estimated number of values in tables that newer entries supersede.
     hidden: u64,
-    /// Tombstones that the last major compaction has left.
+    /// The number of tombstones that the last major compaction could not drop, which do not count
+    /// as garbage.
     kept_tombstones: u64,
 }
 

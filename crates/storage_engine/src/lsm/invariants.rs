@@ -47,7 +47,7 @@ impl TableList {
             "the manifest would be downgraded to {:?}",
             self.format
         );
-        // A read stops at the first run that has its key.
+        // A read stops at the first run that has its key, so newer runs must come first.
         let order = || self.runs.iter().map(|run| (run.id, run.tier));
         assert!(
             order().is_sorted_by(|newer, older| newer.0 > older.0 && newer.1 <= older.1)
@@ -62,8 +62,8 @@ impl TableList {
     }
 }
 
-/// Panics unless `table`, whose entries span `versions`, takes the durable version from `durable` to
-/// `sealed`.
+/// Panics unless flushing `table`, whose entries span `versions`, correctly advances the durable
+/// version from `durable` to `sealed`.
 pub(super) fn check_flush(
     table: &Table,
     versions: &RangeInclusive<Version>,
@@ -101,7 +101,7 @@ pub(super) fn check_compaction<'a>(
     let is_input = |table: &&Table| plan.inputs.contains(&table.id());
     let mut found = 0;
     for run in list.runs.iter().filter(|run| plan.runs.contains(&run.id)) {
-        // An overlap in the target run is found when the outputs are added to it.
+        // Overlaps within the target run are checked later, when the outputs are added to it.
         let older = list.older_than(run.id);
         let passed = &older[..older.partition_point(|older| older.id > plan.target())];
         for table in run.tables.iter().filter(is_input) {
@@ -123,7 +123,8 @@ pub(super) fn check_compaction<'a>(
     );
 }
 
-/// Panics if `next` has a version that `declared` has released. Its window must not start earlier.
+/// Panics if `next` makes a version readable that `declared` has already released. The caller
+/// ensures that `next.since()` is not below `declared.since()`.
 pub(super) fn check_readers(declared: &Readers, next: &Readers) {
     for version in next.older() {
         assert!(

@@ -24,7 +24,8 @@ impl RunId {
     pub const LAST: Self = Self(0);
 }
 
-/// The runs of a list are in this order; the numbers are those in the manifest.
+/// The part of the tree that a run belongs to, from newest to oldest. The discriminants are stored
+/// in the manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
     /// One flushed memtable.
@@ -40,7 +41,7 @@ pub(crate) struct Run {
     pub tier: Tier,
     pub tables: Arc<[Table]>,
     pub bytes: u64,
-    /// Known only for a run of level 0 with one table.
+    /// The key range of each kind of key, if known. Only a level 0 run with one table has this.
     pub extent: Option<Arc<Extent>>,
 }
 
@@ -86,7 +87,7 @@ pub(crate) struct TableList {
     pub format: TableFormat,
     pub runs: Vec<Run>,
     pub deleted: Arc<DeletedPrefixes>,
-    /// The table with which the next verification starts.
+    /// The id of the table at which the background verification resumes after a restart.
     pub verification_cursor: TableId,
     newest_run: RunId,
 }
@@ -95,7 +96,8 @@ pub(crate) struct TableList {
 #[derive(Default)]
 pub(crate) struct Edit {
     pub removed: BTreeSet<TableId>,
-    /// These replace the tables with the same ids, even if those are also in `removed`.
+    /// Partly consumed inputs of a compaction. Each replaces the table with the same id, even if
+    /// that id is also in `removed`.
     pub truncated: Vec<Table>,
     /// The target run, its new tier, and the tables to add to it.
     pub added: Option<(RunId, Tier, Vec<Table>)>,
@@ -163,7 +165,7 @@ impl TableList {
 
     pub fn apply(&mut self, edit: &Edit) {
         let is_removed = |table: &Table| edit.removed.contains(&table.id());
-        // A compaction whose inputs are gone would bring back their entries.
+        // Installing a compaction whose inputs were already removed would resurrect their entries.
         assert_eq!(
             self.tables().filter(|table| is_removed(table)).count(),
             edit.removed.len(),
@@ -223,8 +225,8 @@ impl Lists {
         self.state.lock().list.clone()
     }
 
-    /// Persists and installs a changed list; `then` runs on it before any later change. Removed
-    /// tables are deleted once their last reader is done.
+    /// Persists and installs a changed list; `then` is called with the new list before any later
+    /// change can start. Removed tables are deleted once their last reader is done.
     ///
     /// After a disk-full error, nothing has changed.
     pub fn change<T>(

@@ -22,9 +22,10 @@ use crate::lsm::verification::run_verification;
 use crate::lsm::view::RetiredViews;
 use crate::{Readers, StorageFault};
 
-/// The last thread to be started and joined.
+/// The name of the deletion thread, which is started and joined last.
 pub(crate) const DELETION_THREAD: &str = "engine-free";
-/// How often a thread rechecks whether its retired views can be freed.
+/// How often a thread rechecks whether readers have released the views that it replaced
+/// (`RetiredViews`).
 const FREE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Coordination state shared by the engine and its background threads.
@@ -43,7 +44,8 @@ pub(super) struct State {
     full: Option<String>,
     pub(super) flush_wanted: bool,
     pub(super) compaction_wanted: bool,
-    /// Compaction is woken when the readable window, or the oldest reader, reaches this version.
+    /// Compaction is woken when `Readers::since` reaches `awaited_window`, or when
+    /// `Readers::oldest` reaches `awaited_reader`.
     awaited_window: Option<Version>,
     awaited_reader: Option<Version>,
     pub(super) readers: Readers,
@@ -63,7 +65,7 @@ impl Drop for FileChange<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.changing -= 1;
-        // Only `hold_files` waits for this.
+        // Only `hold_files` waits for the count to drop, so notify only then.
         if state.held {
             self.0.changed.notify_all();
         }
@@ -106,14 +108,16 @@ impl Maintenance {
         }
     }
 
-    /// Whether the readable window starts before `version`. Compaction is woken when it no longer does.
+    /// Whether the window of readable versions starts before `version`. If so, compaction will be
+    /// woken once the window has advanced that far.
     pub(super) fn awaits_window(&self, version: Version) -> bool {
         let mut state = self.state.lock();
         state.awaited_window = Some(version).filter(|it| *it > state.readers.since());
         state.awaited_window.is_some()
     }
 
-    /// Whether a reader is older than `version`. Compaction is woken when none is.
+    /// Whether any reader is older than `version`. If so, compaction will be woken once no such
+    /// reader remains.
     pub(super) fn awaits_readers(&self, version: Version) -> bool {
         let mut state = self.state.lock();
         let awaits = version > state.readers.oldest();
@@ -145,8 +149,8 @@ impl Maintenance {
         self.state.lock().counters
     }
 
-    /// Must be called before changing files. Blocks while they are held, unless the engine is
-    /// closing.
+    /// Returns the guard that a thread needs to change files. Blocks while `hold_files` is in
+    /// effect, unless the engine is closing.
     pub(super) fn change_files(&self) -> FileChange<'_> {
         let mut state = self.state.lock();
         self.changed
@@ -155,7 +159,8 @@ impl Maintenance {
         FileChange(self)
     }
 
-    /// Frees retired views, which deletes files, unless files are held. True if none remain.
+    /// Frees the replaced views that have no readers left, which may delete files. Returns true if
+    /// none remain. Does nothing while `hold_files` is in effect.
     pub(super) fn free(&self, retired: &mut RetiredViews) -> bool {
         let mut state = self.state.lock();
         if state.held {
@@ -167,7 +172,7 @@ impl Maintenance {
         retired.free()
     }
 
-    /// Returns once no thread changes files, and none will until they are released.
+    /// Waits until no thread is changing files, and blocks further changes until `release_files`.
     pub fn hold_files(&self) {
         let mut state = self.state.lock();
         state.held = true;
@@ -189,7 +194,7 @@ impl Maintenance {
         state.full_compactions_wanted
     }
 
-    /// The number of the latest request, if it is still pending.
+    /// The number of the latest full compaction request, if it is still pending.
     pub(super) fn wanted_full_compaction(&self) -> Option<u64> {
         let state = self.state.lock();
         let wanted = state.full_compactions_wanted;
@@ -303,8 +308,8 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
         std::thread::Builder::new()
             .name(name.to_owned())
             .spawn(move || {
-                // A server's panic hook aborts first. An embedded engine must report the loss of a
-                // thread, or writers would wait for a flush forever.
+                // In a server, the panic hook aborts the process before this point. An embedded
+                // engine must report the thread's death, or writers would wait for a flush forever.
                 if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
                     let panicked = io::Error::other("a background thread panicked");
                     let context = FaultContext::new(&shared.store.dir);
@@ -336,7 +341,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
     Ok(threads)
 }
 
-/// Turns an error into a fault, and passes the first one to the callback.
+/// Converts an error into a fault. The engine's first fault is also passed to `on_fault`.
 pub(crate) fn report(shared: &Shared, action: &'static str, error: io::Error) -> StorageFault {
     tell(
         shared,

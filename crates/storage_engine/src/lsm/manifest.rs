@@ -29,7 +29,7 @@ pub(crate) struct Manifest {
     pub format: TableFormat,
     pub next_table_id: TableId,
     pub verification_cursor: TableId,
-    /// Newest first.
+    /// The runs, newest first.
     pub runs: Vec<(Tier, Vec<ListedTable>)>,
     pub deleted: DeletedPrefixes,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Manifest {
 pub(crate) struct ListedTable {
     pub id: TableId,
     pub checksum: u128,
-    /// `None` in format 3.
+    /// The table's metadata; `None` in format 3, which keeps it only in the table's file.
     pub summary: Option<Summary>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("v{number}"))
 }
 
-/// The current manifest; `None` if the directory has none, and then it has no tables either.
+/// Reads the current manifest; `None` if the directory has neither a manifest nor tables.
 pub(crate) fn read(store: &TableStore) -> io::Result<Option<Manifest>> {
     let current = store.dir.join(CURRENT);
     let mut missing = None;
@@ -66,7 +66,7 @@ pub(crate) fn read(store: &TableStore) -> io::Result<Option<Manifest>> {
         let path = path(&store.dir, number);
         let bytes = match store.files.read(&path) {
             Ok(bytes) => bytes,
-            // A running engine may have just replaced it.
+            // A running engine may have just replaced the manifest, so read `current` again.
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 if missing.replace(number) != Some(number) {
                     continue;
@@ -95,7 +95,7 @@ pub(crate) fn current_number(store: &TableStore) -> Option<u64> {
     parse_current(&bytes).map(|(number, _)| number)
 }
 
-/// Writes everything that [`commit`] needs, without any effect on a restart.
+/// Writes and syncs the new manifest. A restart ignores it until [`commit`] is called.
 pub(crate) fn prepare(store: &TableStore, list: &TableList) -> io::Result<()> {
     let bytes = match list.format {
         TableFormat::Legacy => format_3::encode(list)?,
@@ -134,7 +134,8 @@ pub(crate) fn number_in(name: &str) -> Option<u64> {
     (number.to_string() == name).then_some(number)
 }
 
-/// Tables without a manifest must not be mistaken for an empty engine.
+/// Handles a missing `current` file: fails if the directory has tables, which must not be mistaken
+/// for an empty engine.
 fn reject_tables(store: &TableStore) -> io::Result<Option<Manifest>> {
     match store.files.list_directory(&store.tables_dir()) {
         Ok(entries) if entries.iter().any(|entry| number_in(&entry.name).is_some()) => Err(

@@ -2,7 +2,8 @@
 //!
 //! Each key has one node, and its later versions form a chain, so that a scan passes a key in one
 //! step however often it was written. Point reads and overwrites use the hash index. The search for
-//! a new key starts at the last insert of its [`kind`], which takes two comparisons if keys ascend.
+//! a new key starts at the last inserted key of the same [`kind`] (a finger search), and so takes
+//! two comparisons if keys ascend.
 //!
 //! Nothing is ever removed. The writer initializes a node before linking it with release ordering,
 //! and readers use only versions whose write has returned, so they find every visible entry.
@@ -26,7 +27,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 64;
 const LEVELS: usize = 10;
 /// Memtable bytes per bucket of the hash index; an entry takes 100 bytes or more.
 const BYTES_PER_BUCKET: u64 = 256;
-/// In a memtable that grows far beyond its size, further keys are only in the skip list.
+/// The capacity of the hash index, in keys per bucket. If a memtable grows far beyond its
+/// configured size, further keys are only in the skip list.
 const KEYS_PER_BUCKET_MAX: usize = 4;
 /// The number of key kinds whose last insert position is cached.
 const FINGERS: usize = 16;
@@ -45,10 +47,11 @@ pub(crate) struct Memtable {
     id: u64,
     nodes: Arena<OnceLock<Node>>,
     overwrites: Arena<OnceLock<Overwrite>>,
-    /// The links of nodes above level 0.
+    /// The forward links of all nodes on skip list levels 1 and above.
     towers: Arena<AtomicU32>,
-    /// The low half is the newest node of a bucket. The high half is a Bloom filter of its keys,
-    /// because most keys that are looked up are in no memtable.
+    /// The hash index. The low 32 bits of a bucket are the number of its newest node. The high 32
+    /// bits are a Bloom filter of its keys, because most keys that are looked up are in no
+    /// memtable.
     buckets: Box<[AtomicU64]>,
     /// The numbers of the last node and the last overwrite that are completely linked.
     last_node: AtomicU32,
@@ -74,7 +77,7 @@ struct Node {
     newest: AtomicU32,
     next: AtomicU32,
     previous: AtomicU32,
-    /// The index of its level 1 link in `towers`.
+    /// The index in `towers` of this node's level 1 link.
     tower: u32,
     next_in_bucket: u32,
 }
@@ -84,8 +87,8 @@ struct Overwrite {
     entry: Versioned,
     node: u32,
     older: u32,
-    /// A shortcut that makes the search for an old version logarithmic (Myers, "An applicative
-    /// random-access stack", 1983).
+    /// A skip pointer to an older overwrite, which makes the search for an old version logarithmic
+    /// (Myers, "An applicative random-access stack", 1983).
     jump: u32,
     depth: u32,
 }
@@ -93,7 +96,8 @@ struct Overwrite {
 #[derive(Default)]
 struct WriterState {
     tower_links: u32,
-    /// The kind, and on each level a node at or before its last insert.
+    /// The search fingers: for each kind of key, the node on each level at or before the last
+    /// insert of that kind.
     fingers: Vec<(Slice, [u32; LEVELS])>,
 }
 
@@ -155,7 +159,7 @@ impl Memtable {
         self.bytes.fetch_add(bytes as u64, Relaxed);
     }
 
-    /// The newest entry of a key at or below `as_of`; `hash` is that of the key.
+    /// The newest entry of `key` at or below `as_of`; `hash` is the key's hash.
     pub fn get(&self, key: &[u8], hash: u64, as_of: Version) -> Option<&Versioned> {
         self.visible(Position(self.find(key, hash)?), as_of).0
     }
@@ -165,7 +169,7 @@ impl Memtable {
         position(self.descend(Some(key)).1)
     }
 
-    /// The last key below `key`, or the last of all.
+    /// The last key below `key`, or the memtable's last key if `key` is `None`.
     pub fn seek_before(&self, key: Option<&[u8]>) -> Option<Position> {
         position(self.descend(key).0)
     }
@@ -219,7 +223,7 @@ impl Memtable {
         })
     }
 
-    /// The current mark. All entries up to it are reachable by readers.
+    /// The current point in the write history. Readers can reach all entries up to it.
     pub fn mark(&self) -> Mark {
         Mark {
             node: self.last_node.load(Acquire),
@@ -312,8 +316,8 @@ impl Memtable {
         levels.fold((HEAD, HEAD), |around, level| self.walk(around, level, key))
     }
 
-    /// Moves along one level from `before` to the last node below `key`, and returns it with its
-    /// successor. `limit` is known not to be below the key.
+    /// Moves along one level from `before` to the last node below `key`, and returns that node and
+    /// its successor. `limit` is a node known to be at or above `key`, which saves a comparison.
     #[inline]
     fn walk(
         &self,
@@ -335,8 +339,8 @@ impl Memtable {
         }
     }
 
-    /// Makes `path` the predecessors of `key` on the lowest `height` levels, starting from the
-    /// predecessors of an earlier insert.
+    /// Updates `path`, which holds the predecessors of an earlier insert, to the predecessors of
+    /// `key` on the lowest `height` levels.
     fn search_from(&self, path: &mut [u32; LEVELS], key: &[u8], height: usize) {
         let is_below = |node: u32| compare(&self.node(node).key, key).is_lt();
         let encloses = |level: &usize| {
@@ -359,7 +363,8 @@ impl Memtable {
 
     fn link(&self, writer: &mut WriterState, key: &[u8], hash: u64, entry: Versioned) {
         let number = self.last_node.load(Relaxed) + 1;
-        // Fibonacci hashing of the number, so that clients' keys do not decide the heights.
+        // Derive the height from a Fibonacci hash of the node number, so that clients cannot
+        // influence it through their keys.
         let draw = number.wrapping_mul(0x9e37_79b9);
         let height = (1 + draw.leading_zeros() as usize / 2).min(LEVELS);
         let tower = writer.tower_links;
@@ -372,7 +377,8 @@ impl Memtable {
         let node = Node::new(key, entry, tower, old_bucket as u32);
         let node = self.nodes.get(number).get_or_init(|| node);
         node.previous.store(path[0], Relaxed);
-        // From the bottom up: a reader that reaches the node finds its lower links set.
+        // Link from the bottom level up, so that a reader that reaches the node finds its lower
+        // links set.
         for (level, before) in path[..height].iter_mut().enumerate() {
             let link = self.link_of(self.node(*before), level);
             self.link_of(node, level).store(link.load(Relaxed), Relaxed);
@@ -429,7 +435,8 @@ impl Node {
 }
 
 impl WriterState {
-    /// The path of the last insert of this kind. When all fingers are taken, kinds share the last.
+    /// The search path of the last insert of the same kind as `key`. Once all fingers are in use,
+    /// further kinds share the last finger.
     fn finger(&mut self, key: &[u8]) -> &mut [u32; LEVELS] {
         let kind = kind(key);
         let is_same = |(other, _): &(Slice, _)| compare(other, kind).is_eq();

@@ -30,7 +30,7 @@ impl Direction {
         }
     }
 
-    /// The first of `count` positions; there must be one.
+    /// The position at which a scan of `count` items starts; `count` must not be 0.
     pub fn first(self, count: usize) -> usize {
         match self {
             Direction::Forward => 0,
@@ -38,7 +38,7 @@ impl Direction {
         }
     }
 
-    /// The position after `position`, of `count`.
+    /// The next position in scan order among `count` items; `None` at the end.
     pub fn step(self, position: usize, count: usize) -> Option<usize> {
         match self {
             Direction::Forward => Some(position + 1).filter(|next| *next < count),
@@ -89,7 +89,7 @@ impl<'a> Target<'a> {
         Self::visible(key, Version::MAX)
     }
 
-    /// The version of `key` that a reader sees.
+    /// The newest version of `key` at or below `as_of`.
     pub fn visible(key: &'a [u8], as_of: Version) -> Self {
         let below = as_of.saturating_add(1);
         Self { key, below }
@@ -107,7 +107,8 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Byte order. Keys are short, so that a call to `memcmp` would cost more than the comparison.
+/// Compares keys bytewise. Keys are short, so a call to `memcmp` would cost more than this inline
+/// comparison.
 #[inline]
 pub(crate) fn compare(mut left: &[u8], mut right: &[u8]) -> Ordering {
     while let (Some((own, own_rest)), Some((other, other_rest))) =

@@ -1,8 +1,8 @@
 //! Caches the results of table lookups that were prefetched for the writer.
 //!
-//! Each entry is tagged with the number of the table set that it came from, so a hit always equals
-//! a lookup in the current tables. The cache is direct-mapped and holds only small values; a
-//! collision evicts the older entry. Each entry is returned at most once.
+//! Each entry is tagged with the generation number of the set of SSTables that it came from, so a
+//! hit always equals a lookup in the current tables. The cache is direct-mapped and holds only
+//! small values; a collision evicts the older entry. Each entry is returned at most once.
 
 use parking_lot::Mutex;
 
@@ -16,7 +16,7 @@ const VALUE_BYTES_MAX: usize = 8 << 10;
 
 /// The result of looking up a key in one table set.
 pub(crate) struct PrefetchedEntry {
-    /// [`crate::lsm::tables::Tables::number`].
+    /// The generation of the table set that was searched: [`crate::lsm::tables::Tables::number`].
     pub tables: u64,
     pub key: Box<[u8]>,
     /// The newest entry; `None` if the tables do not have the key.

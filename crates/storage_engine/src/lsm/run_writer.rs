@@ -1,8 +1,9 @@
 //! Writes sorted entries as tables, and chooses the table boundaries.
 //!
-//! A table that spanned the end of one [`kind`] of keys and the start of the next would overlap
-//! everything that is later appended to the first. So a table ends where a kind ends, unless both
-//! kinds are so small that this would create too many tables.
+//! Keys with the same short prefix, such as those of one collection or index, are of one [`kind`].
+//! A table that spanned two kinds would overlap every key that is later appended to the first kind.
+//! So a table ends where a kind ends, unless both kinds are so small that this would create too
+//! many tables.
 
 use std::io;
 use std::sync::Arc;
@@ -12,13 +13,17 @@ use crate::engine::Version;
 use crate::lsm::extent::kind;
 use crate::lsm::table::{Table, TableBuilder, TableStore, TableStyle};
 
-/// A kind shares a table with others if it has less than this fraction of a table's bytes.
+/// A kind is *small*, and may share a table with other kinds, if its size is below the table size
+/// divided by this.
 const SHARED_DIVISOR: u64 = 16;
-/// Limits that size in bytes, because a kind is buffered until it is known to be small or not.
+/// The maximum size of a small kind. It bounds memory, because a kind's entries are buffered until
+/// they exceed the threshold.
 const SHARED_BYTES_MAX: u64 = 1 << 20;
-/// A table ends at the latest when its uncompressed entries take this many times its size.
+/// A table ends at the latest when its uncompressed entries reach this multiple of the target table
+/// size.
 const COMPRESSION_MAX: u64 = 4;
-/// Bounds the filter, which is in memory until the table ends.
+/// The maximum number of entries in a table. It bounds the Bloom filter, which stays in memory
+/// until the table is finished.
 const ENTRIES_MAX: u64 = 4 << 20;
 
 /// Chooses the style of a table from its first key.
@@ -29,11 +34,12 @@ pub(crate) type StyleOf = Box<dyn Fn(&[u8]) -> TableStyle + Send>;
 pub(crate) struct Fences {
     /// The first keys of the tables that remain in the target run.
     pub same_run: Vec<Slice>,
-    /// The first keys of the tables of older runs. They matter only between two kinds.
+    /// The first keys of the tables of older runs. These force a boundary only where the kind of
+    /// key changes.
     pub older: Vec<Slice>,
 }
 
-/// Whether a table begins between the keys.
+/// Whether any of the sorted keys `firsts` lies strictly between `from` and `to`.
 #[inline]
 fn one_begins_between(firsts: &[Slice], from: &[u8], to: &[u8]) -> bool {
     let at = firsts.partition_point(|first| first[..] <= *from);
@@ -49,10 +55,11 @@ pub(crate) struct RunWriter {
     open: Option<TableBuilder>,
     /// Uncompressed bytes in the open table.
     bytes: u64,
-    /// The size of the current kind, in this table and earlier ones.
+    /// The bytes written so far for the current kind, including those in earlier tables.
     kind_bytes: u64,
     last_key: Vec<u8>,
-    /// The buffered entries of the current kind, while it may still share the open table.
+    /// The buffered entries of the current kind, while it is still small enough to share the open
+    /// table.
     held: Option<Vec<(Slice, Version, Option<Slice>)>>,
     finished: Vec<Table>,
     finished_bytes: u64,
@@ -104,7 +111,8 @@ impl RunWriter {
         self.finished_bytes
     }
 
-    /// Whether the next key would begin a table because of the size of the open one.
+    /// Whether the open table has reached a size limit, so that the next key would start a new
+    /// table.
     #[inline]
     pub fn is_table_full(&self) -> bool {
         self.open.as_ref().is_some_and(|open| {

@@ -1,9 +1,9 @@
 //! Range reads: memtables and runs merged by key, from either end.
 //!
-//! Each end is a merge of its own, created at first use. While one source has the next keys, a row
-//! costs one comparison with the other sources. Runs of tombstones are recorded in
-//! [`crate::lsm::dead_ranges`], and later scans jump over them. A scan holds its view, and so
-//! memtables and files, until it is dropped.
+//! Each end has its own merge iterator, created at first use. While consecutive keys come from the
+//! same source (a memtable or a run), each row costs only one key comparison. Ranges of consecutive
+//! tombstones are recorded in [`crate::lsm::dead_ranges`], and later scans jump over them. A scan
+//! pins its view, and so its memtables and files, until it is dropped.
 
 use std::io;
 use std::ops::Bound;
@@ -20,8 +20,9 @@ use crate::lsm::view::View;
 use crate::lsm::{MARKER_KEY, Shared, key_limit, maintenance};
 use crate::{Slice, StorageFault};
 
-/// Recording a run holds up the writer while the entries written since the scan began are checked.
-/// It is given up if they are more than this, plus one for each tombstone of the run.
+/// Caching a range of tombstones blocks the writer while the entries written since the scan began
+/// are checked. The range is not cached if those entries exceed this limit plus the number of its
+/// tombstones.
 const CHECKED_ENTRIES_MAX: usize = 1024;
 
 /// The live keys of a range as of a version.
@@ -38,9 +39,9 @@ pub(crate) struct MergeScan {
 struct Origin {
     shared: Arc<Shared>,
     view: Arc<View>,
-    /// Of the view's active memtable.
+    /// The write position of the view's active memtable.
     mark: Mark,
-    /// The size of the scan that this one is a part of; 0 if there is none.
+    /// The total size of the larger scan that this scan is part of; 0 if there is none.
     scan_bytes: u64,
     may_meet_deleted_prefix: bool,
 }
@@ -155,13 +156,13 @@ impl Drop for MergeScan {
     }
 }
 
-/// One end of a scan. It stays on the key that it returned last.
+/// The merge iterator for one end of a scan. It stays on the key that it returned last.
 struct Merge {
     context: ScanContext,
-    /// Those that have not ended, with their numbers in the view; by key, then newest first.
-    /// Boxed, because interleaved sources change places at every row.
+    /// The sources that are not exhausted, with their numbers in the view, sorted by key and then
+    /// newest first. Boxed, because interleaved sources change places at every row.
     sources: Vec<(usize, Box<Source>)>,
-    /// How many of the first sources are on the current key.
+    /// How many sources at the front of `sources` are on the current key.
     on_key: usize,
 }
 
@@ -206,7 +207,7 @@ impl Merge {
         first.next_in_block(next, &mut self.context, is_wanted)
     }
 
-    /// [`Merge::next_live`] outside deleted prefixes.
+    /// Like [`Merge::next_live`], but skips the keys under deleted prefixes.
     #[inline]
     fn next_visible(&mut self, origin: &Origin) -> io::Result<Option<Slice>> {
         loop {
@@ -274,7 +275,7 @@ impl Merge {
         }
     }
 
-    /// The newest source with a visible version decides the current key.
+    /// Determines the state of the current key from the newest source that has a visible version.
     #[inline]
     fn resolve(&mut self) -> Resolved {
         let mut has_newer = false;
@@ -318,8 +319,8 @@ impl Merge {
         }
     }
 
-    /// Advances a source and restores the order of those from `at` on. True if it stays in its
-    /// place and its key precedes that of the next source.
+    /// Advances the source at index `at`, and restores the sort order from that index on. Returns
+    /// true if the source keeps its index and its key precedes that of the next source.
     #[inline]
     fn advance(&mut self, view: &View, at: usize) -> io::Result<bool> {
         if !self.sources[at].1.advance(view, &mut self.context)? {
@@ -346,14 +347,15 @@ impl Merge {
         }
     }
 
-    /// Replaces the bound of the range that the scan moves away from, and moves every source into it.
+    /// Moves the start of the range (in scan order) forward to `bound`, and repositions the sources
+    /// that are before it.
     fn narrow(&mut self, view: &View, bound: Slice) -> io::Result<()> {
         let context = &mut self.context;
         let advances = match context.direction {
             Direction::Forward => bound > context.range.low,
             Direction::Backward => context.range.ends_after(&bound),
         };
-        // Otherwise the scan would return to the same key forever.
+        // A bound that does not advance would make the scan loop on the same key forever.
         if !advances {
             return Err(corrupt("an SSTable whose keys are out of order"));
         }
@@ -386,20 +388,22 @@ impl Merge {
 /// The state of a key for a scan.
 enum Resolved {
     Live(Slice),
-    /// Its newest version is this tombstone.
+    /// The key's newest version is a tombstone, at this version.
     Deleted(Version),
-    /// It has no value for this scan, but may have one for a later version.
+    /// The key has no value for this scan, but may have one at a later version.
     Hidden,
 }
 
 impl Origin {
-    /// Remembers a run of tombstones, unless that would mean waiting for the writer.
+    /// Caches a range of consecutive tombstones for later scans, unless that would mean waiting for
+    /// the writer.
     #[inline]
     fn record(&self, trail: Trail, direction: Direction) {
         if !trail.is_worth_recording() {
             return;
         }
-        // With the writer excluded, each put is either in the memtable now or will cut the range.
+        // While we hold the writer lock, every put is either already in the memtable, and checked
+        // below, or will split the cached range later.
         let Some(_writer) = self.shared.writer.try_lock() else {
             return;
         };
@@ -409,7 +413,8 @@ impl Origin {
         {
             return;
         }
-        // Compaction may have dropped keys that were live before the readable window.
+        // The range is valid only from `Readers::since` on, because compaction may have dropped
+        // keys that were live at older versions.
         let floor = self.shared.maintenance.state.lock().readers.since();
         let puts = active.puts_since(self.mark);
         self.shared.dead_ranges.add(trail, direction, floor, puts);

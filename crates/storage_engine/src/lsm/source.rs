@@ -1,7 +1,8 @@
-//! One memtable or run as a scan sees it: key by key in one direction, with the visible version.
+//! One input of a merging scan: a memtable or a run, iterated key by key in one direction, with the
+//! visible version of each key.
 //!
-//! A source reads nothing until the scan reaches the first key that it may have. Passing a key
-//! costs a bounded number of steps and seeks, however many versions it has.
+//! A source reads nothing until the scan reaches the first key that the source may have. Skipping a
+//! key costs a bounded number of steps and seeks, however many versions the key has.
 
 use std::io;
 
@@ -13,23 +14,24 @@ use crate::lsm::order::{Direction, KeyRange, Target, Versioned};
 use crate::lsm::table::{Allowance, Table, TableCursor};
 use crate::lsm::view::View;
 
-/// After stepping over this many versions of a key, a seek is cheaper.
+/// The number of versions of a key to step over before using a seek, which is then cheaper.
 const VERSION_STEPS_MAX: usize = 8;
 
 /// State shared by the sources of one end of a scan.
 pub(crate) struct ScanContext {
-    /// The part of the range that is left after the last jump.
+    /// The key range of the scan. It shrinks whenever the scan jumps ahead.
     pub range: KeyRange,
     pub direction: Direction,
     pub as_of: Version,
     pub allowance: Allowance,
-    /// Tombstones and versions that were stepped over.
+    /// The number of tombstones and versions that were stepped over.
     pub skipped: u64,
 }
 
-/// A position in a memtable or run of a [`View`], which every call must pass.
+/// A position in a memtable or run of a [`View`]. Every call must pass that same view.
 pub(crate) struct Source {
-    /// The current key. Until the source is open, a bound on its next key in scan order.
+    /// The current key. Until the source has opened a table, this is only a bound on its next key
+    /// in scan order.
     pub key: Vec<u8>,
     /// The newest version of the key that the scan may see.
     pub visible: Option<Versioned>,
@@ -51,7 +53,8 @@ enum Place {
 }
 
 impl Source {
-    /// Source `number` of the view, newest first; `None` if it has no key in the range.
+    /// Creates the source for the view's `number`th memtable or run, counted from the newest;
+    /// `None` if it has no key in the range.
     pub fn new(view: &View, number: usize, context: &ScanContext) -> Option<Self> {
         let range = &context.range;
         let Some(run) = number.checked_sub(view.memtable_count()) else {
@@ -91,7 +94,7 @@ impl Source {
     }
 
     /// Moves forward through the loaded block until `is_wanted` accepts an entry, and returns its
-    /// value. The other entries are neither shared nor merged.
+    /// value. Rejected entries cost neither a reference to the block nor a merge step.
     ///
     /// Stops with `None` where [`Source::advance`] is needed: at the end of the block or the range, at
     /// the `next` key of another source, and at a key that is deleted or has several versions.
@@ -134,8 +137,9 @@ impl Source {
         None
     }
 
-    /// Opens the source, or moves it to its next key; false if there is none. The source is closed
-    /// again between two tables.
+    /// Opens the source's table, or moves to the next key; false if there is none. At the end of a
+    /// table the source is closed again, so that the next table is opened only if the scan reaches
+    /// it.
     #[inline]
     pub fn advance(&mut self, view: &View, context: &mut ScanContext) -> io::Result<bool> {
         let (run, table, keys) = match &mut self.place {
@@ -192,7 +196,8 @@ impl ScanContext {
     }
 }
 
-/// The keys of one table. All versions of a key in a run are in one table.
+/// An iterator over the distinct keys of one table. Within a run, all versions of a key are in the
+/// same table.
 struct TableKeys {
     cursor: TableCursor,
     state: CursorState,
@@ -245,7 +250,8 @@ impl TableKeys {
         Ok(true)
     }
 
-    /// From the newest version of `key`: the visible one, and whether there is a newer one.
+    /// Starting at the newest version of `key`, finds the visible version. Also returns whether the
+    /// key has a newer one.
     #[inline]
     fn newest_first(
         &mut self,
@@ -265,8 +271,8 @@ impl TableKeys {
         Ok((None, true))
     }
 
-    /// `newest_first` for backward scans, from the oldest version. Leaves the cursor on the next
-    /// key.
+    /// Like `newest_first`, but for backward scans, which start at the oldest version. Leaves the
+    /// cursor on the next key.
     fn oldest_first(
         &mut self,
         table: &Table,
@@ -311,7 +317,8 @@ impl TableKeys {
         } else if steps == VERSION_STEPS_MAX {
             self.cursor.seek(table, target, allowance)?
         } else {
-            // The seek has not reached its target, and another would not either.
+            // The seek did not reach its target, so the table is not sorted, and another seek would
+            // not help.
             return Err(in_file(&table.path(), corrupt("entries out of order")));
         };
         self.moved(is_found, target.key);

@@ -48,9 +48,9 @@ pub(crate) struct Summary {
     pub last: Slice,
     /// Whether the file has keys before `first`, which a compaction has already merged.
     pub is_truncated: bool,
-    /// These count from `first` on. In a truncated table, `bytes` and `tombstones` are estimates.
-    /// `bytes` is the size that compaction uses, in which rows of column blocks weigh more than
-    /// their size on disk.
+    /// The size, entry count and tombstone count from `first` on. In a truncated table, `bytes` and
+    /// `tombstones` are estimates. `bytes` is the size that the compaction policy uses, in which
+    /// rows of column blocks count for more than their size on disk.
     pub bytes: u64,
     pub entries: u64,
     pub tombstones: u64,
@@ -72,12 +72,14 @@ pub(crate) struct WeakTable {
     file: Weak<TableFile>,
 }
 
-/// Deletes its file when it is dropped, unless the manifest lists it.
+/// The shared state of a table's file. Dropping it deletes the file, unless the manifest lists the
+/// table.
 struct TableFile {
     id: TableId,
     store: Arc<TableStore>,
     is_listed: AtomicBool,
-    /// The file has no key of a prefix that was deleted up to this version.
+    /// The file is known to have no keys under any prefix that was deleted at or before this
+    /// version.
     purged_through: AtomicU64,
     layout: OnceLock<Layout>,
     /// The top levels of the index and the filter, pinned at first use if memory allows.
@@ -85,7 +87,7 @@ struct TableFile {
     filter: OnceLock<Filter>,
 }
 
-/// The position of a block in its file, with its framing.
+/// The offset and size of a block in its file, including the block's framing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Handle {
     offset: u64,
@@ -103,7 +105,8 @@ enum BlockKind {
     Columns = 4,
 }
 
-/// A block index or a filter: one block, or an index of partitions.
+/// The root block of a table's index or filter: either the whole structure, or an index of its
+/// partitions.
 #[derive(Clone, Copy, Debug, Default)]
 struct Root {
     handle: Handle,
@@ -114,12 +117,13 @@ struct Root {
 #[derive(Clone, Copy, Debug, Default)]
 struct Layout {
     id: TableId,
-    /// Data blocks are contiguous from the start of the file.
+    /// The total size of the data blocks, which are contiguous from the start of the file.
     data_bytes: u64,
     index: Root,
     filter: Option<Root>,
     dictionary: Option<Handle>,
-    /// Whether the table has a column block. The filter holds such rows' series, not their keys.
+    /// Whether the table has a column block. For the rows of such a block, the Bloom filter holds
+    /// the key prefix of their time series instead of each key.
     has_columns: bool,
     /// Format 3 has one codec for all data blocks and one for all index blocks.
     data_codec: Codec,
@@ -140,7 +144,7 @@ enum Filter {
 }
 
 impl Table {
-    /// A table that the manifest describes. Reads nothing.
+    /// Creates a table from its manifest entry, without any I/O.
     pub fn listed(store: &Arc<TableStore>, id: TableId, checksum: u128, summary: Summary) -> Self {
         Self {
             summary,
@@ -149,7 +153,8 @@ impl Table {
         }
     }
 
-    /// A table of a format 3 manifest, which has no summaries.
+    /// Opens a table that a format 3 manifest lists. That manifest has no summaries, so this reads
+    /// the footer.
     pub fn open_legacy(store: &Arc<TableStore>, id: TableId, checksum: u128) -> io::Result<Self> {
         let read = || {
             let (layout, summary) = format_3::read_footer(&*store.open(id)?)?;
@@ -179,7 +184,8 @@ impl Table {
         &self.summary.last
     }
 
-    /// The table without its first `entries`, which precede `first`.
+    /// Returns the table without the keys before `first`; `entries` is the number of entries that
+    /// this hides.
     pub fn truncated(&self, first: &[u8], entries: u64) -> Self {
         let Summary { entries: all, .. } = self.summary;
         let left = all.saturating_sub(entries).max(1);
@@ -308,7 +314,8 @@ impl Drop for TableFile {
 }
 
 impl Root {
-    /// Its memory use while pinned; the abbreviated keys of an index add up to 50%.
+    /// The memory use of the root block while pinned. An index's abbreviated keys add up to 50% to
+    /// the block's size.
     fn pinned_bytes(self) -> u64 {
         u64::from(self.handle.bytes) * 3 / 2
     }

@@ -15,7 +15,7 @@ use crate::lsm::table::{Allowance, Summary, Table, TableCursor, TableId};
 /// A snapshot of the table list, with totals.
 #[derive(Clone, Default)]
 pub(crate) struct Tables {
-    /// Newest first.
+    /// The runs, newest first.
     pub runs: Arc<[Run]>,
     /// The deleted prefixes in the manifest.
     pub deleted: Arc<DeletedPrefixes>,

@@ -53,7 +53,7 @@ fn all(engine: &dyn Engine, as_of: Version) -> Pairs {
     collect(engine.range(Bound::Unbounded, Bound::Unbounded, as_of))
 }
 
-/// A forward scan shows the entries of the range, and returns those where the pattern has a 1 bit.
+/// Checks that a forward scan visits the whole range and returns the entries at `pattern`'s 1 bits.
 fn check_forward_scan(
     engine: &dyn Engine,
     from: Bound<&[u8]>,
@@ -90,7 +90,7 @@ fn both_ends(
     range_from_both_ends(engine, from, to, as_of, pattern)
 }
 
-/// Takes from the front where the pattern has a 1 bit, from the back where it has a 0.
+/// Reads a range, from the front for each 1 bit of `pattern` and from the back for each 0 bit.
 fn range_from_both_ends(
     engine: &dyn Engine,
     from: Bound<&[u8]>,
@@ -135,7 +135,7 @@ enum Step {
     LookAhead(u8),
     /// A read by the writer, whether the key was prefetched recently, long ago or never.
     GetAhead(u8),
-    /// Moves the oldest reader to a share (of 255) of the way to the newest version.
+    /// Moves the oldest reader `n / 255` of the way to the newest version.
     Advance(u8),
     Read {
         key: u8,
@@ -522,7 +522,7 @@ fn readers_see_whole_versions_while_writes_flushes_and_compactions_go_on() {
         applied.store(version, Ordering::Release);
         if engine.memtable_bytes() > 20_000 {
             engine.rotate();
-            // Far enough behind for any read in flight.
+            // Keep enough versions readable for any read in flight.
             engine.set_oldest_reader(version.saturating_sub(1000));
         }
     }
@@ -662,7 +662,7 @@ fn space_of_deleted_and_overwritten_values_comes_back_by_itself() {
     }
 }
 
-/// The garbage is then in the last level, where no later write triggers a merge with it.
+/// The garbage ends up in the last level, where no later write causes it to be compacted.
 #[test]
 fn what_was_merged_while_readers_needed_it_goes_when_they_have_gone() {
     const KEYS: u64 = 2_000;

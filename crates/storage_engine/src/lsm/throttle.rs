@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-/// Bytes of entries in a piece. The WAL's next sync may have to wait for one piece from each member
-/// that shares the disk.
+/// The bytes of entries processed between two pauses. The WAL's next sync may have to wait for the
+/// writeback of one such piece from each member that shares the disk.
 const PIECE_BYTES: u64 = 256 << 10;
 /// The piece size when unthrottled: larger pieces spend less time waiting for the disk.
 const URGENT_PIECE_BYTES: u64 = 1 << 20;
@@ -15,7 +15,7 @@ const URGENT_PIECE_BYTES: u64 = 1 << 20;
 const REST_RATIO: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(50);
 
-/// One piece of work.
+/// One unit of flush or compaction work between two pauses.
 pub(crate) struct Piece {
     pub bytes: u64,
     began: Instant,

@@ -6,7 +6,8 @@ use crate::engine::Version;
 /// Takes the versions of each key, newest first, and keeps the newest one visible to each reader.
 pub(crate) struct VersionFilter {
     readers: Readers,
-    /// The oldest reader of the version that was kept last.
+    /// The oldest reader that sees the last version kept. An older version with the same oldest
+    /// reader is hidden by that version.
     served: Option<Version>,
 }
 

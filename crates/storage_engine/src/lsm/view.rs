@@ -17,17 +17,17 @@ use crate::lsm::tables::Tables;
 #[derive(Clone)]
 pub(crate) struct SealedMemtable {
     pub memtable: Arc<Memtable>,
-    /// The highest version in it: durable once it is flushed.
+    /// The highest version in the memtable, which becomes the durable version after its flush.
     pub version: Version,
-    /// The prefixes that were deleted while it was active.
+    /// The prefixes that were deleted while this memtable was active.
     pub deleted: Arc<[(Slice, Version)]>,
 }
 
-/// Everything a read needs.
+/// A consistent snapshot of the memtables, tables and deleted prefixes.
 #[derive(Clone)]
 pub(crate) struct View {
     pub active: Arc<Memtable>,
-    /// Newest first.
+    /// The sealed memtables, newest first.
     pub sealed: Vec<SealedMemtable>,
     pub tables: Tables,
     pub durable: Option<Version>,
@@ -41,7 +41,8 @@ impl View {
         1 + self.sealed.len()
     }
 
-    /// Memtables are numbered newest first.
+    /// The memtable with this number: 0 is the active one, followed by the sealed ones, newest
+    /// first.
     #[inline]
     pub fn memtable(&self, number: usize) -> &Memtable {
         match number.checked_sub(1) {
@@ -50,8 +51,8 @@ impl View {
         }
     }
 
-    /// The newest entry that a memtable holds, tombstones included, at or below `as_of`; `hash` is
-    /// that of the key. A deleted prefix counts as a tombstone.
+    /// The newest entry of `key` in any memtable at or below `as_of`, tombstones included; `hash`
+    /// is the key's hash. A key under a deleted prefix is returned as a tombstone.
     pub fn find_in_memory(&self, key: &[u8], hash: u64, as_of: Version) -> Option<Versioned> {
         if !self.deleted.is_empty() && self.deleted.covering(key, as_of).is_some() {
             let (version, value) = (as_of, None);
@@ -111,7 +112,8 @@ impl Views {
     /// Installs the tables of `list`; calls must be serialized in list order. `flushed` is the
     /// oldest sealed memtable, if `list` now contains it. Returns the view that was replaced.
     pub fn refresh(&self, list: &TableList, flushed: Option<&SealedMemtable>) -> Arc<View> {
-        // Only list changes modify `tables`, and they are serialized.
+        // This can be built outside the lock: only list changes modify `tables`, and they are
+        // serialized.
         let previous = self.current().tables.clone();
         let tables = previous.next(list);
         let mut current = self.current.write();

@@ -21,8 +21,8 @@ use crate::lsm::version_filter::VersionFilter;
 
 /// The output between two manifest updates, in multiples of the table size.
 const CHECKPOINT_TABLES: u64 = 8;
-/// Table format 3 partitions its index and filter blocks once the last level reaches this multiple of
-/// the table size.
+/// In table format 3, index and filter blocks are partitioned once the last level reaches this
+/// multiple of the table size.
 const LEGACY_PARTITIONED_TABLES: u64 = 120;
 /// The fixed cost charged per entry against a step's byte budget.
 const ENTRY_OVERHEAD_BYTES: u64 = 8;
@@ -44,11 +44,12 @@ pub(super) struct Job {
     /// The key that is being merged.
     key: Vec<u8>,
     is_key_purged: bool,
-    /// The oldest tombstone of the key so far, unless a value has followed it.
+    /// The current key's pending tombstone. It is written when an older value follows, or at the
+    /// end of the key if an older run may have the key.
     tombstone: Option<Version>,
-    /// Entries that were read, excluding those of deleted prefixes.
+    /// The number of entries read, excluding those under deleted prefixes.
     merged: u64,
-    /// Those of them that were not written.
+    /// The number of `merged` entries that were dropped instead of written.
     dropped: u64,
 }
 
@@ -64,7 +65,8 @@ pub(super) struct Outcome {
 /// The inputs from one run.
 struct Source {
     run: RunId,
-    /// The remaining SSTables. The cursor is in the first, and has consumed `passed` entries.
+    /// The remaining SSTables. The cursor is in the first table, and has consumed `passed` of its
+    /// entries.
     tables: VecDeque<Table>,
     passed: u64,
     cursor: TableCursor,
@@ -102,8 +104,8 @@ impl Job {
         };
         fences.older.sort();
 
-        // Zstandard is for long-lived tables. A small tree rewrites its last level with every
-        // compaction of level 0, except where keys are appended.
+        // Use Zstandard only for tables that will not be rewritten soon. A small tree rewrites its
+        // last level with every compaction of level 0, except where keys are appended.
         let is_rewritten_soon = plan.reason == Reason::Level0 && plan.tier == Tier::Last;
         let rewritten = KeyRanges::of(target.filter(|_| is_rewritten_soon));
         let table_bytes = picker.table_bytes();
@@ -162,7 +164,7 @@ impl Job {
         self.writer.write_back().map(|()| false)
     }
 
-    /// Syncs the outputs.
+    /// Syncs the output tables, and returns the edit that installs them.
     pub fn finish(self) -> io::Result<Outcome> {
         let outputs = self.writer.finish()?;
         let written: u64 = outputs.iter().map(|table| table.summary.entries).sum();
@@ -195,7 +197,8 @@ impl Job {
         })
     }
 
-    /// Prefers to checkpoint at a table boundary.
+    /// Whether enough output has accumulated for a manifest update. Waits for the open table to
+    /// fill, unless the output has reached twice the threshold.
     fn is_checkpoint_due(&self) -> bool {
         let bytes = self.writer.finished_bytes();
         bytes >= self.checkpoint_bytes
@@ -214,7 +217,8 @@ impl Job {
         if !self.versions.keeps(version) {
             self.dropped += 1;
         } else if value.is_none() {
-            // Of two consecutive tombstones, the older one suffices for the readers of both.
+            // Of two consecutive tombstones, keep only the older, which also deletes the key for
+            // the readers of the newer.
             self.dropped += u64::from(self.tombstone.replace(version).is_some());
         } else {
             if let Some(deleted) = self.tombstone.take() {
@@ -225,7 +229,8 @@ impl Job {
         Ok(bytes_of(key, value))
     }
 
-    /// A tombstone that is the key's oldest entry is needed only if an older run may have the key.
+    /// Writes or drops the pending tombstone, which is the key's oldest input. It is needed only if
+    /// an older run may have the key.
     #[inline]
     fn end_key(&mut self) -> io::Result<()> {
         match self.tombstone.take() {
@@ -276,7 +281,7 @@ impl Source {
         }))
     }
 
-    /// False at the end.
+    /// Moves to the next entry; false if the source is exhausted.
     #[inline]
     fn advance(&mut self) -> io::Result<bool> {
         if self.cursor.step(

@@ -1,14 +1,16 @@
 //! Decides which runs are merged next.
 //!
-//! - Once level 0 has enough runs, they become one *upper run*.
+//! - Once level 0 has enough runs, they are merged into one *upper run*: a run between level 0 and
+//!   the last level.
 //! - When there are too many upper runs, the newest ones are merged. The limit grows with the
 //!   logarithm of the tree's size, and the choice approximates the binomial policy of Mathieu,
 //!   Rajaraman, Young and Yousefi ("Competitive data-structure dynamization"): with `k` runs and `w`
 //!   writes per byte, the upper runs absorb `C(k + w, k)` compactions of level 0.
 //! - When the upper runs exceed their *budget*, a third of the last level, they are all merged into
-//!   it: a *sweep*, which writes about four bytes for each of theirs.
-//! - A large table that overlaps nothing on its way is moved, not written: a *trivial move*. New
-//!   keys in order are therefore written twice, or three times in a very large tree.
+//!   the last level. This *sweep* writes about four bytes per byte in the upper runs.
+//! - A large table that overlaps no older table down to the target run is moved, not rewritten: a
+//!   *trivial move*. Keys inserted in ascending order are therefore written only twice, or three
+//!   times in a very large tree.
 //!
 //! Several compactions can be in progress, each on its own interval of runs.
 
@@ -20,39 +22,42 @@ use crate::lsm::list::{Run, RunId, TableList, Tier};
 use crate::lsm::manifest::format_3::UPPER_LEVELS;
 use crate::lsm::table::{Table, TableId};
 
-/// The budget of the upper runs is this fraction of the last level.
+/// The size budget of the upper runs is the size of the last level divided by this.
 const BUDGET_DIVISOR: u64 = 3;
-/// Tables grow with the tree, so that the last level has about this many.
+/// The target number of tables in the last level. The table size grows with the tree to meet it.
 const TABLES_AIM: u64 = 1024;
 /// Tables grow to at most this multiple of their initial size.
 const TABLE_GROWTH_MAX: u64 = 16;
-/// A table below this fraction of the usual size is merged instead of moved, to keep tables few.
+/// A table smaller than the target size divided by this is merged instead of moved, so that small
+/// tables do not accumulate.
 const MOVED_DIVISOR: u64 = 4;
 const UPPER_RUNS_MIN: usize = 3;
-/// Tables of the source run in one step of a major compaction, or of a sweep in format 3.
+/// The number of source tables in one step of a major compaction, or of a sweep in format 3.
 const STEP_TABLES: usize = 8;
-/// The share of a sweep, relative to that of level 0, when the upper runs are far over budget.
+/// The scheduling weight of a sweep when the upper runs are far over budget. A level 0 compaction
+/// has weight 1.
 const SWEEP_WEIGHT_MAX: f64 = 12.0;
-/// The share of other merges. While one runs, new runs accumulate above it and slow down reads.
+/// The scheduling weight of a merge of upper runs, and of a sweep that is not urgent. It is high
+/// because new runs accumulate during the merge and slow down reads.
 const MERGE_WEIGHT: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CompactionOptions {
     /// The number of level 0 runs that triggers a compaction.
     pub level_0_trigger: usize,
-    /// The size of a small tree's tables.
+    /// The target table size in a small tree; see `table_bytes_at`.
     pub table_bytes: u64,
     pub format: TableFormat,
 }
 
-/// Tables that are merged into one run.
+/// A planned compaction: the input tables, and the run into which they are merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Compaction {
     pub inputs: BTreeSet<TableId>,
-    /// From the run that receives the outputs to the newest one with an input. No other compaction
-    /// may use these.
+    /// The runs involved, from the target run to the newest run with an input. No concurrent
+    /// compaction may use them.
     pub runs: RangeInclusive<RunId>,
-    /// The tier of the receiving run afterwards.
+    /// The tier of the target run after the compaction.
     pub tier: Tier,
     pub reason: Reason,
 }
@@ -72,7 +77,7 @@ impl Compaction {
         *self.runs.start()
     }
 
-    /// Rewrites these tables of a run.
+    /// A compaction that rewrites `tables` within their own run.
     pub fn rewrite(run: &Run, tables: &[Table]) -> Self {
         Self {
             inputs: tables.iter().map(Table::id).collect(),
@@ -107,7 +112,8 @@ pub(crate) struct Picker<'a> {
 }
 
 impl Picker<'_> {
-    /// A small tree has no upper runs: level 0 is merged straight into the last level.
+    /// Whether the tree is too small for upper runs, so that level 0 is merged straight into the
+    /// last level.
     pub fn is_small(&self) -> bool {
         self.list.bytes(Tier::Last) / 2 <= self.options.budget_min()
     }
@@ -122,7 +128,8 @@ impl Picker<'_> {
         (excess * 2.0).clamp(0.0, 1.0)
     }
 
-    /// A compaction's share of the work while others are in progress.
+    /// The scheduling weight of a compaction, which determines its share of the time when several
+    /// are in progress.
     pub fn weight(&self, reason: Reason) -> f64 {
         match reason {
             Reason::Sweep => MERGE_WEIGHT + self.urgency() * (SWEEP_WEIGHT_MAX - MERGE_WEIGHT),
@@ -184,7 +191,8 @@ impl Picker<'_> {
             .max(1)
     }
 
-    /// The least `k` for which `k` runs and `k` writes per byte fill the budget.
+    /// The limit on the number of upper runs: the least `k` for which `k` runs, at `k` writes per
+    /// byte, can absorb enough level 0 compactions to fill the budget.
     fn upper_runs_max(&self) -> usize {
         // A compaction of level 0 yields about a quarter of the minimum budget.
         let compactions = self.budget() as f64 * 4.0 / self.options.budget_min() as f64;
@@ -218,8 +226,9 @@ impl Picker<'_> {
         if self.options.format == TableFormat::Current {
             return self.merge(runs, RunId::LAST, Tier::Last, Reason::Sweep);
         }
-        // Format 3 cannot record the progress of a compaction, which would need the space of all its
-        // inputs again. So it takes the part of the oldest run that overlaps the least.
+        // Format 3 cannot record the progress of a compaction, so a full sweep would temporarily
+        // double the space of its inputs. Instead, merge the few tables of the oldest run that
+        // overlap the fewest tables of the last level.
         let mut part = runs[runs.len() - 1].clone();
         let overlap = |tables: &&[Table]| {
             let (first, last) = (tables[0].first(), tables[tables.len() - 1].last());
@@ -234,16 +243,16 @@ impl Picker<'_> {
         self.merge(&[part], RunId::LAST, Tier::Last, Reason::Sweep)
     }
 
-    /// Merges some of the newest upper runs if, together with the `older` ones, they exceed the
-    /// limit.
+    /// Merges some of `runs`, the newest upper runs, if their number plus the `older` count of
+    /// other upper runs exceeds the limit.
     fn merge_newest(&self, runs: &[Run], older: usize) -> Option<Compaction> {
         let limit = self.upper_runs_max();
         if runs.len() < UPPER_RUNS_MIN || runs.len() + older <= limit {
             return None;
         }
         let (mut count, mut bytes) = (2, runs[0].bytes + runs[1].bytes);
-        // A run that has been merged as often as the newer ones is at most this much larger than
-        // they are together.
+        // Also merge each older run that is at most `ratio` times the total size of the newer runs.
+        // That size suggests that it has been merged no more often than they have.
         let ratio = |position: usize| 0.5 + limit as f64 * 0.5 / position as f64;
         while runs
             .get(count)
@@ -269,10 +278,12 @@ impl Picker<'_> {
         for run in runs {
             let passed = self.list.older_than(run.id);
             let passed = &passed[..passed.partition_point(|run| run.id >= target)];
-            // The tables of a snapshot become the last level whatever their size.
+            // If no older run exists, as after a snapshot install, tables of any size move to the
+            // last level.
             let is_oldest = tier == Tier::Last && passed.is_empty();
             for table in run.tables.iter() {
-                // Tombstones are dropped only where tables are written.
+                // A move would not drop tombstones, so a table with any is not moved to the last
+                // level.
                 let is_movable = (table.summary.bytes >= bytes_min || is_oldest)
                     && (tier != Tier::Last || table.summary.tombstones == 0)
                     && passed
@@ -293,8 +304,9 @@ impl Picker<'_> {
         })
     }
 
-    /// Merges these runs, newest first, into `target`: the oldest of them, or the next older run.
-    /// Of the target, it takes the tables that the others overlap, and in an upper run the small ones.
+    /// Plans a merge of `runs` (newest first) into `target`, which is the oldest of them or the
+    /// next older run. The inputs include the target's tables that overlap `runs` and, if the
+    /// target is an upper run, its small tables.
     fn merge(&self, runs: &[Run], target: RunId, tier: Tier, reason: Reason) -> Compaction {
         let mut inputs = BTreeSet::new();
         let receiving = self.list.run(target);

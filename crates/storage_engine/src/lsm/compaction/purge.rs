@@ -8,16 +8,18 @@ use crate::engine::Version;
 use crate::lsm::deleted_prefixes::DeletedPrefixes;
 use crate::lsm::list::TableList;
 
-/// The state of the prefixes that were deleted up to a version.
+/// The cleanup that remains for the prefixes that were deleted up to some version.
 #[derive(Default)]
 pub(super) struct Remains {
     /// One rewrite for each table that has keys of such a prefix.
     pub rewrites: Vec<Compaction>,
-    /// The prefixes that must stay in the list, including later ones.
+    /// The prefixes that must stay in the manifest: those with keys left, and those deleted after
+    /// that version.
     pub needed: DeletedPrefixes,
 }
 
-/// Seeks in the tables whose ranges overlap a prefix, and remembers which were clean.
+/// Finds the remaining keys of the prefixes deleted up to `through`, by a seek in each table whose
+/// range overlaps one. Tables without such keys are marked, so that later calls skip them.
 pub(super) fn remains(list: &TableList, through: Version) -> io::Result<Remains> {
     let (mut remains, mut clean, mut dirty) = (Remains::default(), Vec::new(), Vec::new());
     let mut newest = 0;
@@ -46,7 +48,8 @@ pub(super) fn remains(list: &TableList, through: Version) -> io::Result<Remains>
             .needed
             .extend(is_needed.then_some((prefix, version)));
     }
-    // Not `through`: an earlier deletion than that may not be flushed yet.
+    // Record the newest deletion that was checked, not `through`: a deletion between the two may
+    // not have been flushed yet.
     for table in clean
         .into_iter()
         .filter(|table| !dirty.contains(&table.id()))

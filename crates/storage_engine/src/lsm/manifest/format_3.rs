@@ -1,7 +1,7 @@
-//! The manifest in format 3, which is that of the `lsm-tree` crate. Frozen.
+//! The manifest in format 3, which is that of the `lsm-tree` crate. This format must not change.
 //!
-//! It has seven levels. Level 6 is the last level, levels 5 to 1 hold the five oldest upper runs,
-//! and level 0 all newer runs.
+//! The manifest has seven levels. Level 6 is the last level, levels 5 to 1 hold the five oldest
+//! upper runs, and level 0 all newer runs.
 //!
 //! ```text
 //! section `tables`   levels u8, then per level: runs u8, per run: tables u32,
@@ -19,7 +19,7 @@ use crate::lsm::table::sections::Sections;
 
 const LEVELS: usize = 7;
 pub(crate) const UPPER_LEVELS: usize = LEVELS - 2;
-/// A level's run count is stored in one byte.
+/// The maximum number of runs, because a level's run count is stored in one byte.
 pub(crate) const RUNS_MAX: usize = 250;
 
 pub(super) fn encode(list: &TableList) -> io::Result<Vec<u8>> {
@@ -92,7 +92,8 @@ pub(super) fn decode(number: u64, bytes: &[u8]) -> Option<Manifest> {
                 })
             });
             let tables: Vec<_> = tables.collect::<Option<_>>()?;
-            // A run of several tables in level 0 is a snapshot or the output of a compaction.
+            // A level 0 run with several tables came from a snapshot or a compaction, not from a
+            // flush, so it counts as an upper run.
             if level == LEVELS - 1 && older == 0 {
                 tier = Tier::Last;
             } else if level > 0 || tables.len() > 1 {

@@ -7,7 +7,8 @@ use super::*;
 
 type Model = BTreeMap<(Vec<u8>, Reverse<Version>), Option<Vec<u8>>>;
 
-/// More kinds than fingers, and keys that repeat.
+/// Keys that often repeat, with more distinct prefixes (kinds) than the memtable has search
+/// fingers.
 fn any_key() -> impl Strategy<Value = Vec<u8>> {
     let rest = prop::collection::vec(0..3_u8, 0..4);
     (0..20_u8, rest).prop_map(|(kind, rest)| [&[1, 0, 0, 0, kind][..], &rest].concat())
@@ -25,7 +26,7 @@ proptest! {
     fn reads_equal_an_ordered_map(
         writes in prop::collection::vec((any_key(), any::<Option<u8>>(), 0..2_u64), 0..500),
         probes in prop::collection::vec((any_key(), 0..260_u64), 20),
-        // The first overflows the hash index.
+        // The smaller size overflows the hash index.
         bytes in prop_oneof![Just(1_u64 << 10), Just(1 << 20)],
     ) {
         let (memtable, mut model, mut version) = (Memtable::new(1, bytes), Model::new(), 1);

@@ -6,9 +6,10 @@
 //! data entry    type, version, [shared length,] key length, key, [value length, value]
 //! ```
 //!
-//! Numbers in entries are LEB128. A data entry at a restart offset has its whole key; the others
-//! share a prefix with that key. Every index entry is a restart, and its type is 0, or 1 for a column
-//! block. A block must be validated before it is searched.
+//! Numbers in entries are LEB128. A data entry at a *restart* point stores its whole key; the
+//! entries up to the next restart omit the prefix that they share with that key. Every index entry
+//! is a restart, and its type is 0, or 1 for a column block. A block must be validated before it is
+//! searched.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -23,7 +24,8 @@ use crate::lsm::order::{Direction, Target, Versioned, compare};
 pub(super) const TRAILER_BYTES: usize = 31;
 pub(super) const END_OF_ENTRIES: u8 = 0xff;
 const CACHE_LINE_BYTES: usize = 64;
-/// A block of the usual size; a larger one consists mostly of one value.
+/// The maximum number of cache lines to prefetch, which covers a block of the usual size. A larger
+/// block consists mostly of one value.
 const PREFETCHED_LINES_MAX: usize = 72;
 /// The types of entries without a value.
 const TOMBSTONE_TYPES: [u8; 2] = [1, 2];
@@ -48,7 +50,8 @@ impl Block {
         }
     }
 
-    /// The offset of a restart; after the last one, the end of the entries.
+    /// The offset of restart `number`; for the number after the last restart, the end of the
+    /// entries.
     #[inline]
     fn restart(&self, number: usize) -> usize {
         let bytes: &[u8] = &self.bytes;
@@ -63,7 +66,8 @@ impl Block {
     }
 }
 
-/// Whether a cursor can walk the block without leaving it. The order of its keys is not checked.
+/// Whether a cursor can iterate over the data block without reading out of bounds. The order of the
+/// keys is not checked.
 pub(super) fn is_valid_data(bytes: &Slice) -> bool {
     all_restarts(bytes, |mut fields| {
         let mut restart_key_bytes = None;
@@ -84,7 +88,7 @@ pub(super) fn is_valid_data(bytes: &Slice) -> bool {
     })
 }
 
-/// Like [`is_valid_data`].
+/// The equivalent of [`is_valid_data`] for an index block.
 pub(super) fn is_valid_index(bytes: &Slice) -> bool {
     all_restarts(bytes, |mut fields| {
         let (_type, _offset) = (fields.u8()?, fields.varint()?);
@@ -93,7 +97,7 @@ pub(super) fn is_valid_index(bytes: &Slice) -> bool {
     })
 }
 
-/// Checks the trailer, and the bytes from each restart to the next.
+/// Validates the trailer, and calls `check` on the bytes of each restart interval.
 #[inline]
 fn all_restarts(bytes: &Slice, check: impl Fn(Fields<'_>) -> Option<()>) -> bool {
     let Some(trailer_at) = bytes.len().checked_sub(TRAILER_BYTES) else {
@@ -111,22 +115,23 @@ fn all_restarts(bytes: &Slice, check: impl Fn(Fields<'_>) -> Option<()>) -> bool
         })
 }
 
-/// Passes a length and that many bytes; returns the length.
+/// Skips a length-prefixed byte string, and returns its length.
 #[inline]
 fn skip_counted(fields: &mut Fields<'_>) -> Option<u64> {
     let length = fields.varint()?;
     fields.bytes(usize::try_from(length).ok()?).map(|_| length)
 }
 
-/// The last entries and the locations of consecutive blocks.
+/// An index block: the last key, last version and location of each of a series of consecutive
+/// blocks.
 #[derive(Clone, Default)]
 pub(super) struct IndexBlock {
     block: Block,
     abbreviations: Option<Arc<Abbreviations>>,
 }
 
-/// Eight bytes of each key, after the prefix that all have in common. A binary search over them
-/// touches a few cache lines instead of one for each step.
+/// Abbreviated keys of an index: eight bytes of each key, after the prefix common to all keys. A
+/// binary search over them touches a few cache lines instead of one for each step.
 struct Abbreviations {
     prefix: Box<[u8]>,
     words: Box<[u64]>,
@@ -140,7 +145,8 @@ impl IndexBlock {
         }
     }
 
-    /// An index that is prepared for many searches if it stays in memory.
+    /// Creates an index block. If it is pinned in memory, also builds abbreviated keys to speed up
+    /// its searches.
     pub fn searchable(bytes: Slice, is_pinned: bool) -> Self {
         let index = Self::new(bytes);
         if is_pinned {
@@ -200,7 +206,8 @@ impl IndexBlock {
         self.entry(number).0
     }
 
-    /// The entries that only a comparison of whole keys can order relative to `key`.
+    /// Narrows a search for `key` by the abbreviated keys. Returns the range of entries whose whole
+    /// keys must still be compared.
     fn candidates(&self, key: &[u8]) -> Range<usize> {
         let Some(Abbreviations { prefix, words }) = self.abbreviations.as_deref() else {
             return 0..self.len();
@@ -236,15 +243,15 @@ fn abbreviate(key: &[u8]) -> u64 {
     u64::from_be_bytes(word)
 }
 
-/// Where the parts of a data entry are.
+/// A parsed data entry, as offsets into its block.
 #[derive(Clone, Default)]
 struct Entry {
     start: usize,
     version: Version,
-    /// The length of the prefix that it shares with the key of its restart.
+    /// The length of the prefix that the key shares with the key at its restart point.
     shared: usize,
     suffix: Range<usize>,
-    /// Ends where the next entry starts.
+    /// The range of the value, whose end is the start of the next entry.
     value: Range<usize>,
     is_tombstone: bool,
 }
@@ -364,7 +371,7 @@ impl DataCursor {
         }
     }
 
-    /// `None` for a tombstone.
+    /// The current entry's value; `None` for a tombstone.
     #[inline]
     pub fn value(&self) -> Option<&[u8]> {
         (!self.entry.is_tombstone).then(|| &self.block.bytes[self.entry.value.clone()])
@@ -373,7 +380,7 @@ impl DataCursor {
     #[inline]
     pub fn has_key(&self, key: &[u8]) -> bool {
         let (prefix, suffix) = self.key_parts();
-        // Neighbors usually differ in their last byte.
+        // Compare the last byte first, because adjacent keys usually differ there.
         prefix.len() + suffix.len() == key.len()
             && suffix.last().is_none_or(|last| key.last() == Some(last))
             && self.compare_key(key).is_eq()

@@ -5,7 +5,7 @@ use super::{BlockKind, Handle};
 use crate::engine::Version;
 use crate::slice::COPY_BYTES;
 
-/// Of data blocks.
+/// The number of entries between restart points in a data block.
 pub(super) const RESTART_INTERVAL: u8 = 16;
 
 /// The entries of one block, which are added in order.
@@ -18,7 +18,7 @@ pub(super) struct BlockBuilder {
 }
 
 impl BlockBuilder {
-    /// Every entry of an index must be a restart.
+    /// Creates a builder. For an index block, `restart_interval` must be 1.
     pub fn new(restart_interval: u8) -> Self {
         Self {
             restart_interval,
@@ -87,7 +87,7 @@ impl BlockBuilder {
         trailer[..2].copy_from_slice(&[self.restart_interval, width as u8]);
         trailer[2..6].copy_from_slice(&(self.restarts.len() as u32).to_le_bytes());
         trailer[6..10].copy_from_slice(&restarts_at.to_le_bytes());
-        // Keys share prefixes.
+        // The flag that keys are prefix-compressed.
         trailer[18] = 1;
         trailer[27..].copy_from_slice(&self.entries.to_le_bytes());
         block.extend(trailer);

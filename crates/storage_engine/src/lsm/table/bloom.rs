@@ -8,7 +8,7 @@ use crate::files::Fields;
 
 const MAGIC: [u8; 6] = *b"LSM\x03\0\0";
 const HEADER_BYTES: usize = MAGIC.len() + 16;
-/// About 1% false positives.
+/// The filter's size, which gives about 1% false positives.
 pub(super) const BITS_PER_KEY: usize = 10;
 const PROBES: u64 = 6;
 const PROBES_MAX: u64 = 64;

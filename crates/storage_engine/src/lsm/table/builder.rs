@@ -22,17 +22,19 @@ const BLOCK_BYTES: usize = 4 << 10;
 const PARTITION_BYTES: usize = 4 << 10;
 const KEYS_PER_FILTER_PARTITION: usize = PARTITION_BYTES * 8 / bloom::BITS_PER_KEY;
 const WRITE_BYTES: usize = 128 << 10;
-/// A format 4 block is stored uncompressed unless compression saves this fraction.
+/// A format 4 block is stored uncompressed unless compression saves at least its size divided by
+/// this.
 const SAVING_DIVISOR: usize = 16;
-/// The weight of a column block's row in [`Summary::bytes`]. Its few bytes on disk would make a
-/// large tree look small, although merging it costs as much as any other entry.
+/// The size charged per column block row in [`Summary::bytes`]. A row takes only a few bytes on
+/// disk but costs as much to merge as any other entry, so its real size would make a large tree
+/// look small to the compaction policy.
 const COLUMN_ROW_BYTES: u64 = 24;
 
 /// How a table is written.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TableStyle {
     pub format: TableFormat,
-    /// Format 3 has no Zstandard, and uses LZ4 in its place.
+    /// The compression of data blocks. Format 3 has no Zstandard, and uses LZ4 in its place.
     pub codec: Codec,
     /// Whether the index and the filter are split into blocks that are read on demand.
     pub is_partitioned: bool,
@@ -45,15 +47,17 @@ pub(crate) struct TableBuilder {
     compressor: Compressor,
     block: BlockBuilder,
     block_bytes: usize,
-    /// The last entry added to `block` or to a column block.
+    /// The key and version of the last entry added to `block` or to a column block.
     placed_key: Vec<u8>,
     placed_version: Version,
-    /// The entries that were added to `block`.
+    /// The number of entries added to ordinary data blocks so far.
     placed_entries: u64,
-    /// Buffered measurements after that entry; `None` if the format has no column blocks.
+    /// Time series measurements after `placed_key`, buffered for the next column block; `None` if
+    /// the format has no column blocks.
     measurements: Option<columns::Builder>,
     column_rows: u64,
-    /// Data blocks buffered for dictionary training; `None` afterwards.
+    /// Data blocks buffered to train the compression dictionary; `None` once training is over, or
+    /// if the codec has no dictionary.
     training: Option<Vec<Finished>>,
     dictionary: Option<Vec<u8>>,
     index: BlockBuilder,
@@ -84,7 +88,7 @@ struct Output {
     written: u64,
     written_back: u64,
     hasher: Box<Xxh3Default>,
-    /// Used by format 3.
+    /// The file's table of contents, which only format 3 writes.
     sections: Sections,
 }
 
@@ -178,7 +182,7 @@ impl TableBuilder {
         self.statistics.oldest = self.statistics.oldest.min(version);
         self.statistics.newest = self.statistics.newest.max(version);
 
-        // A column block has only the newest version of a key.
+        // Only the newest version of a key may go into a column block.
         let measurement =
             value.filter(|it| order.is_lt() && columns::Builder::is_measurement(key, it));
         let ends_rows = |rows: &columns::Builder| {
@@ -269,7 +273,7 @@ impl TableBuilder {
         })
     }
 
-    /// Panics if an entry is left in a buffer: that of measurements, of the block, or of training.
+    /// Panics if any entry is still buffered in `measurements`, `block` or `training`.
     fn check_complete(&self) {
         let id = self.out.table.id;
         assert_eq!(
@@ -331,7 +335,8 @@ impl TableBuilder {
         Ok(())
     }
 
-    /// Adds a key or series whose entries follow `placed_key`.
+    /// Adds a key, or the key prefix of a time series, to the Bloom filter. Its entries must sort
+    /// after `placed_key`, which is the upper bound of a filter partition that ends here.
     fn add_to_filter(&mut self, key: &[u8]) {
         if self.style.is_partitioned && self.hashes.len() >= KEYS_PER_FILTER_PARTITION {
             self.end_filter_block();
@@ -381,7 +386,8 @@ impl TableBuilder {
         self.index
             .add_handle(&block.end.0, block.end.1, handle, block.kind);
         self.index_end = block.end;
-        // With long keys, partitions of one entry would make the top level as large as the index.
+        // Scale the partition size with the key length. Otherwise long keys would give partitions
+        // of one entry, and a top level as large as the whole index.
         let partition_bytes = PARTITION_BYTES.max(self.index_end.0.len() * 32);
         if self.style.is_partitioned && self.index.len() >= partition_bytes {
             self.end_index_block();
@@ -416,7 +422,8 @@ impl Output {
         self.sections.push(name, self.offset());
     }
 
-    /// Writes a single block, or partitions and their index, as the section or sections so named.
+    /// Writes an index or a filter. One block is written as the section `single`; several are
+    /// written as the section `partitions`, followed by their index as the section `top`.
     fn root(
         &mut self,
         blocks: &[Finished],

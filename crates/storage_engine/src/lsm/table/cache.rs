@@ -17,20 +17,22 @@ use crate::Slice;
 
 /// The share of the capacity for blocks that were used again.
 const HOT_SHARE: f64 = 0.8;
-/// A scan adds blocks until it has visited this fraction of the capacity: less than the fifth that
-/// the cache sets aside for blocks that were used once.
+/// A scan adds blocks until it has visited the capacity divided by this. That is less than the
+/// fifth of the cache that is set aside for blocks that were used once.
 const SCAN_DIVISOR: u64 = 8;
-/// This fraction of the capacity never counts as free, because the cache's shards fill unevenly.
+/// The capacity divided by this never counts as free space, because the cache's shards fill
+/// unevenly.
 const RESERVE_DIVISOR: u64 = 4;
-/// A scan claims at most this fraction of the capacity at a time, because concurrent scans see the
-/// same free space.
+/// A scan claims free space in steps of at most the capacity divided by this, because concurrent
+/// scans see the same free space.
 const CLAIM_DIVISOR: u64 = 64;
-/// A scan that has used up its allowance looks for free space once in this many misses.
+/// A scan that has used up its `Allowance` rechecks for free space once in this many misses.
 const FREE_SPACE_INTERVAL: u32 = 64;
-/// Indexes and filters may take this fraction of the cache's capacity outside the cache.
+/// Indexes and filters that are pinned outside the cache may use its capacity divided by this.
 const PINNED_DIVISOR: u64 = 8;
 const PINNED_BYTES_MIN: u64 = 4 << 20;
-/// A shard rejects a block that is larger than itself, and a format 3 filter can have 2.4 MB.
+/// The minimum size of a shard. A shard rejects a block that is larger than itself, and a format 3
+/// filter can have 2.4 MB.
 const SHARD_BYTES_MIN: u64 = 8 << 20;
 const SHARDS_PER_CPU: usize = 4;
 /// The cache's bookkeeping overhead per block.
@@ -42,9 +44,9 @@ pub(crate) struct BlockCache {
     blocks: Cache<(TableId, u64), Cached, Weight, FxBuildHasher>,
     capacity: u64,
     pinned_bytes: AtomicU64,
-    /// Cache misses since the start, excluding those of compaction.
+    /// Cache misses since the start, excluding the data blocks that compaction reads.
     pub blocks_read: AtomicU64,
-    /// The system calls that served them.
+    /// The read system calls that served those misses.
     pub file_reads: AtomicU64,
 }
 
@@ -67,7 +69,8 @@ impl Weighter<(TableId, u64), Cached> for Weight {
     }
 }
 
-/// How many more bytes a reader may visit and still add data blocks to the cache.
+/// A reader's cache admission budget: how many more bytes it may visit and still add data blocks to
+/// the cache.
 pub(crate) struct Allowance {
     bytes: u64,
     refusals: u32,
@@ -75,7 +78,7 @@ pub(crate) struct Allowance {
 }
 
 impl Allowance {
-    /// For a single lookup.
+    /// An allowance that always admits blocks, for a single point lookup.
     pub fn unlimited() -> Self {
         Self::of(u64::MAX)
     }
@@ -118,7 +121,7 @@ impl BlockCache {
             .weight_capacity(capacity)
             .hot_allocation(HOT_SHARE)
             .estimated_items_capacity((capacity / USUAL_BLOCK_BYTES).max(10_000) as usize)
-            // The cache would round up.
+            // Round down to a power of two; the cache would round up and make shards too small.
             .shards(1 << shards.ilog2())
             .build()
             .expect("both capacities are given");
@@ -140,7 +143,8 @@ impl BlockCache {
         Allowance::of(self.capacity / SCAN_DIVISOR)
     }
 
-    /// The allowance of one part of a scan of `scan_bytes`: only free space, if the scan is large.
+    /// The allowance of one part of a scan of `scan_bytes` in total. If that total exceeds a normal
+    /// allowance, the part may use only the cache's free space.
     pub fn allowance_within(&self, scan_bytes: u64) -> Allowance {
         let mut allowance = self.allowance();
         if scan_bytes > allowance.bytes {

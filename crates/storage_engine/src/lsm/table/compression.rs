@@ -11,17 +11,17 @@ use zstd::zstd_safe::{self, CCtx, CDict, DCtx, DDict};
 use crate::Slice;
 use crate::files::corrupt;
 
-/// The bytes of blocks on which a dictionary is trained. A smaller table has none.
+/// The amount of block data on which a dictionary is trained. A smaller table has no dictionary.
 pub(super) const TRAINING_BYTES: usize = 1 << 20;
 const DICTIONARY_BYTES: usize = 24 << 10;
-/// A large value must not dominate the training.
+/// The maximum size of one training sample, so that a large value cannot dominate the dictionary.
 const SAMPLE_BYTES_MAX: usize = 8 << 10;
 const ZSTD_LEVEL: i32 = 3;
 /// Larger blocks are not compressed with Zstandard, which bounds what a corrupt length can allocate.
 const ZSTD_PLAIN_BYTES_MAX: usize = 64 << 20;
 const LZ4_RATIO_MAX: usize = 255;
 
-/// The discriminants are stored in the files.
+/// A compression algorithm. The discriminants are stored in the files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Codec {
     #[default]

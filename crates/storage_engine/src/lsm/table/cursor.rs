@@ -37,17 +37,19 @@ impl Table {
 /// A position in a table. Every call must pass the table that created the cursor. A method that
 /// returns false has found no entry, and `entry` is then meaningless until the next seek.
 pub(crate) struct TableCursor {
-    /// The top level of a partitioned index, and the number of `index` in it.
+    /// For a partitioned index: its top level, and the number of the partition that is loaded as
+    /// `index`.
     partitions: Option<IndexBlock>,
     partition: Option<usize>,
     index: IndexBlock,
     /// The number of the loaded data block in `index`.
     block: Option<usize>,
-    /// The result of [`TableCursor::block_precedes`] for that block.
+    /// The cached result of [`TableCursor::block_precedes`] for the loaded block.
     precedes_limits: Option<bool>,
     /// The number of the block that [`TableCursor::seek_columns`] found.
     sought: usize,
-    /// The offset of the column block of which a single row was read last.
+    /// The offset of the last column block from which a single row was decoded. A second lookup in
+    /// that block decodes all of it.
     sampled: Option<u64>,
     pub entry: DataCursor,
     ahead: ReadAhead,
@@ -84,8 +86,9 @@ impl TableCursor {
         Ok(is_found.then(|| self.entry.versioned()))
     }
 
-    /// Answers [`TableCursor::look_up`] directly from a column block when expanding it would be
-    /// wasted: the block cannot have the key, or the result would be neither cached nor reused.
+    /// Answers [`TableCursor::look_up`] directly from a column block when decoding all its rows
+    /// would be wasted: the block cannot have the key, or the decoded block would be neither cached
+    /// nor reused. Returns `None` if the caller must do a normal seek.
     fn get_row(
         &mut self,
         table: &Table,
@@ -119,13 +122,15 @@ impl TableCursor {
         block
             .find(target.key, keep)
             .ok_or_else(|| table.named(malformed(handle)))?;
-        // Older versions follow only the last key, and then the target is in the next block.
+        // A row that is too new means that no version is visible. Only the block's last key can
+        // have older versions, and for those `locate` would have chosen a later block.
         Ok(Some(
             found.filter(|it| !target.follows(Ordering::Equal, it.version)),
         ))
     }
 
-    /// Loads the target's index partition, and returns the number of its block.
+    /// Loads the index partition that covers the target, and returns the number of the target's
+    /// block in it.
     fn locate(&mut self, table: &Table, target: Target<'_>) -> io::Result<Option<usize>> {
         if let Some(partitions) = &self.partitions {
             let Some(partition) = partitions.find(target) else {
@@ -136,7 +141,7 @@ impl TableCursor {
         Ok(self.index.find(target))
     }
 
-    /// Moves to the target, keeping the loaded blocks if it is in them.
+    /// Moves to the target, reusing the loaded index partition and data block if they contain it.
     pub fn seek(
         &mut self,
         table: &Table,
@@ -162,8 +167,9 @@ impl TableCursor {
         Ok(self.entry.seek(target))
     }
 
-    /// Returns the column block with the first key at or after `key`; the table must have such a
-    /// key. If that key is in a data block, or the block is partly truncated, seeks to it instead.
+    /// Returns the column block that holds the first key at or after `key`; the table must have
+    /// such a key. If that key is in an ordinary data block, or the column block is partly
+    /// truncated, seeks to the key instead and returns `None`.
     pub fn seek_columns(
         &mut self,
         table: &Table,

@@ -1,7 +1,8 @@
 //! The framing of blocks and the footer in format 3, which is that of the `lsm-tree` crate.
 //!
-//! Frozen: releases up to feature level 8 read these files with `lsm-tree` 3.1.10, and so do our
-//! tests. A table is a file of [`Sections`], whose section `meta` is a data block of properties.
+//! This format must not change: releases up to feature level 8 read these files with `lsm-tree`
+//! 3.1.10, and so do our tests. A table is a file of [`Sections`], whose section `meta` is a data
+//! block of properties.
 //!
 //! ```text
 //! block   "LSM", 3, kind u8, XXH3-128 of the payload, stored length u32, plain length u32,
@@ -77,7 +78,7 @@ pub(super) fn read_frame(stored: &[u8], kind: BlockKind, layout: &Layout) -> io:
     })
 }
 
-/// The block of the section `meta`.
+/// Encodes the table's properties as the block of the section `meta`.
 pub(super) fn properties(
     layout: &Layout,
     summary: &Summary,
@@ -145,7 +146,7 @@ fn parse_footer(sections: &Sections, block: Slice, file_bytes: u64) -> Option<(L
         let mut cursor = DataCursor::default();
         cursor.load(block.clone());
         let is_found = cursor.seek(Target::start_of(name.as_bytes()));
-        // A copy, which does not keep the block in memory.
+        // Copy the value, so that it does not keep the whole block in memory.
         let value = (is_found && cursor.has_key(name.as_bytes())).then(|| cursor.value());
         value?.map(Slice::from)
     };

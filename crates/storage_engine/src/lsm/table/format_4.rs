@@ -9,7 +9,8 @@ use super::{BlockKind, Codec, Frame, Handle, Layout, Root, TableId};
 use crate::files::{Fields, corrupt, read_exact};
 use crate::slice::COPY_BYTES;
 
-/// Plain length, codec and kind.
+/// The size of the fields after a block's payload: uncompressed length (u32), codec (u8) and kind
+/// (u8).
 const DESCRIPTION_BYTES: usize = 6;
 const CHECKSUM_BYTES: usize = 8;
 const FOOTER_BYTES: u64 = 76;
@@ -19,7 +20,8 @@ const PARTITIONED_INDEX: u32 = 1;
 const PARTITIONED_FILTER: u32 = 2;
 const COLUMNS: u32 = 4;
 
-/// Binds a checksum to the block's place, so that a misdirected read or write is detected.
+/// The checksum seed. It depends on the block's table and offset, so that a misdirected read or
+/// write is detected.
 fn seed(table: TableId, offset: u64) -> u64 {
     table.rotate_left(32) ^ offset
 }

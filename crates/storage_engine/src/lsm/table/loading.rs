@@ -16,9 +16,9 @@ use crate::Slice;
 use crate::engine::{ColumnBlock, TableFormat};
 use crate::files::{corrupt, in_file, read_exact};
 
-/// A miss this close to the previous read continues a sequential pattern.
+/// A cache miss within this many bytes of the previous read counts as sequential.
 const SEQUENTIAL_DISTANCE: u64 = 8 << 10;
-/// Sequential misses before reading ahead.
+/// The number of sequential misses after which read-ahead starts.
 const SEQUENTIAL_MISSES_MIN: u32 = 2;
 const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;
 const EXPANDED_BYTES_TYPICAL: usize = 128 << 10;
@@ -71,7 +71,8 @@ impl Table {
         };
         let is_compacted = self.layout()?.data_codec != Codec::None;
         if self.summary.format == TableFormat::Legacy && is_compacted && !root.is_partitioned {
-            // Such filters are large, and would leave no pinned memory for those of level 0.
+            // Cache this filter instead of pinning it. Unpartitioned filters of compacted tables
+            // are large, and would leave no pinned memory for the filters of level 0.
             let filter = self.cached_block(root.handle, BlockKind::Filter)?;
             return Ok(Some(Filter::Whole(filter)));
         }
@@ -88,7 +89,8 @@ impl Table {
         filter.map(Some)
     }
 
-    /// Pins a block in `slot` if memory allows, and otherwise caches it. `prepare` gets `true` if pinned.
+    /// Loads a root block, and pins it in `slot` if memory allows; otherwise it goes into the block
+    /// cache. The second argument of `prepare` is whether the block is pinned.
     fn load_root<T: Clone>(
         &self,
         slot: &OnceLock<T>,
@@ -108,7 +110,7 @@ impl Table {
         loaded
     }
 
-    /// An index or filter block, which is always cached.
+    /// Loads an index or filter block. Such blocks are always admitted to the cache.
     pub(super) fn cached_block(&self, handle: Handle, kind: BlockKind) -> io::Result<Slice> {
         if let Some(bytes) = self.in_cache(handle, kind) {
             return Ok(bytes);
@@ -132,12 +134,13 @@ impl Table {
         ColumnBlock::parse(bytes).ok_or_else(|| self.named(malformed(handle)))
     }
 
-    /// Whether [`Table::expanded_block`] would find it in the cache.
+    /// Whether [`Table::expanded_block`] would find the decoded form of this column block in the
+    /// cache.
     pub(super) fn is_expanded(&self, handle: Handle) -> bool {
         self.in_cache(expanded(handle), BlockKind::Data).is_some()
     }
 
-    /// The rows of a column block as a data block.
+    /// Loads a column block and decodes its rows into an ordinary data block.
     pub(super) fn expanded_block(
         &self,
         handle: Handle,
@@ -175,7 +178,8 @@ impl Table {
     ) -> io::Result<Slice> {
         let (cache, uses_cache) = (&self.file.store.cache, !allowance.bypasses_cache);
         if uses_cache && let Some(bytes) = self.in_cache(handle, kind) {
-            // Hits count too, or each repetition of a scan would cache another part.
+            // Cache hits also use up the allowance. Otherwise each repetition of a large scan would
+            // add another part of its range to the cache.
             allowance.spend(bytes.len());
             return Ok(bytes);
         }
@@ -199,7 +203,7 @@ impl Table {
                 }
             };
             let stored = buffer.share((start - ahead.start) as usize..(end - ahead.start) as usize);
-            // A cached block must not keep its neighbors in memory.
+            // Copy a block that may be cached, so that it does not pin the whole read-ahead buffer.
             let may_share = stored.len() == buffer.len() || !uses_cache;
             let dictionary = ahead.dictionary.as_deref();
             self.decode(layout, &stored, handle, kind, dictionary, may_share)
@@ -233,7 +237,7 @@ impl Table {
         Ok(dictionary)
     }
 
-    /// Reads a block other than data from the file.
+    /// Reads an index, filter or dictionary block from the file.
     fn read_block(&self, handle: Handle, kind: BlockKind) -> io::Result<Slice> {
         let (cache, layout) = (&self.file.store.cache, self.layout()?);
         cache.file_reads.fetch_add(1, Relaxed);
@@ -280,7 +284,7 @@ impl Table {
             BlockKind::Data => block::is_valid_data(&bytes),
             BlockKind::Index => block::is_valid_index(&bytes),
             BlockKind::Filter => bloom::is_valid(&bytes),
-            // The decoder of columns checks what it reads.
+            // These need no validation here: the column decoder checks its input as it reads.
             BlockKind::Other | BlockKind::Columns => true,
         };
         if !is_valid {
@@ -294,7 +298,8 @@ impl Table {
     }
 }
 
-/// The cache key of a column block's expanded form. No other block starts at this offset.
+/// The cache key of a column block's decoded form: the block's offset plus one, where no other
+/// block can start.
 fn expanded(handle: Handle) -> Handle {
     Handle {
         offset: handle.offset.wrapping_add(1),
@@ -307,8 +312,8 @@ pub(super) fn malformed(handle: Handle) -> io::Error {
 }
 
 impl ReadAhead {
-    /// Chooses the next range to read, which includes `start..end`. It doubles while misses are
-    /// sequential, in either direction.
+    /// Chooses the next range to read, which includes `start..end`. The read size doubles while
+    /// misses are sequential, in either direction.
     fn move_to(&mut self, start: u64, end: u64, data_bytes: u64) {
         let is_near =
             start <= self.end + SEQUENTIAL_DISTANCE && self.start <= end + SEQUENTIAL_DISTANCE;

@@ -16,7 +16,7 @@ use crate::files::{Fields, corrupt, put_key};
 pub(super) const CONTENTS_MAGIC: &[u8; 4] = b"TOC!";
 const TRAILER_MAGIC: &[u8; 6] = b"SFA!\x01\0";
 const TRAILER_BYTES: u64 = 38;
-/// A table of contents has about ten names.
+/// A sanity limit on the size of the table of contents, which has about ten entries.
 const CONTENTS_BYTES_MAX: u64 = 64 << 10;
 
 /// The names and positions of a file's sections.
@@ -24,7 +24,8 @@ const CONTENTS_BYTES_MAX: u64 = 64 << 10;
 pub(crate) struct Sections(Vec<(Vec<u8>, Range<u64>)>);
 
 impl Sections {
-    /// Reads the end of a file of `file_bytes`, through `read(offset, length)`.
+    /// Reads the table of contents at the end of a file of `file_bytes`, through
+    /// `read(offset, length)`.
     pub fn read(file_bytes: u64, read: impl Fn(u64, u64) -> io::Result<Slice>) -> io::Result<Self> {
         let Some(trailer_at) = file_bytes.checked_sub(TRAILER_BYTES) else {
             return Err(corrupt(format!(
@@ -62,7 +63,7 @@ impl Sections {
         sections.collect::<Option<_>>().map(Self)
     }
 
-    /// The position of a section, which is within the file.
+    /// The byte range of the named section. Parsing has checked that it lies within the file.
     pub fn find(&self, name: &str) -> Option<Range<u64>> {
         let found = self.0.iter().find(|(other, _)| other == name.as_bytes());
         found.map(|(_, range)| range.clone())
@@ -73,7 +74,7 @@ impl Sections {
         self.0.push((name.into(), self.end()..end));
     }
 
-    /// The bytes that follow the last section.
+    /// Encodes the table of contents and the trailer, which follow the last section.
     pub fn finish(&self) -> Vec<u8> {
         let mut bytes = CONTENTS_MAGIC.to_vec();
         bytes.extend((self.0.len() as u32).to_le_bytes());

@@ -1,8 +1,8 @@
 //! Recognizes the wrong checksum that earlier releases listed for a table after a short `write`.
 //!
 //! Their writer hashed a whole buffer even if the system accepted only a part, and hashed the rest
-//! again when it was retried. Small buffers passed through a `BufWriter`, which never accepts a
-//! part. The file itself is correct.
+//! again when it was retried. Only large writes were affected, because small ones went through a
+//! `BufWriter`, which always accepts them whole. The file itself is correct.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use super::format_3::{VERSION, parse_frame};
 use super::sections::{CONTENTS_MAGIC, Sections};
 
-/// The capacity of the writer's `BufWriter`.
+/// The capacity of the old writer's `BufWriter`. Writes of this size or more bypassed it.
 const UNBUFFERED_BYTES_MIN: usize = u16::MAX as usize;
 /// A write that runs out of space or is interrupted ends at a page boundary of the file.
 const PAGE_BYTES: usize = 4096;
@@ -19,7 +19,8 @@ const PAGE_BYTES: usize = 4096;
 /// Whether `listed` is the checksum that the old writer would report for these bytes after one
 /// short write at a page boundary; also true if `should_continue` cancels the search.
 ///
-/// Valid block checksums are not enough: another member's table with the same id has them too.
+/// Checking only the block checksums would not be enough: it would also accept another member's
+/// table with the same id.
 pub(crate) fn explains(
     bytes: &[u8],
     listed: u128,
@@ -52,7 +53,7 @@ fn large_writes(table: &[u8]) -> Option<Vec<Range<usize>>> {
         .collect();
     let mut rest = table;
     while !rest.starts_with(CONTENTS_MAGIC) {
-        // The only section that does not consist of blocks.
+        // Skip the one-byte `table_version` section, the only one that does not consist of blocks.
         rest = rest.strip_prefix(&[VERSION]).unwrap_or(rest);
         let (start, (_, payload, _)) = (table.len() - rest.len(), parse_frame(rest)?);
         writes.push(start + payload.start..start + payload.end);
@@ -85,7 +86,7 @@ mod tests {
         std::fs::read(dir.join("tables/0")).unwrap()
     }
 
-    /// A writer that makes one short write, ending at this offset.
+    /// A writer that makes one short write, which ends at the offset in the first field.
     struct Short(usize, Vec<u8>);
 
     impl Write for Short {

@@ -21,7 +21,7 @@ pub(crate) struct TableStore {
     /// The engine's directory.
     pub dir: PathBuf,
     pub cache: BlockCache,
-    /// If `None`, no file is ever deleted.
+    /// The queue of files to delete; if `None`, no file is ever deleted.
     pub deletions: Option<Deletions>,
     descriptors: Cache<TableId, File, UnitWeighter, FxBuildHasher>,
     next_id: AtomicU64,
@@ -64,7 +64,7 @@ impl TableStore {
         self.next_id.load(Ordering::Relaxed)
     }
 
-    /// Makes new tables start at `id` or above.
+    /// Ensures that new tables get ids of at least `id`.
     pub fn reserve_ids_below(&self, id: TableId) {
         self.next_id.fetch_max(id, Ordering::Relaxed);
     }

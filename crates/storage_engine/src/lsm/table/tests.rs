@@ -15,7 +15,8 @@ type Entry = (Vec<u8>, Versioned);
 
 #[derive(Clone, Debug)]
 struct Writing {
-    /// If `None`, `lsm-tree` writes the table, with the following options.
+    /// The style with which our own builder writes the table. If `None`, `lsm-tree` writes it, with
+    /// the following options.
     own: Option<TableStyle>,
     block_bytes: u32,
     restart_interval: u8,
@@ -57,7 +58,7 @@ fn build(store: &Arc<TableStore>, style: TableStyle, entries: &[Entry]) -> Table
             .unwrap();
     }
     let table = builder.finish().unwrap();
-    // So that the footer is read.
+    // Reopen the table, so that its footer is read from the file.
     Table::listed(store, table.id(), table.checksum, table.summary.clone())
 }
 
@@ -93,7 +94,8 @@ fn any_layout() -> impl Strategy<Value = Writing> {
     )
 }
 
-/// Keys that are prefixes of each other, and that differ before, in and after their abbreviations.
+/// Keys that are prefixes of each other, and that differ before, within and after the eight bytes
+/// that an index keeps as an abbreviated key.
 fn any_key() -> impl Strategy<Value = Vec<u8>> {
     let part = prop_oneof![Just(&[0][..]), Just(&[1][..]), Just(&[0_u8; 9][..])];
     prop::collection::vec(part, 0..5).prop_map(|parts| [&b"kind"[..], &parts.concat()].concat())
@@ -190,7 +192,8 @@ proptest! {
         prop_assert!(!layout.is_pinned || store.cache.pinned_bytes() == 0);
     }
 
-    /// A checksum only proves that the block is the one that was written.
+    /// A valid checksum proves only that the block is unchanged, not that it was well-formed when
+    /// written.
     #[test]
     fn a_malformed_block_with_a_valid_checksum_is_rejected_or_read_without_a_panic(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 200),

@@ -1,4 +1,5 @@
-//! Reads of column blocks, as rows and as pieces, must match the in-memory model.
+//! Column blocks must read the same as the in-memory model, both through range scans and through
+//! `Engine::column_scan`.
 
 use bson::{DateTime, rawdoc};
 use platform::SimulatedDisk;
@@ -25,7 +26,7 @@ fn measurement(series: u8, time: i64, value: u64) -> (Vec<u8>, Option<Vec<u8>>) 
 fn stepped(table_bytes: u64) -> Arc<LsmEngine> {
     let options = Options {
         table_bytes,
-        // A series of lookups soon has to read single rows.
+        // With a small cache, a series of lookups soon falls back to decoding single rows.
         cache_bytes: 64 << 10,
         ..small_options()
     };
@@ -35,7 +36,8 @@ fn stepped(table_bytes: u64) -> Arc<LsmEngine> {
     engine
 }
 
-/// The entries of a range, and how many came from column blocks.
+/// Reads a range through `Engine::column_scan`. Returns its entries, and how many came from column
+/// blocks.
 fn by_pieces(engine: &LsmEngine, mut from: Vec<u8>, to: &[u8], as_of: Version) -> (Pairs, usize) {
     let (mut pieces, mut found, mut in_columns) =
         (engine.column_scan(as_of).unwrap(), Vec::new(), 0);

@@ -1,5 +1,6 @@
-//! The engine without threads on a simulated disk, against its model: with partial compactions,
-//! sparse readers, deleted prefixes, a change of format, and faults at any write or sync.
+//! Compares an engine without threads, on a simulated disk, with the in-memory model. Covers
+//! partial compactions, old snapshots, deleted prefixes, a format upgrade, and faults at any write
+//! or sync.
 
 use platform::SimulatedDisk;
 
@@ -29,7 +30,7 @@ struct Run {
     log: Vec<Change>,
     since: Version,
     snapshots: Vec<Version>,
-    /// The kinds whose prefixes are not deleted; the last is the newest.
+    /// The last bytes of the key prefixes that are not deleted, oldest first.
     kinds: Vec<u8>,
     is_upgraded: bool,
 }
@@ -76,7 +77,7 @@ impl Run {
         let mut batch = std::collections::BTreeMap::new();
         for _ in 0..8 {
             let kind = self.below(3) as usize;
-            // One kind is appended to.
+            // Keys under the first prefix are appended in order; the others are random.
             let number = if kind == 0 {
                 self.newest()
             } else {

@@ -36,7 +36,7 @@ fn held_files_stay_as_they_are_and_a_copy_of_them_can_be_opened() {
     engine.flush_all().unwrap();
     engine.hold_files();
     let before = files(held.path());
-    // The other engine gets the same writes, and flushes them.
+    // As a control, the engine whose files are not held gets the same writes and flushes them.
     write(&engine, 500..1_000);
     write(&other, 1..1_000);
     other.flush_all().unwrap();

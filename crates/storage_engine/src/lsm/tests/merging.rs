@@ -18,8 +18,8 @@ fn wait_merged(engine: &LsmEngine) {
     }
 }
 
-/// A table spanning from the last appended key to the next kind would have to be merged with all
-/// later appends.
+/// A table that spanned from the last appended key to the next key prefix would have to be merged
+/// with all later appends.
 #[test]
 fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
     const DOCUMENTS: u64 = 40_000;

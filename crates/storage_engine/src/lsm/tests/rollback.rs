@@ -1,4 +1,4 @@
-//! Format 3 against the `lsm-tree` crate, with which earlier releases read it.
+//! Checks that the `lsm-tree` crate, which earlier releases use, can read format 3.
 
 use lsm_tree::{AbstractTree, Guard};
 
@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn lsm_tree_reads_a_directory_that_was_never_upgraded() {
     let directory = tempfile::tempdir().unwrap();
-    // Small enough for upper runs.
+    // Tables this small make the tree large enough to have upper runs.
     let options = Options {
         table_bytes: 1 << 10,
         ..small_options()

@@ -1,4 +1,5 @@
-//! A model test whose runs of tombstones are long enough to be recorded, cut and joined.
+//! A model test with sequences of tombstones long enough that their ranges are cached, split and
+//! joined.
 
 use std::ops::Range;
 
@@ -11,7 +12,8 @@ enum Action {
     Put(Range<u16>),
     Delete(Range<u16>),
     Maintain(Step),
-    /// The key range, the lag behind the newest version, and the pattern of [`both_ends`].
+    /// A scan: its key range, its lag behind the newest version, and the `pattern` for
+    /// [`both_ends`].
     Scan(Range<u16>, u8, u64),
     /// Begins a scan and takes one row; the flag reverses the scan.
     Begin(u8, bool),
@@ -112,7 +114,8 @@ proptest! {
     }
 }
 
-/// The writer moves one live key through a run of tombstones, which readers keep recording.
+/// The writer moves one live key through a range of tombstones, while readers keep caching that
+/// range as dead.
 #[test]
 fn concurrent_scans_never_jump_over_a_put() {
     const VERSIONS: Version = 3_000;

@@ -133,17 +133,17 @@ fn old_and_new_versions_are_passed_by_seeking() {
             };
             assert!(skipped(&engine, forward) <= 60);
             assert!(skipped(&engine, scan) <= 60);
-            // Out of 240 blocks.
+            // The table has 240 blocks.
             assert!(blocks_read(&engine, scan) <= 16);
         }
     }
 }
 
 const DOCUMENTS: u64 = 16_000;
-/// A block has 4 KiB.
+/// Four documents of 1 KiB fill a block of 4 KiB.
 const DOCUMENTS_PER_BLOCK: u64 = 4;
 
-/// 16 MiB of documents in one run.
+/// Opens an engine with 16 MiB of documents in one run.
 fn loaded(dir: &Path, cache_bytes: u64) -> Arc<LsmEngine> {
     let engine = open_with_cache(dir, cache_bytes);
     let documents = (0..DOCUMENTS).map(|number| (numbered(number), Some(vec![7; 1_024])));
@@ -156,7 +156,7 @@ fn loaded(dir: &Path, cache_bytes: u64) -> Arc<LsmEngine> {
 fn scans_larger_than_the_cache_do_not_evict_hot_blocks() {
     let dir = tempfile::tempdir().unwrap();
     let engine = loaded(dir.path(), 4 << 20);
-    // A third of the cache.
+    // The hot blocks fill a third of the cache.
     let read_hot = || {
         for number in (0..DOCUMENTS).step_by(48) {
             assert!(engine.get(&numbered(number), 1).unwrap().is_some());
@@ -247,6 +247,6 @@ fn a_restart_finds_the_extents_that_flushes_had_noted() {
         let range = engine.range(Bound::Included(&from), Bound::Excluded(&to), 4);
         assert_eq!(range.count(), 1);
     };
-    // A data block of one table.
+    // The extents rule out all tables but one, so only one data block is read.
     assert_eq!(blocks_read(&engine, scan), 1);
 }

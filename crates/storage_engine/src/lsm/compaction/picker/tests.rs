@@ -1,4 +1,4 @@
-//! The picker and the list on tables that have no files.
+//! Tests of the compaction picker and the table list, using tables that have no files.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl Maker {
         Table::listed(&self.0, self.1, 0, summary)
     }
 
-    /// Equal tables that cover `from..to`.
+    /// Makes `count` tables of equal size that together cover `from..to`.
     fn tables(&mut self, from: u64, to: u64, bytes: u64, count: u64) -> Vec<Table> {
         let bound = |part| from + (to - from) / count * part;
         let end = |part| if part == count { to } else { bound(part) };
@@ -52,7 +52,8 @@ impl Maker {
             .collect()
     }
 
-    /// Runs of these sizes over the same keys; the last one is the last level.
+    /// Makes one run for each size in `bytes`, all over the same keys. The last run is the last
+    /// level.
     fn tree(&mut self, bytes: &[u64]) -> TableList {
         let runs = bytes
             .iter()
@@ -78,7 +79,8 @@ fn number(key: &[u8]) -> u64 {
     u64::from_be_bytes(key.try_into().unwrap())
 }
 
-/// Asserts that no input moves past, or into the run of, an overlapping table that stays.
+/// Asserts that no input table moves past, or into the same run as, an overlapping table that is
+/// not merged with it.
 fn check(list: &TableList, compaction: &Compaction) {
     assert!(!compaction.inputs.is_empty() && compaction.inputs.is_subset(&ids(list.tables())));
     let is_input = |table: &Table| compaction.inputs.contains(&table.id());
@@ -99,7 +101,7 @@ fn check(list: &TableList, compaction: &Compaction) {
     }
 }
 
-/// Inputs that overlap become one table.
+/// Simulates a compaction: each group of overlapping inputs becomes one output table.
 fn apply(maker: &mut Maker, list: &mut TableList, compaction: &Compaction) {
     check(list, compaction);
     let inputs = list

@@ -1,7 +1,9 @@
-//! A model of random overwrites at full scale: the real picker and list, and jobs that only count.
+//! A model of random overwrites at full scale: it uses the real picker and table list, but its
+//! compaction jobs only count bytes.
 //!
 //! Every run covers all keys evenly. Nothing is dropped before the last level, whose size stays the
-//! same, and nothing is compressed. Tables are fewer than in production, which changes no merge.
+//! same, and nothing is compressed. There are fewer tables than in production, which does not
+//! affect the choice of merges.
 
 use super::*;
 
@@ -34,7 +36,8 @@ struct Figures {
 }
 
 impl Model {
-    /// The keys of the next step of a compaction, its output and its edit without that output.
+    /// Plans the next step of a compaction. Returns its key range, its output size, and its edit of
+    /// the table list without the output tables.
     fn step(&mut self, plan: &Compaction) -> (std::ops::Range<u64>, u64, Edit) {
         let inputs = self
             .list
@@ -86,7 +89,8 @@ impl Model {
         }
     }
 
-    /// Compacts up to `bytes`, shared by weight; less if a job ends first.
+    /// Divides up to `bytes` of compaction work among the jobs by weight, and stops early if a job
+    /// ends. Returns the bytes used.
     fn work(&mut self, bytes: f64) -> f64 {
         loop {
             let running: Vec<_> = self.jobs.iter().map(|(plan, _)| plan).collect();

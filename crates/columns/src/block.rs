@@ -1,4 +1,4 @@
-//! Reads a block: all of it as entries, or single columns.
+//! Decodes a column block, either as whole entries or one column at a time.
 
 use std::ops::{Range, RangeInclusive};
 
@@ -25,12 +25,13 @@ pub struct Block<B> {
     versions: Range<usize>,
     shape_numbers: Range<usize>,
     shapes: Range<usize>,
-    /// The first is the time, and has no data.
+    /// The columns. The first is the time field, whose values are stored in `times` instead of its
+    /// own data.
     columns: Vec<Column>,
 }
 
 struct Column {
-    /// The type, the name and its terminator.
+    /// The BSON element header: the type byte, the field name and its NUL terminator.
     head: Range<usize>,
     kind: ElementType,
     count: usize,
@@ -92,7 +93,7 @@ impl<B: AsRef<[u8]>> Block<B> {
         })
     }
 
-    /// What the keys of all rows start with.
+    /// The key prefix that all rows share, which identifies their time series.
     pub fn series(&self) -> &[u8] {
         self.part(&self.series)
     }
@@ -140,8 +141,8 @@ impl<B: AsRef<[u8]>> Block<B> {
         Some(positions.partition_point(|it| *self.key(*it) < *key))
     }
 
-    /// For each type that a field has, its least and greatest value; `None` unless all its values
-    /// are dates or numbers other than NaN.
+    /// The minimum and maximum of a field, as one pair for each BSON type that the field has.
+    /// `None` unless all its values are dates or numbers other than NaN.
     pub fn extremes(&self, name: &str) -> Option<Vec<[RawBsonRef<'static>; 2]>> {
         let extremes = self.named(name).map(|(_, column)| {
             let (least, greatest) = column.extremes?;
@@ -150,8 +151,8 @@ impl<B: AsRef<[u8]>> Block<B> {
         extremes.collect()
     }
 
-    /// Appends the BSON element of a field that is the same in all rows, or nothing if no row has
-    /// it. `None` if it varies.
+    /// Appends the BSON element of a field that has the same value in all rows, or nothing if no
+    /// row has the field. Returns `None` if the field varies between rows.
     pub fn append_constant(&self, name: &str, out: &mut Vec<u8>) -> Option<()> {
         if let Some((_, column)) = self.named(name).next() {
             let cell = cells::constant(self.part(&column.data));
@@ -234,8 +235,8 @@ impl<B: AsRef<[u8]>> Block<B> {
         )
     }
 
-    /// Like [`Block::for_each_entry`] for the ascending `rows`. A value has only the fields whose name
-    /// `is_wanted`; the other columns are not decoded.
+    /// Like [`Block::for_each_entry`], but only for `rows`, which must ascend. Each document has
+    /// only the fields whose names `is_wanted` accepts; the other columns are not decoded.
     pub fn visit_rows(
         &self,
         rows: impl IntoIterator<Item = usize>,

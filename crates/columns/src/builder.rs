@@ -14,24 +14,25 @@ use crate::{series_of, split_position};
 /// With fewer rows, the block header would outweigh the savings.
 const ROWS_MIN: usize = 16;
 
-/// The rows of the next block.
+/// Buffers the rows of the next column block.
 #[derive(Default)]
 pub struct Builder {
-    /// The key and the value of each row.
+    /// The keys and values of all rows, concatenated.
     bytes: Vec<u8>,
     key_bytes: usize,
-    /// The version of each row, and where it ends.
+    /// The version of each row, and its end offset in `bytes`.
     rows: Vec<(u64, usize)>,
 }
 
 struct Column<'a> {
-    /// The type, the name and its terminator.
+    /// The BSON element header: the type byte, the field name and its NUL terminator.
     head: &'a [u8],
     kind: ElementType,
     cells: Vec<&'a [u8]>,
 }
 
-/// The columns of some rows. The first is the time, whose cells are in the keys.
+/// The buffered rows, split into columns. The first column is the time field, whose values are
+/// encoded from the keys.
 #[derive(Default)]
 struct Table<'a> {
     columns: Vec<Column<'a>>,
@@ -51,7 +52,8 @@ impl Builder {
             })
     }
 
-    /// Whether a measurement can follow the rows so far.
+    /// Whether a measurement can join the buffered rows: it must be of the same series, and the
+    /// block must have room.
     #[inline]
     pub fn accepts(&self, key: &[u8], value: &[u8]) -> bool {
         self.rows.is_empty()
@@ -60,7 +62,8 @@ impl Builder {
                 && series_of(key) == series_of(&self.bytes[..self.key_bytes])
     }
 
-    /// Adds a measurement that it accepts, and whose key is above the earlier ones.
+    /// Adds a measurement. `accepts` must be true for it, and its key must be above all earlier
+    /// keys.
     pub fn push(&mut self, key: &[u8], version: u64, value: &[u8]) {
         self.key_bytes = key.len();
         self.bytes.extend_from_slice(key);
@@ -68,7 +71,7 @@ impl Builder {
         self.rows.push((version, self.bytes.len()));
     }
 
-    /// Whether it has no rows.
+    /// Whether no rows are buffered.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
@@ -91,7 +94,8 @@ impl Builder {
         })
     }
 
-    /// The block; `None` if the rows are too few, or do not fit columns.
+    /// Encodes the rows as a block; `None` if they are too few, or cannot be represented as
+    /// columns.
     pub fn encode(&self) -> Option<Vec<u8>> {
         if self.rows.len() < ROWS_MIN {
             return None;
@@ -125,7 +129,8 @@ impl Builder {
 }
 
 impl<'a> Table<'a> {
-    /// Adds a document. `shape` is that of the previous one, and becomes its own.
+    /// Adds a document. `shape` holds the previous document's shape on entry, and this document's
+    /// shape on return.
     fn add(&mut self, document: &'a [u8], shape: &mut Vec<u8>) -> Option<()> {
         let (length, mut rest) = document.strip_suffix(&[0])?.split_first_chunk()?;
         if u32::from_le_bytes(*length) as usize != document.len() {
@@ -167,7 +172,8 @@ impl<'a> Table<'a> {
         known
     }
 
-    /// Readers rely on the time being first, and on each name being there at most once.
+    /// Registers a new shape and returns its number. Returns `None` unless the time field is first
+    /// and no field name repeats, because readers rely on both.
     fn add_shape(&mut self, shape: &[u8]) -> Option<i64> {
         let names = shape
             .iter()
@@ -204,7 +210,8 @@ impl<'a> Table<'a> {
     }
 }
 
-/// The head, type and value of the element that `bytes` begin with.
+/// Splits the BSON element at the start of `bytes` into its header (type byte and name), type and
+/// value.
 #[inline]
 fn split_element(bytes: &[u8]) -> Option<(&[u8], ElementType, &[u8])> {
     let kind = ElementType::from(*bytes.first()?)?;

@@ -1,22 +1,23 @@
-//! The values of one column: encoded BSON values of one type, without their field names.
+//! Encodes and decodes the *cells* of one column: BSON values of one type, without their field
+//! names.
 
 use bson::spec::ElementType;
 
 use crate::integers::{Input, put_list};
 
-/// The first byte of a column's data.
+/// The encodings of a column. The first byte of a column's data is one of these.
 const CONSTANT: u8 = 0;
 const INTEGERS: u8 = 1;
-/// Doubles as integers over a power of ten.
+/// Doubles, stored as integers to be divided by a power of ten.
 const DECIMALS: u8 = 2;
-/// The seconds and the other bytes as two lists.
+/// ObjectIds, stored as two integer lists: the timestamps, and the remaining eight bytes.
 const OBJECT_IDS: u8 = 3;
-/// Lengths, and the bytes.
+/// A list of the cells' lengths, followed by their concatenated bytes.
 const BYTES: u8 = 4;
 
 const POWERS_OF_TEN: [f64; 10] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 
-/// The size of the types that are one little-endian word.
+/// The size of a value of this type, if it is stored as one little-endian number (a *word*).
 pub(crate) fn word_bytes(kind: ElementType) -> Option<usize> {
     use ElementType as T;
     match kind {
@@ -27,7 +28,8 @@ pub(crate) fn word_bytes(kind: ElementType) -> Option<usize> {
     }
 }
 
-/// The size of the value that `bytes` begin with; `None` for rare types.
+/// The size of the value at the start of `bytes`; `None` for the rare types that columns do not
+/// support.
 pub(crate) fn value_bytes(kind: ElementType, bytes: &[u8]) -> Option<usize> {
     use ElementType as T;
     let length = || usize::try_from(i32::from_le_bytes(*bytes.first_chunk()?)).ok();
@@ -42,7 +44,7 @@ pub(crate) fn value_bytes(kind: ElementType, bytes: &[u8]) -> Option<usize> {
     }
 }
 
-/// A cell of [`word_bytes`], with its sign.
+/// Reads a cell whose type has [`word_bytes`] as a sign-extended integer.
 #[inline]
 pub(crate) fn word(cell: &[u8]) -> i64 {
     match (cell.first_chunk(), cell.first_chunk()) {
@@ -56,7 +58,8 @@ fn double(word: i64) -> f64 {
     f64::from_bits(word.cast_unsigned())
 }
 
-/// The words of the least and the greatest cell, if they are dates or numbers other than NaN.
+/// The minimum and maximum cell, as words; `None` unless the cells are dates or numbers other than
+/// NaN.
 pub(crate) fn extremes(kind: ElementType, cells: &[&[u8]]) -> Option<(i64, i64)> {
     let words = cells.iter().map(|cell| word(cell));
     let by_value = |left: &i64, right: &i64| double(*left).total_cmp(&double(*right));
@@ -71,7 +74,7 @@ pub(crate) fn extremes(kind: ElementType, cells: &[&[u8]]) -> Option<(i64, i64)>
     }
 }
 
-/// The data of a column with at least one cell.
+/// Encodes a column, which must have at least one cell.
 pub(crate) fn encode(kind: ElementType, cells: &[&[u8]]) -> Vec<u8> {
     if cells.iter().all(|cell| *cell == cells[0]) {
         return [&[CONSTANT], cells[0]].concat();
@@ -106,7 +109,8 @@ pub(crate) fn encode(kind: ElementType, cells: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// The doubles times `factor`, if that gives integers from which each is restored bit for bit.
+/// Multiplies the doubles by `factor` and rounds them to integers; `None` unless every double can
+/// be restored bit for bit.
 fn scale(words: &[i64], factor: f64) -> Option<Vec<i64>> {
     let scaled = words.iter().map(|word| {
         let product = double(*word) * factor;
@@ -120,12 +124,12 @@ fn unscale(integer: i64, factor: f64) -> i64 {
     (integer as f64 / factor).to_bits().cast_signed()
 }
 
-/// The only value of a column's data, if it has no other.
+/// The value of all cells, if the column has the `CONSTANT` encoding.
 pub(crate) fn constant(data: &[u8]) -> Option<&[u8]> {
     data.strip_prefix(&[CONSTANT])
 }
 
-/// Decoded cells, which are taken in order.
+/// A reader that decodes a column's cells in order.
 pub(crate) enum Cells<'a> {
     Constant(&'a [u8]),
     Words(std::vec::IntoIter<i64>, usize),
@@ -156,7 +160,8 @@ impl<'a> Cells<'a> {
         match self {
             Cells::Constant(cell) => out.extend_from_slice(cell),
             Cells::Words(words, bytes) => {
-                // A copy of constant length needs no call.
+                // Copy all eight bytes and then truncate: a fixed-size copy avoids a call to
+                // `memcpy`.
                 out.extend(words.next()?.to_le_bytes());
                 out.truncate(out.len() - (8 - *bytes));
             }
@@ -172,7 +177,7 @@ impl<'a> Cells<'a> {
         Some(())
     }
 
-    /// Passes a cell.
+    /// Skips the next cell.
     #[inline]
     pub fn skip(&mut self) -> Option<()> {
         match self {
@@ -185,7 +190,7 @@ impl<'a> Cells<'a> {
         }
     }
 
-    /// For a type of [`word_bytes`].
+    /// Returns the next cell as an integer. The column's type must have [`word_bytes`].
     #[inline]
     pub fn next_word(&mut self) -> Option<i64> {
         match self {

@@ -1,4 +1,5 @@
-//! Lists of integers, and the numbers and byte strings of a block's header.
+//! Encodes integer lists, with optional delta encoding and frame-of-reference bit packing, and the
+//! varints and byte strings of a block's header.
 //!
 //! ```text
 //! list    0, groups of the values | 1, the first value, groups of the differences
@@ -9,7 +10,7 @@
 
 const GROUP_VALUES: usize = 128;
 
-/// Appends LEB128.
+/// Appends a LEB128 varint.
 pub(crate) fn put(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -27,7 +28,7 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Appends the shorter form of a list that is not empty.
+/// Appends a non-empty list, delta-encoded if that is shorter.
 pub(crate) fn put_list(out: &mut Vec<u8>, values: &[i64]) {
     let differences: Vec<i64> = values
         .windows(2)
@@ -60,14 +61,14 @@ pub(crate) fn put_list(out: &mut Vec<u8>, values: &[i64]) {
     }
 }
 
-/// The least number, and the bits that the distance to the greatest takes.
+/// The minimum of a group, and the number of bits needed for the offsets from that minimum.
 fn frame(group: &[i64]) -> (i64, u32) {
     let ends = |(least, greatest): (i64, i64), it: &i64| (least.min(*it), greatest.max(*it));
     let (least, greatest) = group.iter().fold((i64::MAX, i64::MIN), ends);
     (least, 64 - greatest.abs_diff(least).leading_zeros())
 }
 
-/// What remains to be read.
+/// A reader over the bytes that remain to be decoded.
 pub(crate) struct Input<'a>(pub &'a [u8]);
 
 impl<'a> Input<'a> {
@@ -113,7 +114,8 @@ impl<'a> Input<'a> {
         if is_differenced {
             values.push(self.signed()?);
         }
-        // With padding, each number is one unaligned load.
+        // Each group is copied into a padded buffer, so that each number can be read with one
+        // unaligned load.
         let mut padded = [0; GROUP_VALUES * 8 + 16];
         while values.len() < count {
             let (least, width) = (

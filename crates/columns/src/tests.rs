@@ -24,7 +24,7 @@ fn value() -> impl Strategy<Value = Bson> {
     ]
 }
 
-/// Fields that draw from few values, so that constant and single-typed columns are common.
+/// Rows whose fields draw from few values, so that constant and single-typed columns are common.
 fn rows() -> impl Strategy<Value = Vec<Document>> {
     let pools = prop::collection::vec(
         prop::collection::vec(prop::option::weighted(0.9, value()), 1..5),

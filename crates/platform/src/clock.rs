@@ -21,7 +21,7 @@ pub trait Clock: Clone + Send + Sync + 'static {
 pub struct ProcessorWait {
     /// The total wait.
     pub time: Duration,
-    /// The number of time slices that it has run.
+    /// The number of time slices that the thread has run.
     pub turns: u64,
 }
 
@@ -60,7 +60,7 @@ fn since_boot() -> Duration {
     // On Linux, `CLOCK_MONOTONIC` stops during suspend, which would extend a lease.
     #[cfg(target_os = "linux")]
     const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Boottime;
-    // On macOS this one continues during sleep, unlike the clock behind `Instant`.
+    // On macOS, `CLOCK_MONOTONIC` continues during sleep, unlike the clock behind `Instant`.
     #[cfg(not(target_os = "linux"))]
     const CLOCK: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
     let time = rustix::time::clock_gettime(CLOCK);
@@ -94,8 +94,8 @@ thread_local! {
     static SCHEDULED: Option<File> = File::open("/proc/thread-self/schedstat").ok();
 }
 
-/// The fields are CPU time (ns), run-queue wait (ns) and time slices; see Linux's
-/// `Documentation/scheduler/sched-stats.rst`.
+/// Parses a `schedstat` file, whose fields are CPU time (ns), run-queue wait (ns) and time slices;
+/// see Linux's `Documentation/scheduler/sched-stats.rst`.
 fn read_processor_wait(mut file: &File) -> io::Result<ProcessorWait> {
     let mut text = [0; 80];
     file.seek(SeekFrom::Start(0))?;

@@ -1,7 +1,8 @@
-//! The division of the open-files limit, and the errors that mean it was reached.
+//! Divides the open-files limit among the parts of a server, and recognizes the errors that mean
+//! the limit was reached.
 //!
-//! Storage stops the process when it cannot open a file, so everything that clients or peers can
-//! open has a fixed share. The shares are limits that their users enforce; nothing is counted here.
+//! The storage layer stops the process when it cannot open a file, so everything that clients or
+//! peers can open has a fixed share. Each part enforces its own share; this module counts nothing.
 
 use std::io;
 
@@ -9,9 +10,10 @@ use rustix::io::Errno;
 
 use crate::resources::open_files_max;
 
-/// The process's limit and the system's.
+/// The errors for reaching the per-process and the system-wide limit on open files.
 const SHORTAGES: [Errno; 2] = [Errno::MFILE, Errno::NFILE];
-/// A peer connection keeps a duplicate, through which another thread can shut it down.
+/// A peer connection keeps a duplicate of its socket, through which another thread can shut it
+/// down.
 const DESCRIPTORS_PER_PEER_CONNECTION: usize = 2;
 
 /// How many files or connections each part of a server may keep open.
@@ -19,11 +21,12 @@ const DESCRIPTORS_PER_PEER_CONNECTION: usize = 2;
 pub struct DescriptorBudget {
     /// The open-files limit.
     pub limit: usize,
-    /// SSTables that stay open between reads. Opening one costs about as much as reading a block.
+    /// SSTables that stay open between reads. Opening an SSTable costs about as much as reading a
+    /// block.
     pub tables: usize,
     /// Obsolete SSTables whose space is being freed gradually.
     pub deleted_tables: usize,
-    /// WAL segments that are held for lagging members; each stays open.
+    /// WAL segments that are retained for lagging members; each stays open.
     pub wal_segments: usize,
     /// Connections to and from other members.
     pub peer_connections: usize,
@@ -44,7 +47,7 @@ impl DescriptorBudget {
         let deleted_tables = (limit / 64).min(1024);
         let peer_connections = (limit / 16).clamp(32, 256);
         let admin_connections = (limit / 32).clamp(4, 256);
-        // WAL and change history segments, compactions, logs and listeners.
+        // The reserve for WAL and change history segments, compactions, log files and listeners.
         let other_files = (limit / 16 * 3).min(4096);
         let reserved = tables
             + deleted_tables
@@ -69,7 +72,8 @@ pub fn is_descriptor_shortage(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
 }
 
-/// Whether a message quotes such an error. Only for choosing the advice to print with it.
+/// Whether an error message contains the text of `EMFILE` or `ENFILE`. Use this only to choose the
+/// advice to print with the message.
 pub fn mentions_descriptor_shortage(message: &str) -> bool {
     let mut texts = SHORTAGES.map(io::Error::from).into_iter();
     texts.any(|error| message.contains(&error.to_string()))

@@ -65,8 +65,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// An exclusive lock on a path, released when dropped or when the process ends.
     type Lock: Send + Sync + 'static;
 
-    /// Durably creates the directory and its missing ancestors. Also syncs the name of an existing
-    /// directory, whose creator may have been killed before it did.
+    /// Durably creates the directory and its missing ancestors. If the directory exists, its entry
+    /// in the parent is still synced, because the process that created it may have been killed
+    /// before syncing.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Opens a file for reading and, if asked, writing.
     fn open(&self, path: &Path, options: OpenOptions) -> io::Result<Self::File>;
@@ -108,7 +109,8 @@ pub trait DiskFile: Send + Sync + 'static {
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Writes back a range of dirty pages and waits, so that a later sync is short. Makes nothing
-    /// durable. A failure may not be reported again by that sync.
+    /// durable. The caller must handle an error here, because the later sync may not report it
+    /// again.
     fn write_back(&self, _offset: u64, _bytes: u64) -> io::Result<()> {
         Ok(())
     }
@@ -129,7 +131,7 @@ pub struct OsDisk;
 /// A file of [`OsDisk`].
 #[derive(Debug)]
 pub struct OsFile {
-    /// Replaced by a private copy before a write, if it has other hard links.
+    /// The open file. If it has other hard links, it is replaced by a private copy before a write.
     file: RwLock<File>,
     path: PathBuf,
 }
@@ -301,7 +303,8 @@ impl DiskFile for OsFile {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {}
             Err(error) => return Err(error.into()),
         }
-        // A reserved block is still "unwritten": its first write would change metadata. So write it.
+        // Blocks that `fallocate` reserved are still marked "unwritten", so the first write to each
+        // would change metadata. Write zeros now to avoid that later.
         let mut offset = old;
         while offset < len {
             let count = (len - offset).min(ZEROS.len() as u64);

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::{read_dir, read_to_string};
 use std::path::Path;
 
-/// The host. The optional parts come from Linux's files, and are `None` where those lack them.
+/// A description of the host. The optional fields come from Linux's `/etc`, `/proc` and `/sys`, and
+/// are `None` if the information is not there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Host {
     /// The kernel's name: `Linux` or `Darwin`.
@@ -21,9 +22,9 @@ pub struct Host {
     pub distribution_version: Option<String>,
     /// The model of the first processor.
     pub cpu_model: Option<String>,
-    /// Its current frequency in MHz.
+    /// The current frequency of the first processor, in MHz.
     pub cpu_mhz: Option<String>,
-    /// Its instruction set extensions.
+    /// The instruction set extensions of the first processor.
     pub cpu_features: Option<String>,
     /// The number of processor packages.
     pub sockets: Option<usize>,

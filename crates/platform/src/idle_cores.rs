@@ -1,9 +1,10 @@
 //! Runs optional work on the machine's idle cores.
 //!
-//! A core is idle if fewer threads are runnable on the whole machine than this process may use
-//! cores. That is conservative under a container's CPU quota, which workers would otherwise take
-//! from the Raft threads. Where the system does not report runnable threads, no core is idle.
-//! Each worker is a thread of its own with a low priority, so nothing remains after the work.
+//! A core counts as idle if the number of runnable threads on the whole machine is below the number
+//! of cores that this process may use. In a container that is conservative, so that workers do not
+//! use up the CPU quota that the Raft threads need. Where the system does not report runnable
+//! threads, no core is idle. There is no pool: each worker is a new low-priority thread that exits
+//! after its work.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -11,10 +12,10 @@ use std::thread;
 
 use crate::panics;
 
-/// Raft and client threads preempt a worker at once.
+/// The nice value of a worker, high enough that Raft and client threads preempt it at once.
 const NICENESS: i32 = 15;
 
-/// Starts workers, fewer at a time than there are cores.
+/// Starts worker threads, and keeps their number below the number of cores.
 pub struct IdleCores {
     cores: usize,
     runnable_threads: fn() -> Option<usize>,
@@ -23,7 +24,7 @@ pub struct IdleCores {
 }
 
 impl IdleCores {
-    /// For workers with stacks of this size.
+    /// Uses this machine's cores, and gives each worker a stack of `stack_bytes`.
     pub fn of_machine(stack_bytes: usize) -> IdleCores {
         IdleCores {
             cores: thread::available_parallelism().map_or(1, usize::from),
@@ -44,14 +45,16 @@ impl IdleCores {
         (self.runnable_threads)().is_none_or(|threads| threads > self.cores)
     }
 
-    /// Runs `work` on a worker, or drops it and returns false. A panic in it is ignored.
+    /// Runs `work` on a new worker thread; returns false and drops `work` if no worker can be
+    /// started. A panic in `work` is ignored.
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) -> bool {
         self.worker(work)
             .is_some_and(|(thread, body)| thread.spawn(body).is_ok())
     }
 
-    /// Calls `step` until it returns false, here and concurrently on workers while cores are idle.
-    /// Returns when every call has. Panics if one of them did.
+    /// Calls `step` repeatedly until it returns false, on the calling thread and concurrently on
+    /// workers while cores are idle. Returns once all calls have finished. If any call panics, the
+    /// panic is propagated to the caller.
     pub fn repeat(&self, step: &(dyn Fn() -> bool + Sync)) {
         let first_panic = OnceLock::new();
         let step = || {
@@ -67,7 +70,7 @@ impl IdleCores {
                 if self.has_idle_core()
                     && let Some((thread, body)) = self.worker(help)
                 {
-                    // Without another thread, the work only takes longer.
+                    // A failed spawn is harmless: the work only takes longer.
                     drop(thread.spawn_scoped(scope, body));
                 }
             }
@@ -77,7 +80,8 @@ impl IdleCores {
         }
     }
 
-    /// Reserves a core until the returned body has run or is dropped.
+    /// Reserves a core, and returns the builder and body of a worker thread; `None` if no core is
+    /// left. The reservation ends when the body has run or is dropped.
     fn worker<W: FnOnce() + Send>(
         &self,
         work: W,
@@ -86,7 +90,7 @@ impl IdleCores {
         let running = Running(Arc::clone(&self.running));
         let body = move || {
             let _running = running;
-            // Without the lower priority, the worker still exits when the machine is busy.
+            // A failure is tolerable, because the worker still exits when the machine is busy.
             let _ = crate::lower_thread_priority(NICENESS);
             let _ = panics::catch(work);
         };
@@ -95,7 +99,7 @@ impl IdleCores {
     }
 }
 
-/// One count of [`IdleCores::running`].
+/// A guard that decrements [`IdleCores::running`] when dropped.
 struct Running(Arc<AtomicUsize>);
 
 impl Drop for Running {

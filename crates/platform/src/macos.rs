@@ -5,12 +5,12 @@ use std::mem::MaybeUninit;
 
 use crate::ProcessMemory;
 
-/// An unsigned kernel setting of 32 or 64 bits (`sysctlbyname(3)`).
+/// Reads an unsigned kernel setting of 32 or 64 bits (`sysctlbyname(3)`).
 pub(crate) fn sysctl(name: &CStr) -> Option<u64> {
     let mut bytes = [0_u8; 8];
     let mut len = bytes.len();
     // SAFETY: `name` is NUL-terminated, the kernel writes at most `len` bytes to `bytes`, and the
-    // null pointer means that nothing is set.
+    // null pointer means that no new value is set.
     let outcome = unsafe {
         libc::sysctlbyname(
             name.as_ptr(),

@@ -17,15 +17,15 @@ use std::task::Poll;
 thread_local! {
     /// The nesting depth of [`catch`] on this thread.
     static CATCHING: Cell<u32> = const { Cell::new(0) };
-    /// Where the panic that is being caught happened.
+    /// The source location of the panic that is being caught.
     static PLACE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// A caught panic: its location, and its message if that is a literal.
 #[derive(Debug)]
 pub struct Panic {
-    /// File, line and column, plus a backtrace with `RUST_BACKTRACE`. `None` unless [`end_process`]
-    /// was called.
+    /// File, line and column, plus a backtrace if `RUST_BACKTRACE` is set. `None` unless
+    /// [`end_process`] has installed the panic hook.
     place: Option<String>,
     reason: Option<&'static str>,
 }
@@ -82,8 +82,9 @@ fn place_of(panic: &PanicHookInfo<'_>) -> String {
     }
 }
 
-/// Runs `work` and contains its panic. Any state that it shares must be consistent wherever it can
-/// panic; locks and reservations are released by unwinding.
+/// Runs `work` and returns its panic as an error. Any state that `work` shares with other code must
+/// be consistent at every point where it can panic; locks and reservations are released by
+/// unwinding.
 pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     CATCHING.set(CATCHING.get() + 1);
     let outcome = std::panic::catch_unwind(AssertUnwindSafe(work));
@@ -94,7 +95,8 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Panic> {
     })
 }
 
-/// Runs work that changes shared state. Its panic aborts the process even inside [`catch`].
+/// Runs work that changes shared state, so that a panic in it aborts the process even inside
+/// [`catch`].
 pub fn uncontained<T>(work: impl FnOnce() -> T) -> T {
     struct Restore(u32);
     impl Drop for Restore {

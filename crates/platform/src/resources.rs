@@ -35,8 +35,8 @@ pub fn open_files_max() -> u64 {
     within_kernel_limit(getrlimit(Resource::Nofile).current)
 }
 
-/// An open-files limit as it takes effect. On macOS the hard limit is usually infinite, but the kernel enforces
-/// `kern.maxfilesperproc`, and some versions reject a soft limit above it.
+/// The effective value of an open-files limit. On macOS the hard limit is usually infinite, but the
+/// kernel enforces `kern.maxfilesperproc`, and some versions reject a soft limit above it.
 fn within_kernel_limit(limit: Option<u64>) -> u64 {
     #[cfg(target_os = "macos")]
     let limit = limit
@@ -58,8 +58,8 @@ pub fn raise_open_files_max() -> io::Result<()> {
     Ok(())
 }
 
-/// The threads of the whole machine that are running or waiting for a CPU now, the caller included. `None` where the system does
-/// not report it (Linux does, in `/proc/loadavg`).
+/// The number of threads on the whole machine that are running or waiting for a CPU now, the caller
+/// included. `None` where the system does not report it (Linux does, in `/proc/loadavg`).
 pub fn runnable_threads() -> Option<usize> {
     let mut text = [0; 128];
     let count = std::fs::File::open("/proc/loadavg")

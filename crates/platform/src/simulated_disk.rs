@@ -28,7 +28,7 @@ pub use faults::{DiskCosts, FlippedByte};
 use faults::{Armed, due};
 use inode::Inode;
 
-/// The disk; clones share it.
+/// A simulated disk. Clones refer to the same disk.
 #[derive(Clone, Debug)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
@@ -58,7 +58,7 @@ struct State {
     epoch: u64,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    /// Changes of names not yet durable, in order; each is atomic.
+    /// Creations, renames and removals that are not yet durable, in order; each is atomic.
     pending_names: Vec<NameChange>,
     directories: BTreeSet<PathBuf>,
     inodes: BTreeMap<u64, Inode>,
@@ -73,11 +73,11 @@ struct State {
     syncs: u64,
 }
 
-/// Paths with their new inode, or `None` for a removal.
+/// One atomic change of directory entries: each path with its new inode, or `None` for a removal.
 type NameChange = Vec<(PathBuf, Option<u64>)>;
 
 impl SimulatedDisk {
-    /// An empty disk whose crashes are decided by the seed.
+    /// An empty disk. The seed determines which unsynced data survives each crash.
     pub fn new(seed: u64) -> Self {
         Self {
             state: Arc::new(Mutex::new(State {
@@ -167,7 +167,8 @@ impl State {
         self.pending_names.push(change);
     }
 
-    /// Like all directory operations, this is durable at once, including the names inside.
+    /// Renames a directory. Like all directory operations, this is durable at once, and it also
+    /// makes the pending changes of names inside the directory durable.
     fn rename_directory(&mut self, from: &Path, to: &Path) {
         let moved = |path: &Path| path.strip_prefix(from).ok().map(|rest| to.join(rest));
         let below = |change: &NameChange| change.iter().any(|(path, _)| path.starts_with(from));

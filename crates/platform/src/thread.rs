@@ -15,7 +15,7 @@ const RUSAGE_BLOCK_BYTES: u64 = 512;
 
 /// Requests short time slices for the calling thread and those that it starts later. Since Linux
 /// 6.12, such a thread preempts one with a longer slice as soon as it wakes, instead of waiting
-/// several milliseconds for each compaction thread. Its CPU share stays the same.
+/// several milliseconds behind each compaction thread. Its CPU share stays the same.
 ///
 /// Returns the OS error if the call is refused. Older kernels ignore the length, and on other
 /// systems this does nothing.

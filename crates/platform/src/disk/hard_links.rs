@@ -1,8 +1,8 @@
 //! Copy-on-write for files that have other hard links.
 //!
 //! The WAL, the change history and the archive are appended to, truncated and recycled in place.
-//! Without this, a hard-linked copy would follow those writes, and a server started on the copy
-//! would overwrite the original's WAL.
+//! Without copy-on-write, those writes would also change a hard-linked copy of the data directory,
+//! and a server started on the copy would overwrite the original's WAL.
 
 use std::fs::{self, File};
 use std::io::{self, Seek};
@@ -11,7 +11,8 @@ use std::path::Path;
 
 /// Whether the file has more than one name. Called before every write.
 pub(super) fn is_shared(file: &File) -> io::Result<bool> {
-    // `metadata` asks for the timestamps too, after which Linux updates them at the next write.
+    // Request only the link count. `metadata` also reads the timestamps, which makes Linux update
+    // them at the next write.
     #[cfg(target_os = "linux")]
     {
         use rustix::fs::{AtFlags, StatxFlags, statx};
@@ -23,11 +24,11 @@ pub(super) fn is_shared(file: &File) -> io::Result<bool> {
     Ok(file.metadata()?.nlink() > 1)
 }
 
-/// Replaces `file`, and the name `path` that it was opened by, with a durable copy. After a crash,
-/// the name has one of the two, with the same contents.
+/// Replaces `file`, and its directory entry `path`, with a durable copy. After a crash, `path`
+/// refers to either the original or the copy, which have the same contents.
 pub(super) fn unshare(file: &mut File, path: &Path) -> io::Result<()> {
     let shared = file.metadata()?;
-    // Another thread may have been first.
+    // Another thread may have already replaced the file.
     if shared.nlink() <= 1 {
         return Ok(());
     }
@@ -38,13 +39,14 @@ pub(super) fn unshare(file: &mut File, path: &Path) -> io::Result<()> {
     }
     let directory = File::open(super::parent(&path))?;
     let temporary = path.with_added_extension("unshared");
-    // A crash may have left one, which may have been linked since.
+    // A crash may have left a temporary file behind. Remove it instead of reusing it, because it
+    // may have been hard-linked since.
     let _ = fs::remove_file(&temporary);
     let renamed = copy(file, &temporary, shared.mode())
         .and_then(|copy| fs::rename(&temporary, &path).map(|()| copy));
     *file = renamed.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    // Loses the error's kind: callers repeat a write that found the disk full, but the repetition
-    // would not sync the name.
+    // Hide the error's kind on purpose. Callers retry a write that failed with a full disk, but the
+    // retry would find the file unshared and skip this directory sync.
     directory.sync_all().map_err(io::Error::other)
 }
 
@@ -52,7 +54,7 @@ fn copy(mut from: &File, to: &Path, mode: u32) -> io::Result<File> {
     let mut options = File::options();
     options.read(true).write(true).create_new(true).mode(mode);
     let mut copy = options.open(to)?;
-    // Every other access is positioned, so the file's cursor is free to use.
+    // All other reads and writes specify an offset, so moving the file's cursor is harmless.
     from.rewind()?;
     io::copy(&mut from, &mut copy)?;
     copy.sync_all()?;

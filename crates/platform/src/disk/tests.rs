@@ -116,14 +116,14 @@ fn no_change_reaches_another_hard_link() {
         let file = OsDisk.open(&path, WRITE).unwrap();
         file.write_all_at(b"kept", 0).unwrap();
         fs::hard_link(&path, &link).unwrap();
-        // As a crash during an earlier copy leaves it.
+        // Simulate a temporary file left behind by a crash during an earlier copy.
         fs::hard_link(&path, dir.path().join("file.unshared")).unwrap();
         change(&file).unwrap();
         assert_eq!(fs::read(&link).unwrap(), b"kept");
         assert_eq!(fs::read(&path).unwrap(), expected);
         assert_eq!(OsDisk.list(dir.path()).unwrap().len(), 2);
 
-        // The handle refers to the copy, and notices further links.
+        // The handle now refers to the copy, and a new link to that copy is protected too.
         fs::remove_file(&link).unwrap();
         fs::hard_link(&path, &link).unwrap();
         file.write_all_at(b"!", 0).unwrap();

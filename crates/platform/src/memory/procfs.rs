@@ -42,7 +42,8 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     Path::new(cgroup)
         .ancestors()
         .flat_map(|group| files.iter().map(move |file| mount.join(group).join(file)))
-        // Without a limit, version 2 has "max" and version 1 a number above any RAM.
+        // Without a limit, cgroup v2 reports "max", which does not parse and is skipped. Cgroup v1
+        // reports a number above any RAM size.
         .filter_map(|file| read_to_string(file).ok()?.trim().parse().ok())
         .min()
 }

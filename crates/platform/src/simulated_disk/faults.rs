@@ -10,11 +10,11 @@ use super::{SimulatedDisk, State};
 /// Operation latencies, in simulated time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCosts {
-    /// A read.
+    /// The latency of a read.
     pub read: Duration,
-    /// A write.
+    /// The latency of a write.
     pub write: Duration,
-    /// A sync of a file or directory.
+    /// The latency of a sync of a file or directory.
     pub sync: Duration,
 }
 
@@ -23,7 +23,7 @@ pub struct DiskCosts {
 pub struct FlippedByte {
     /// The file.
     pub path: PathBuf,
-    /// Its offset.
+    /// The byte's offset in the file.
     pub offset: u64,
     /// The bits that changed.
     pub mask: u8,
@@ -32,7 +32,7 @@ pub struct FlippedByte {
 /// Armed faults that have not fired yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Armed {
-    /// Successful operations of each kind before one fails.
+    /// For each fault, the number of operations that will still succeed before it fires.
     pub sync_failure_in: Option<u64>,
     pub write_failure_in: Option<u64>,
     pub write_on_full_disk_in: Option<u64>,
@@ -44,33 +44,33 @@ pub(super) struct Armed {
 }
 
 impl SimulatedDisk {
-    /// The sync after `successes` more fails, once.
+    /// Lets `successes` more file syncs succeed, then fails one.
     pub fn fail_sync_after(&self, successes: u64) {
         self.state().armed.sync_failure_in = Some(successes);
     }
 
-    /// The write after `successes` more fails, once, with a part of it written.
+    /// Lets `successes` more writes succeed, then fails one after writing part of its data.
     pub fn fail_write_after(&self, successes: u64) {
         self.state().armed.write_failure_in = Some(successes);
     }
 
-    /// The write after `successes` more finds the disk full, once, with a part of it written. This
-    /// models a copy-on-write file system.
+    /// Lets `successes` more writes succeed, then fails one with a full disk after writing part of
+    /// its data. This models a copy-on-write file system, where even an overwrite needs space.
     pub fn fill_in_write_after(&self, successes: u64) {
         self.state().armed.write_on_full_disk_in = Some(successes);
     }
 
-    /// The read after `successes` more fails, once.
+    /// Lets `successes` more reads succeed, then fails one.
     pub fn fail_read_after(&self, successes: u64) {
         self.state().armed.read_failure_in = Some(successes);
     }
 
-    /// The power fails in the next sync of a file.
+    /// Simulates a power failure during the next sync of a file.
     pub fn crash_in_sync(&self) {
         self.state().armed.crash_in_sync = true;
     }
 
-    /// The next sync of a file takes `longer` on top of what it costs.
+    /// Adds `longer` to the latency of the next sync of a file.
     pub fn stall_next_sync(&self, longer: Duration) {
         self.state().armed.stall = longer;
     }
@@ -107,7 +107,7 @@ impl SimulatedDisk {
         self.state().read_only = read_only;
     }
 
-    /// Bytes of all files that have a name.
+    /// The total size of all files that are not unlinked.
     pub fn used_bytes(&self) -> u64 {
         self.state().used_bytes()
     }
@@ -162,7 +162,7 @@ impl SimulatedDisk {
         None
     }
 
-    /// From now on reads that touch the sector of this byte fail, until it is written again.
+    /// Makes the sector that contains `offset` unreadable until it is written again.
     ///
     /// # Panics
     /// If there is no such file.

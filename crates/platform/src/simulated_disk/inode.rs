@@ -7,7 +7,8 @@ use crate::splitmix64;
 
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// Bytes of a file; the zeros at its end take no memory.
+/// The contents of a file. Trailing zeros need not be stored, so preallocated space takes no
+/// memory.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     bytes: Vec<u8>,
@@ -41,7 +42,8 @@ impl Content {
         count
     }
 
-    /// Returns whether anything but the length can have changed.
+    /// Writes `bytes` at `offset`. Returns false if it only wrote zeros past the stored bytes,
+    /// which can change nothing but the length.
     pub fn write(&mut self, bytes: &[u8], offset: usize) -> bool {
         let end = offset + bytes.len();
         self.len = self.len.max(end);
@@ -79,7 +81,7 @@ pub(super) struct Inode {
     pub seen: Content,
     pub durable: Content,
     pub unsynced_sectors: BTreeSet<usize>,
-    /// Written since the last sync.
+    /// The smallest byte range that covers all writes since the last sync.
     unsynced: Option<Range<usize>>,
     /// The range that the last successful, non-empty sync made durable.
     pub last_synced: Range<usize>,
@@ -128,7 +130,8 @@ impl Inode {
         }
     }
 
-    /// As Linux does: the pages count as clean although they did not reach the medium.
+    /// Simulates a failed sync as on Linux: the dirty sectors are marked clean although they did
+    /// not reach the medium.
     pub fn fail_sync(&mut self) {
         self.unsynced_sectors.clear();
         self.unsynced = None;
@@ -167,8 +170,8 @@ impl Inode {
         self.seen.clone_from(&self.durable);
     }
 
-    /// The synced range to corrupt, optionally without the last sync's data, where corruption looks
-    /// like a torn write.
+    /// The synced range in which corruption may be injected. `spare_last_sync` excludes the last
+    /// sync's data, where corruption would look like a torn write.
     pub fn damageable(&self, spare_last_sync: bool) -> Range<usize> {
         let end = self.durable.used().min(self.seen.used());
         match spare_last_sync {

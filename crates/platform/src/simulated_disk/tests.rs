@@ -87,7 +87,7 @@ fn locks_exclude_and_capacity_limits() {
     file.write_all_at(&[1; 100], 0).unwrap();
 }
 
-/// A synced file of `len` bytes 1.
+/// Creates a synced file of `len` bytes, each with the value 1.
 fn synced(disk: &SimulatedDisk, path: &str, len: usize) -> SimulatedFile {
     let file = create(disk, path);
     file.write_all_at(&vec![1; len], 0).unwrap();

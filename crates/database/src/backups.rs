@@ -18,8 +18,8 @@ use crate::{Error, ErrorKind, Runtime, containment};
 
 /// The limit on concurrent backups per node.
 const BACKUPS_MAX: usize = 4;
-/// Chunks exported ahead of the client. A chunk is about 256 KiB before compression, or one large
-/// document.
+/// The number of chunks that may be exported ahead of the client. A chunk is about 256 KiB before
+/// compression, or one large document.
 const READY_CHUNKS_MAX: usize = 2;
 /// No further chunk is added to a reply that has reached this size.
 const REPLY_BYTES_MAX: usize = 1 << 20;
@@ -38,7 +38,7 @@ struct Idle {
 /// The backups of one node.
 pub struct Backups {
     runtime: Runtime,
-    /// The value is `None` while a command is using the backup.
+    /// The open backups by id. The value is `None` while a command is using the backup.
     open: Mutex<BTreeMap<i64, Option<Idle>>>,
     last_id: AtomicI64,
 }

@@ -1,8 +1,8 @@
 //! The leader's maintenance of the cluster time, which [`state_machine`] computes from the log.
 //!
-//! Writes advance the clock in small steps. After a long pause the leader advances it with one
-//! command, but only if a majority of the voters' clocks agree with its own. Times that clients
-//! gossip are ignored.
+//! Writes advance the clock in small steps. After a long time without writes the leader sets it
+//! with a `SetClock` command, but only if a majority of the voters' clocks agree with its own.
+//! Times that clients gossip are ignored.
 
 use std::time::{Duration, Instant};
 
@@ -19,15 +19,18 @@ pub use state_machine::{index_of, is_wall_time, timestamp_of};
 /// The kind of peer request that asks for a member's wall clock.
 pub const WALL_CLOCK: u8 = 4;
 
-/// The maximum age of the latest time in the log at a catalog change.
+/// Before a catalog change, the leader writes its current time to the log if the latest time there
+/// is at least this old.
 const TIME_AGE_MAX_MS: i64 = 1_000;
-/// The lag at which the leader sets the clock: shortly before writes can no longer move it.
+/// The leader sets the cluster time once it lags the wall clock by this much, which is slightly
+/// less than the largest step by which an ordinary write can advance it.
 const LAG_MS_MAX: i64 = (CLOCK_STEP_SECONDS_MAX as i64 - 10) * 1_000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a leader whose clock was not confirmed waits before it asks again.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 
-/// When the other members last failed to confirm this one's clock. Locked while they are asked.
+/// The time at which the other voters last failed to confirm this member's wall clock. The lock is
+/// held while they are being asked.
 #[derive(Default)]
 pub(crate) struct ClockCheck(Mutex<Option<Instant>>);
 
@@ -41,26 +44,28 @@ pub fn now(database: &Database) -> Timestamp {
     database.node.reader().clock().time
 }
 
-/// The time of the applied entry at `index`, or a later one if that is no longer known.
+/// The cluster time of the applied entry at `index`, or the current cluster time if the entry's is
+/// no longer known.
 pub fn at_or_after(database: &Database, index: u64) -> Timestamp {
-    // The engine reports its faults to the node itself.
+    // A storage fault can be ignored here, because the engine itself reports it to the node.
     let time = database.node.reader().time_at(index).ok().flatten();
     time.unwrap_or_else(|| now(database))
 }
 
-/// Whether the state at the applied log index `index` includes `time`. A wall-clock time is
-/// compared with the newest state.
+/// Whether the state at the applied log index `index` includes all writes up to `time`. If `time`
+/// is a wall-clock time, `index` is ignored and the newest applied state is checked.
 pub(crate) fn is_reached(database: &Database, time: Timestamp, index: u64) -> bool {
     index_of(time).map_or_else(|| time <= now(database), |wanted| wanted <= index)
 }
 
-/// Whether every member reads wall-clock times, and the records and tokens that hold them.
+/// Whether every member supports wall-clock cluster times, and can decode the change records and
+/// resume tokens that contain them.
 pub(crate) fn is_supported(database: &Database) -> bool {
     Command::edition_for(database.feature_level()) >= Edition::Third
 }
 
-/// On a leader, starts the clock if no write has done so, so that a consumer that connects to a new
-/// cluster does not record a position in 1970.
+/// On a leader, switches the cluster time from log indexes to the wall clock if no write has done
+/// so yet. Otherwise a consumer that connects to a new cluster would record a position in 1970.
 pub async fn ensure_started(database: &Database) {
     if !is_wall_time(now(database))
         && is_supported(database)
@@ -71,8 +76,8 @@ pub async fn ensure_started(database: &Database) {
     }
 }
 
-/// Proposes a time mark if the latest time in the log is stale, before a command that carries no
-/// time.
+/// Proposes a no-op entry with the current time (a time mark) if the latest time in the log is
+/// stale. Call before a command that carries no time of its own.
 pub(crate) async fn mark(database: &Database) {
     let now_ms = database.runtime.wall_ms();
     let is_recent = |ms: i64| now_ms.saturating_sub(ms) < TIME_AGE_MAX_MS;
@@ -82,7 +87,8 @@ pub(crate) async fn mark(database: &Database) {
     }
 }
 
-/// Before a write: sets the clock if it is too far behind for the write to move it.
+/// Sets the cluster time if it lags the wall clock by more than a write can advance it. Call before
+/// a write.
 pub(crate) async fn catch_up(database: &Database) {
     let is_behind = || {
         let time = now(database);
@@ -134,7 +140,8 @@ async fn is_confirmed(database: &Database, now_ms: i64) -> bool {
     2 * agreeing > voters.len()
 }
 
-/// Ignores the outcome: the following operation hits the same error and reports it.
+/// Proposes `command` and ignores the outcome: the operation that follows would hit the same error,
+/// and reports it.
 async fn propose(database: &Database, command: &Command) {
     // Skipped if older members do not support the command.
     if let Ok(encoded) = command.encode_for(database.feature_level()) {

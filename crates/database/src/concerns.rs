@@ -6,13 +6,13 @@ use node::TagCounts;
 /// Which state an operation reads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ReadConcern {
-    /// `None` is linearizable on the leader, and local on a follower.
+    /// The read concern level. `None` means linearizable on the leader, and local on a follower.
     pub level: Option<ReadLevel>,
     /// Whether a follower may serve the read.
     pub allows_follower: bool,
-    /// A cluster time that the state must include.
+    /// `afterClusterTime`: the read must see all writes up to this cluster time.
     pub after_time: Option<Timestamp>,
-    /// The cluster time of the state, with [`ReadLevel::Snapshot`].
+    /// `atClusterTime`: the cluster time at which a [`ReadLevel::Snapshot`] read is served.
     pub at_time: Option<Timestamp>,
 }
 

@@ -1,6 +1,6 @@
 //! Panic containment: a panic while a command is parsed, planned or answered fails only that
-//! command. Its share of common state (memory, cursors, its entry in the operation list) is
-//! released on drop.
+//! command. The command's share of server-wide state (memory, cursors, its entry in the operation
+//! list) is released on drop.
 //!
 //! The server log names the work and the location of the panic, but never stored data. Any other
 //! panic still terminates the process: see [`platform::panics`].

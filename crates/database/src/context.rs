@@ -20,7 +20,7 @@ pub type Principal = Arc<dyn Any + Send + Sync>;
 /// The unit of fairness: a source address together with the authenticated user, if there is one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ClientId {
-    /// The source address of its connections.
+    /// The source address of the client's connections.
     pub address: IpAddr,
     /// The user's unique id.
     pub user: Option<[u8; 16]>,
@@ -49,7 +49,7 @@ pub trait Caller: Sync {
     /// Reports the progress of a long operation, in any unit.
     fn set_progress(&self, _done: u64, _total: u64) {}
 
-    /// Stops a query when the operation is killed, or after `time_left`.
+    /// Returns a handle that stops a query when the operation is killed, or after `time_left`.
     fn interrupt(&self, _time_left: Option<Duration>) -> Interrupt {
         Interrupt::never()
     }
@@ -66,14 +66,16 @@ pub struct OperationContext<'a> {
     pub database: &'a Arc<Database>,
     /// Its initiator.
     pub caller: &'a dyn Caller,
-    /// On the runtime's clock. Checked between steps; a caller that must not wait beyond it also
-    /// applies a timeout, followed by [`crate::proposals::finish_late`].
+    /// The deadline, on the runtime's clock. It is only checked between steps, so a caller that
+    /// must not wait beyond it also applies a timeout, and calls [`crate::proposals::finish_late`]
+    /// when that expires.
     pub deadline: Option<Instant>,
     /// Its read concern.
     pub read_concern: ReadConcern,
     /// Its write concern.
     pub write_concern: WriteConcern,
-    /// Whether a session records its statements, so that a retry executes none of them twice.
+    /// Whether this is a retryable write: its session records the statements, so that a retry
+    /// executes none of them twice.
     pub is_retryable: bool,
     /// The enclosing transaction. `None` for the commit or abort itself.
     pub transaction: Option<Arc<SessionTransaction>>,
@@ -102,7 +104,7 @@ impl<'a> OperationContext<'a> {
         Some(deadline.saturating_duration_since(self.database.runtime.now()))
     }
 
-    /// The interrupt for queries that do not outlive the operation.
+    /// Returns the interrupt handle for a query that ends with this operation.
     pub fn interrupt(&self) -> Interrupt {
         let interrupt = self.caller.interrupt(self.remaining());
         interrupt.with_search(self.database.search_provider())
@@ -117,7 +119,8 @@ impl<'a> OperationContext<'a> {
 /// The evaluation context of a query: the time, and random numbers seeded by `unique`.
 pub fn query_context(now_ms: i64, unique: ObjectId) -> Context {
     let [t0, t1, t2, t3, process_and_counter @ ..] = unique.bytes();
-    // The seconds must not overlap the counter, or the ids of one process would share seeds.
+    // Shift the seconds clear of the counter's bits. If the XOR mixed the two, different ids of one
+    // process could give the same seed.
     let seconds = u64::from(u32::from_be_bytes([t0, t1, t2, t3]));
     let seed = u64::from_be_bytes(process_and_counter) ^ (seconds << 32);
     Context::at(now_ms, seed).with_strict_syntax(true)
@@ -142,7 +145,7 @@ mod tests {
         ] {
             let stages = RawArrayBuf::from_iter([stage]);
             let run = |number: u32| {
-                // The ids that one process generates at 500 per second.
+                // Simulates a process that generates 500 ids per second.
                 let [_, counter @ ..] = number.to_be_bytes();
                 let unique = ObjectId::from_parts(number / 500, [1, 2, 3, 4, 5], counter);
                 let pipeline = Pipeline::parse(&stages, &query_context(0, unique)).expect("valid");

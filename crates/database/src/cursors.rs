@@ -1,8 +1,8 @@
 //! Open cursors of this node: rows that a client fetches batch by batch.
 //!
-//! A cursor keeps its snapshot readable while it lives, so idle cursors time out. Between batches
-//! its scans are suspended and its memory is charged to its client. A cursor is used
-//! by one command at a time.
+//! A cursor keeps its snapshot readable while it is open, which is why idle cursors time out.
+//! Between batches its scans are suspended and its memory is charged to its client. A cursor is
+//! used by one command at a time.
 
 mod budget;
 mod control;
@@ -46,11 +46,12 @@ const NESTING_MAX: usize = 1_000;
 const CURSOR_BASE_BYTES: usize = 2_048;
 /// Estimated size of a parsed query per byte of its command.
 const PARSED_BYTES_PER_BYTE: usize = 4;
-/// Smaller rows are not worth spooling to a file.
+/// Only a row above this size is worth spooling to a file.
 const SPOOLED_ROW_BYTES_MIN: usize = 256 << 10;
 
-/// Each growth of a batch's buffer copies it, so a large buffer grows by more than a vector would.
-/// The spare capacity is not written, and is released or charged before the reply waits for its client.
+/// Above this size a batch's buffer grows by `GROWTH_FACTOR` instead of doubling, because each
+/// reallocation copies it. The spare capacity is never written, and is released or charged to the
+/// memory budget before the reply waits for a slow client.
 const FAST_GROWTH_BYTES_MIN: usize = 64 << 10;
 const GROWTH_FACTOR: usize = 16;
 /// Room for the fields of a reply around a full batch.
@@ -64,7 +65,7 @@ pub trait BatchCapacity {
     /// Whether the batch may grow to `bytes`.
     fn admits(&mut self, bytes: usize) -> bool;
 
-    /// The bytes that are accounted for.
+    /// The number of bytes that are reserved for the batch in the memory budget.
     fn reserved_bytes(&self) -> usize;
 
     /// Keeps the permit for the batch's large events until the batch is released.
@@ -145,14 +146,15 @@ pub struct OpenCursor {
     source: Source,
     pending: Option<PendingRow>,
     opener: Opener,
-    /// Excludes the scans and the pending row, which are measured when the cursor is suspended.
+    /// The cursor's memory, excluding its scans and the pending row, which are measured when the
+    /// cursor is suspended.
     footprint: Footprint,
     charge: Option<Charge>,
     /// Rows left before the limit; `None` if there is no limit.
     remaining: Option<u64>,
     /// Interrupts its query.
     pub control: Arc<Control>,
-    /// When it became idle.
+    /// The time at which the cursor became idle.
     used: Option<Instant>,
     /// Whether it is exempt from the idle timeout.
     pub no_timeout: bool,
@@ -201,10 +203,12 @@ impl OpenCursor {
         })
     }
 
-    /// Prepares the cursor to be idle. Returns false if its client may not hold that much memory.
+    /// Prepares the cursor to be idle, and charges its memory to its client. Returns false if the
+    /// client may not hold that much memory.
     #[must_use]
     pub fn suspend(&mut self, database: &Database) -> bool {
-        // Large rows are spooled early, or a few of them would crowd out all other cursors.
+        // Spool a large pending row once the query pool is half full, or a few such rows would
+        // crowd out all other cursors.
         let threshold = database.config.memory.query_bytes() / 2;
         if let Some(PendingRow::InMemory(row)) = &self.pending
             && row.as_bytes().len() > SPOOLED_ROW_BYTES_MIN
@@ -282,11 +286,14 @@ impl OpenCursor {
             let bytes = writer.len() - start + row.as_bytes().len();
             // The first row always fits: a document is smaller than a message.
             if !capacity.admits(bytes) && given > 0 {
-                // A copy, because a stored row pins its whole block.
+                // Copy the row, because a row that points into a storage block pins the whole
+                // block.
                 self.pending = Some(PendingRow::InMemory(row.into_document().into()));
                 return Ok(true);
             }
-            // A first row or a single batch can exceed its reservation. Streams have their own gate.
+            // A first row, or a single-batch reply, can exceed the batch's reservation, and the
+            // excess needs admission. A tail that awaits data is exempt if its own `LargeEventGate`
+            // limits it.
             let is_gated = match &mut self.source {
                 Source::Tail(tail) => tail.awaits() && tail.gate().is_some(),
                 Source::Rows(_) | Source::Documents(_) => false,
@@ -314,12 +321,13 @@ impl OpenCursor {
 
 impl OpenCursor {
     /// Checks that the cursor `id` can be read again: its collection and index still exist, a
-    /// tail can still get rows, and the operation is in the transaction that opened it.
+    /// tailable cursor's member is still in the replica set, and the operation is in the
+    /// transaction that opened it.
     pub fn check_resumable(&self, context: &OperationContext<'_>, id: i64) -> Result<(), Error> {
         if self.is_tail() {
             check_not_removed(context.database)?;
         }
-        // A transaction has its own catalog, from which nothing is dropped.
+        // A transaction has its own copy of the catalog, so a drop does not affect its cursors.
         if self.transaction.is_none()
             && let Some(source) = self.control.source()
             && let Some(loss) = source.loss(context.database.local_snapshot().catalog())
@@ -350,7 +358,8 @@ impl OpenCursor {
         ))
     }
 
-    /// Detaches the source if a drop means that [`OpenCursor::check_resumable`] will always fail.
+    /// Detaches and returns the source if its collection or index was dropped, so that
+    /// [`OpenCursor::check_resumable`] will always fail.
     fn take_dropped_source(&mut self, catalog: &Catalog) -> Option<Source> {
         let has_rows = self.transaction.is_none() && matches!(self.source, Source::Rows(_));
         if !has_rows || !self.control.source()?.is_dropped(catalog) {
@@ -398,8 +407,8 @@ impl OpenCursor {
     }
 }
 
-/// Checks that the row is well-formed BSON. An invalid row would close the connection without
-/// identifying the document.
+/// Checks that the row is well-formed BSON. If an invalid row were sent, the connection would be
+/// closed without an error that identifies the document.
 fn sound(row: Row, namespace: &str) -> Result<Row, Error> {
     let Err(error) = validate::well_formed(&row, NESTING_MAX) else {
         return Ok(row);

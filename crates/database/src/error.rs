@@ -13,7 +13,8 @@ use crate::limits::OPEN_TRANSACTIONS_MAX;
 #[error("{kind}")]
 pub struct Error {
     kind: Box<ErrorKind>,
-    /// The operation is known to have had no effect. False also where that is not tracked.
+    /// True if the operation is known to have had no effect. False does not imply an effect,
+    /// because not every code path tracks this.
     pub nothing_written: bool,
     /// The unit that may be retried after a temporary overload.
     pub retry: Option<Retry>,
@@ -81,9 +82,9 @@ pub enum ErrorKind {
          member first (cstore status --json shows each member's level)"
     )]
     FeatureLevel {
-        /// The level of the command.
+        /// The feature level that the command needs.
         needed: u32,
-        /// The level of the cluster.
+        /// The lowest feature level among the members.
         present: u32,
     },
     /// An ordinary write targeted the collection of users or roles.
@@ -105,13 +106,13 @@ pub enum ErrorKind {
         "Write conflict: another client has changed documents in {0} that this transaction read; run the transaction again"
     )]
     ReadConflict(Namespace),
-    /// The transaction of this number is not open, and has had no effect.
+    /// The transaction with the given `txnNumber` is not open, and has had no effect.
     #[error("{0}")]
     NoSuchTransaction(MissingTransaction),
-    /// The transaction of this number has committed.
+    /// The transaction with this `txnNumber` has already committed.
     #[error("Transaction with {{ txnNumber: {0} }} has been committed.")]
     TransactionCommitted(i64),
-    /// The session has used this number before.
+    /// The session has already used this `txnNumber`.
     #[error(
         "Cannot start a transaction at given transaction number {0}: the session has used that number"
     )]
@@ -121,9 +122,9 @@ pub enum ErrorKind {
         "Cannot continue or start transaction {number}: a newer one with txnNumber {latest} has already started on this session"
     )]
     TransactionTooOld {
-        /// The number that was given.
+        /// The `txnNumber` of the request.
         number: i64,
-        /// The session's latest number.
+        /// The session's latest `txnNumber`.
         latest: i64,
     },
     /// The transaction exceeds a size limit, and must be aborted.
@@ -171,7 +172,7 @@ pub enum ErrorKind {
     /// Several indexes have the key pattern.
     #[error("{0}")]
     AmbiguousIndex(String),
-    /// This many backups are running.
+    /// The limit on concurrent backups, which is the value, has been reached.
     #[error(
         "{0} backups are already running on this member; wait for one to finish, or use another member"
     )]
@@ -184,16 +185,16 @@ pub enum ErrorKind {
     Internal(String),
 }
 
-/// What a member knows about a transaction that is not open, with its number. Applications match
-/// these texts.
+/// The reason why a transaction is not open, with its `txnNumber`. Applications match on these
+/// messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum MissingTransaction {
-    /// This member aborted it.
+    /// This member aborted the transaction.
     #[error(
         "Transaction with {{ txnNumber: {0} }} has been aborted. It was canceled, a statement failed, it took too long, or the primary changed; run it again"
     )]
     Aborted(i64),
-    /// This member has no record of it.
+    /// This member has no record of the transaction.
     #[error(
         "Given transaction number {0} does not match any in-progress transactions. It was aborted, took too long, or the primary changed; run it again"
     )]
@@ -227,7 +228,8 @@ impl Error {
         *self.kind
     }
 
-    /// Whether this member stopped leading or serving, so that another one may succeed.
+    /// Whether the error means that this member stopped leading or serving, so that a retry on
+    /// another member may succeed.
     pub fn is_state_change(&self) -> bool {
         use ErrorKind::*;
         matches!(
@@ -256,7 +258,7 @@ impl Error {
         Error::invalid(document::ErrorKind::InvalidOptions, message)
     }
 
-    /// An invalid request that MongoDB identifies by number only.
+    /// An error for an invalid request, for which MongoDB has a numeric code but no code name.
     pub(crate) fn numbered(number: i32, message: impl Into<String>) -> Self {
         DocumentError::location(number, message).into()
     }

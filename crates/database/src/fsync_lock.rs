@@ -40,7 +40,7 @@ struct Held {
 struct HeldFiles(Node);
 
 impl HeldFiles {
-    /// Blocks until no flush or compaction is running.
+    /// Freezes the files. Blocks until no flush or compaction is running.
     fn hold(node: Node) -> Self {
         node.hold_files();
         HeldFiles(node)
@@ -83,7 +83,7 @@ impl FsyncLock {
         }
     }
 
-    /// [`FsyncLock::admit`], unless that would wait.
+    /// Like [`FsyncLock::admit`], but returns `None` instead of waiting.
     pub(crate) fn try_admit(&self) -> Option<RwLockReadGuard<'_, ()>> {
         self.gate.try_read().ok()
     }

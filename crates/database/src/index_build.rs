@@ -1,11 +1,12 @@
 //! `createIndexes`: starts a build, drives it, and aborts it when the client is interrupted.
 //!
-//! Indexes are registered, then built in bounded commands between which writes continue. The
-//! leader's housekeeping takes build steps too, so that a build outlives a failover. A request for
-//! an index that another build has waits for that build, and then asks again.
+//! The indexes are added to the catalog, and then built in steps. Each step is one log entry of
+//! bounded work, and other writes continue between steps. The leader's housekeeping proposes steps
+//! too, so that a build survives a failover. A request for an index that is already being built
+//! waits for that build, and is then retried.
 //!
-//! From feature level 9 on, apply finishes or drops the indexes of a build together. Below it each
-//! index is a build of its own, and the request drops the others when one of them fails.
+//! From feature level 9 on, apply finishes or drops the indexes of a build together. Below that
+//! level each index is a separate build, and the request drops all of its indexes when one fails.
 
 mod reservations;
 
@@ -28,12 +29,13 @@ pub struct IndexesCreated {
     pub created_collection: bool,
     /// The number of indexes before the request.
     pub before: u32,
-    /// The number of indexes after it.
+    /// The number of indexes after the request.
     pub after: u32,
 }
 
-/// Returns once every index is ready. After an error none of the new indexes exists, unless this
-/// member could no longer write. `specs` come from [`state_machine::check_index_specs`].
+/// Creates indexes, and returns once all of them are ready. After an error none of the new indexes
+/// exists, unless this member could no longer write to drop them. `specs` come from
+/// [`state_machine::check_index_specs`].
 pub async fn create_indexes(
     context: &OperationContext<'_>,
     namespace: Namespace,
@@ -88,7 +90,8 @@ pub async fn create_indexes(
     }
 }
 
-/// Drives the build of an index or a shadow to completion, ignoring client interruptions.
+/// Drives the build of an index to completion, ignoring client interruptions. `index_id` may also
+/// name a shadow index: the copy in another layout that `collMod` builds to convert an index.
 pub(crate) async fn finish(database: &Database, index_id: u32) -> Result<(), Error> {
     if scan(database, index_id, None).await? == IndexBuildProgress::Complete {
         catalog_reply(propose(database, &Command::IndexBuildFinish { index_id }).await?)?;
@@ -96,7 +99,8 @@ pub(crate) async fn finish(database: &Database, index_id: u32) -> Result<(), Err
     Ok(())
 }
 
-/// Drives the request's own build, and aborts it after an error. `building` also lists shadows.
+/// Drives the request's own build, and aborts it after an error. `started` lists the indexes that
+/// this request added; `building` lists all that it must wait for, including shadow indexes.
 async fn run(
     context: &OperationContext<'_>,
     started: &[u32],
@@ -119,7 +123,7 @@ async fn run(
         Ok(()) => return Ok(()),
         Err(error) => error,
     };
-    // The next leader continues the build.
+    // After a step-down or shutdown there is nothing to abort: the next leader continues the build.
     if error.is_state_change() {
         return Err(error);
     }
@@ -129,7 +133,8 @@ async fn run(
     }
 }
 
-/// Helps other requests' builds until they end. Their errors are not this request's.
+/// Proposes steps for other requests' builds until those builds end. A failure of such a build is
+/// not reported to this request.
 async fn wait_for_others(context: &OperationContext<'_>, building: &[u32]) -> Result<(), Error> {
     for index_id in building {
         let built = async {
@@ -187,11 +192,12 @@ fn report_progress(client: &OperationContext<'_>, index_id: u32) {
 
 enum Abort {
     Done,
-    /// All indexes are ready, and other clients may rely on them.
+    /// The build cannot be aborted: all of its indexes are ready, and other clients may rely on
+    /// them.
     TooLate,
 }
 
-/// Drops the remaining indexes of those that a request has started.
+/// Drops those of the `started` indexes that still exist.
 async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
     loop {
         let catalog = database.catalog();
@@ -213,7 +219,8 @@ async fn abort(database: &Database, started: &[u32]) -> Result<Abort, Error> {
                 indexes: IndexSelection::Names(indexes.iter().map(|it| it.name.clone()).collect()),
             },
         };
-        // It is rejected only if the catalog has changed since, which the next round sees.
+        // The reply can be ignored: the command is rejected only if the catalog has changed
+        // meanwhile, and the next iteration reads the catalog again.
         propose(database, &command).await?;
     }
 }
@@ -225,7 +232,8 @@ fn is_gone(error: &Error) -> bool {
     )
 }
 
-/// The result of a request whose indexes were dropped by an entry that it did not propose.
+/// Determines the result of a request whose indexes were dropped by a log entry that the request
+/// did not propose.
 fn explain_loss(
     database: &Database,
     namespace: &Namespace,
@@ -236,7 +244,8 @@ fn explain_loss(
     if let Some(error) = index_ids.iter().find_map(|id| reader.build_failure(*id)) {
         return Err(error.into());
     }
-    // `$out` replaces a collection by one that has the same indexes.
+    // The request succeeds if equal indexes exist now, as they do after `$out` has replaced the
+    // collection.
     match reader.catalog().collection(namespace) {
         Some(now) if specs.iter().all(|spec| now.has_ready_index(spec)) => Ok(()),
         _ => Err(ErrorKind::IndexBuildAborted(namespace.clone()).into()),

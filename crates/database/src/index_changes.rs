@@ -10,30 +10,32 @@ use state_machine::{
 use crate::proposals::unexpected;
 use crate::{Error, ErrorKind, OperationContext, catalog, index_build, read_point};
 
-/// Bytes of `_id`s in one list of violations, as in MongoDB.
+/// The limit on the bytes of `_id`s in one list of violations, as in MongoDB.
 const VIOLATION_BYTES_MAX: usize = 8 << 20;
-/// More than the BSON framing of one group of violations.
+/// An upper bound on the BSON framing of one group of violations.
 const GROUP_BYTES: usize = 32;
-/// The number of attempts at a conversion whose duplicates are gone by the time they are listed.
+/// How often a conversion to a unique index is attempted. It is retried if it fails on duplicates
+/// that are gone by the time they are listed.
 const ATTEMPTS_MAX: u32 = 3;
-/// Index entries between two checks for an interruption.
+/// The number of index entries that are scanned between two checks for an interruption.
 const ENTRIES_PER_CHECK: u64 = 1024;
 
 /// The documents that keep an index from becoming unique.
 #[derive(Debug, Default)]
 pub struct Violations {
-    /// One `{ids: [...]}` for each shared key, in index order.
+    /// One `{ids: [...]}` for each duplicate key, in index order.
     pub groups: RawArrayBuf,
-    /// Whether there are more than are listed.
+    /// Whether there are more violations than `groups` lists.
     pub is_truncated: bool,
 }
 
 /// The result of [`modify`].
 #[derive(Debug)]
 pub enum Modification {
-    /// The change is in effect. Holds the previous state of the index that it names.
+    /// The change is in effect. Holds the previous state of the modified index, if the command
+    /// names one.
     Done(Option<IndexBefore>),
-    /// Nothing has changed.
+    /// The index cannot become unique because of these duplicates. Nothing has changed.
     Duplicates(Violations),
 }
 
@@ -120,7 +122,8 @@ fn list(
     let interrupt = context.interrupt();
     let mut violations = Violations::default();
     let mut ids = RawArrayBuf::new();
-    // The current key, and its first holder until that is listed.
+    // The current index key, and the storage key of the first document that has it. That document
+    // is listed only when a second document has the same index key.
     let (mut fields, mut first) = (Vec::new(), None);
     let entries = snapshot.prefix(&keyspace::index_prefix(index.id));
     'scan: for (count, entry) in (0u64..).zip(entries) {
@@ -160,7 +163,7 @@ fn list(
 }
 
 impl Violations {
-    /// Ends the group `ids`.
+    /// Moves `ids` into a new group, unless it is empty.
     fn push(&mut self, ids: &mut RawArrayBuf) {
         if !ids.is_empty() {
             self.groups.push(rawdoc! { "ids": std::mem::take(ids) });

@@ -28,7 +28,8 @@ use crate::topology::{Topology, View};
 use crate::transactions::{self, Transactions};
 use crate::ttl::{self, TtlMonitor};
 
-/// How often expired cursors, transactions and backups are closed, and new indexes are dated.
+/// How often expired cursors, transactions and backups are closed, and the start time for
+/// `$indexStats` is recorded for new indexes.
 const SWEEP_PERIOD: Duration = Duration::from_secs(4);
 
 /// The settings of a [`Database`].
@@ -42,7 +43,7 @@ pub struct Config {
     pub search_memory_bytes: u64,
     /// The address at which clients reach this member.
     pub advertise: String,
-    /// The node's memory budget, of which queries and cursors have their parts.
+    /// The node's memory budget, which includes the limits for queries and cursors.
     pub memory: MemoryBudget,
     /// Whether every transaction is strictly serializable, not only those that ask for it.
     pub strict_transactions: bool,
@@ -82,7 +83,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Call once per node, and follow with [`Database::start_background_tasks`].
+    /// Creates the database layer. Call once per node, and follow with
+    /// [`Database::start_background_tasks`].
     pub fn new(node: Node, config: Config, runtime: Runtime, notices: Notices) -> Arc<Self> {
         Database::on_disk(OsDisk, node, config, runtime, notices)
     }
@@ -156,7 +158,8 @@ impl Database {
         }
     }
 
-    /// The same tasks, for a caller that spawns and cancels them itself.
+    /// Returns the tasks of `start_background_tasks`, for a caller that spawns and cancels them
+    /// itself.
     pub fn background_tasks(self: &Arc<Self>) -> [BoxFuture; 4] {
         [
             Box::pin(self.clone().sweep()),
@@ -166,7 +169,8 @@ impl Database {
         ]
     }
 
-    /// This member's applied state, which may be stale; [`crate::read_point`] gives guarantees.
+    /// A snapshot of this member's applied state, which may be stale. Use [`crate::read_point`] for
+    /// consistency guarantees.
     pub fn local_snapshot(&self) -> Snapshot {
         self.node.reader().snapshot()
     }
@@ -196,7 +200,8 @@ impl Database {
         self.node.written_ms()
     }
 
-    /// Changes whenever users or roles may have changed. Read it before the snapshot to cache.
+    /// A version number that changes whenever users or roles may have changed. To cache them, read
+    /// this version before taking the snapshot that they are read from.
     pub fn accounts_version(&self) -> u64 {
         self.node.reader().access_since()
     }
@@ -232,8 +237,8 @@ impl Database {
         self.node.status().feature_level
     }
 
-    /// The edition in which the cluster evaluates writes: a frozen one until all members are
-    /// upgraded.
+    /// The edition (the version of the query language's semantics) with which the cluster evaluates
+    /// writes. It is an older, frozen edition until all members are upgraded.
     pub fn edition(&self) -> Edition {
         Command::edition_for(self.feature_level())
     }
@@ -248,8 +253,8 @@ impl Database {
         }
     }
 
-    /// The account in which a client's operation must run, for the pool to bound its accumulators
-    /// and compiled patterns.
+    /// Creates the memory account in which a client's operation must run. Without it, the query
+    /// pool does not limit the operation's accumulators and compiled patterns.
     pub fn operation_memory(&self) -> OperationMemory {
         OperationMemory::new(self.overdraft.clone())
     }

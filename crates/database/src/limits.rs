@@ -6,10 +6,10 @@ use state_machine::limits::TRANSACTION_BYTES_MAX;
 
 /// Largest stored document; a driver reads it from `hello`.
 pub const DOCUMENT_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The overhead that a command may add to a document of the maximum size, as in MongoDB.
+/// The number of bytes by which a command may exceed the maximum document size, as in MongoDB.
 pub const DOCUMENT_OVERHEAD_BYTES: usize = 16 * 1024;
-/// Threads that one client's queries occupy at once, and as many for its other commands: together
-/// half of tokio's blocking pool.
+/// The number of threads that one client's queries may occupy at once. Its other commands have a
+/// separate limit of the same size; together the two are half of tokio's blocking pool.
 pub const CLIENT_THREADS_MAX: usize = 128;
 /// Spool files are written and read in pieces of this size.
 pub const SPOOL_CHUNK_BYTES: usize = 16 * 1024;
@@ -20,15 +20,15 @@ pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 /// A transaction that is open for this long is aborted. The default of
 /// `transactionLifetimeLimitSeconds`.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
-/// The longest wait of a transaction's first statement for a document lock. A holder that is about to
-/// commit has done so by then; any other may be waiting for this same client. Also the default of
-/// `maxTransactionLockRequestTimeoutMillis`.
+/// The longest time that a transaction's first statement waits for a document lock. This is enough
+/// for a lock holder that is about to commit. Any other holder may be waiting for this same client,
+/// so a longer wait would not help. Also the default of `maxTransactionLockRequestTimeoutMillis`.
 pub const DOCUMENT_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit on open transactions.
 pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;
-/// The part of that limit which is reserved for clients with few open transactions.
+/// The part of `OPEN_TRANSACTIONS_MAX` that is reserved for clients with few open transactions.
 pub const RESERVED_TRANSACTIONS: usize = OPEN_TRANSACTIONS_MAX / 16;
-/// A client with fewer open transactions than this may use the reserve.
+/// A client with fewer open transactions than this may use the `RESERVED_TRANSACTIONS`.
 pub const FEW_TRANSACTIONS: usize = RESERVED_TRANSACTIONS / 4;
 /// The memory limit of one transaction.
 pub const TRANSACTION_MEMORY_BYTES_MAX: usize = 4 * TRANSACTION_BYTES_MAX;

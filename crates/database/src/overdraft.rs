@@ -1,9 +1,10 @@
 //! The queue of operations that need more memory than the query pool has left.
 //!
-//! The first in the queue holds the permit ([`query_language::resources::Overdraft`]). The others
-//! wait on their threads, because a query cannot be suspended in the middle of a stage. The holder
-//! never waits for memory, but its `$merge` may wait for a lock of a waiter's transaction, so a
-//! waiter gives up if the permit does not change hands for [`PATIENCE`].
+//! The first operation in the queue holds the permit to exceed the pool
+//! ([`query_language::resources::Overdraft`]). The other operations block their threads, because a
+//! query cannot be suspended in the middle of a stage. The holder never waits for memory, but its
+//! `$merge` may wait for a lock that a waiter's transaction holds. To break that deadlock, a waiter
+//! gives up if the permit does not change hands for [`PATIENCE`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How often a waiter checks for interruption and for room in the pool.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
-/// Shared by all operations of a node.
+/// The queue for the overdraft permit, shared by all operations of a node.
 pub(crate) struct OverdraftQueue {
     pool: Arc<MemoryPool>,
     runtime: Runtime,
@@ -32,7 +33,8 @@ pub(crate) struct OverdraftQueue {
 #[derive(Default)]
 struct Queue {
     last_ticket: u64,
-    /// The holder, then the waiters; at most one waiter per thread.
+    /// The queued threads by ticket (arrival number): first the permit holder, then the waiters.
+    /// There is at most one waiter per thread.
     threads: BTreeMap<u64, Thread>,
 }
 
@@ -96,7 +98,7 @@ impl Overdraft for OverdraftQueue {
             }
             self.runtime
                 .blocking(true, || thread::park_timeout(POLL_PERIOD));
-            // The largest step count forces a check.
+            // Counting `usize::MAX` steps forces an immediate check for interruption.
             interruption::count(usize::MAX)?;
         }
     }
@@ -130,7 +132,7 @@ mod tests {
         }
     }
 
-    /// A queue whose pool is overdrawn by the share.
+    /// Returns a queue whose pool is over its limit until the returned share is dropped.
     fn overdrawn() -> (OverdraftQueue, MemoryShare) {
         let pool = MemoryPool::new(100);
         let mut share = MemoryShare::new(Some(Arc::clone(&pool)), usize::MAX);

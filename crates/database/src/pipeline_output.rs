@@ -2,10 +2,10 @@
 //! commands.
 //!
 //! `$out` fills a temporary collection, which then atomically replaces the target: readers see
-//! either all of the old or all of the new. That step fails if the target's options or indexes have
-//! changed since they were copied; the target's search indexes pass to the new collection in it. A
-//! failed `$out` drops its temporary collection; after a failover, the collection `tmp.agg_out.…`
-//! remains and can be dropped.
+//! either all of the old or all of the new. The replacement fails if the target's options or
+//! indexes have changed since they were copied. It also moves the target's search indexes to the
+//! new collection. A failed `$out` drops its temporary collection; after a failover, the collection
+//! `tmp.agg_out.…` remains and can be dropped.
 //!
 //! As in MongoDB, each statement of `$merge` resolves the target by name.
 
@@ -30,9 +30,9 @@ use crate::{
     values, write_path,
 };
 
-/// Documents in one command.
+/// The maximum number of documents in one write command.
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
-/// Bytes of documents after which a command is full.
+/// A write command is full once its documents reach this many bytes.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// `$merge` continues after a failure, and reports it only at the end of a window of this many
 /// documents or bytes.
@@ -49,16 +49,17 @@ pub struct Output {
 /// The kinds of writes that a stage may perform on its target.
 #[derive(Debug, Clone, Copy)]
 pub struct Effects {
-    /// It inserts documents.
+    /// Whether the stage inserts documents.
     pub inserts: bool,
-    /// It updates documents.
+    /// Whether the stage updates documents.
     pub updates: bool,
-    /// It removes documents.
+    /// Whether the stage removes documents.
     pub removes: bool,
 }
 
 impl Output {
-    /// The last stage of a pipeline on the database `name`; `None` if it does not write.
+    /// Parses the last stage of a pipeline on the database `name`. Returns `None` if that stage is
+    /// neither `$out` nor `$merge`.
     pub fn parse(
         name: &str,
         pipeline: &[&RawDocument],
@@ -71,7 +72,7 @@ impl Output {
         }))
     }
 
-    /// The collection that is written, and how.
+    /// The target collection, and the kinds of writes that the stage may perform on it.
     pub fn target(&self) -> (&Namespace, Effects) {
         match &self.target {
             Target::Out(namespace, _) => (
@@ -103,7 +104,7 @@ impl Output {
 
 /// The destination of the results.
 enum Target {
-    /// With the option `timeseries`, if it is given.
+    /// The target of `$out`, and its `timeseries` option if one is given.
     Out(Namespace, Option<RawDocumentBuf>),
     Merge(Box<Merge>),
 }
@@ -189,7 +190,7 @@ fn parse_out(database: &str, value: bson::raw::RawBsonRef<'_>) -> Result<Target,
 /// The error codes that a stage rejects its target with.
 #[derive(Clone, Copy)]
 struct TargetErrors {
-    /// The name contains `$`.
+    /// The code for a collection name that contains `$`.
     reserved_character: i32,
     system_collection: i32,
 }
@@ -269,7 +270,7 @@ pub async fn run<E: From<Error>>(
     Ok(())
 }
 
-/// How one result is written.
+/// The write for one result document of the pipeline.
 struct RowWrite {
     statement: BulkStatement,
     /// Runs instead if `statement` is an invalid update, or cannot be applied to its document.
@@ -293,7 +294,7 @@ struct Mode<'a> {
     check: &'a (dyn Fn(&StatementOutcome) -> Result<(), Error> + Sync),
 }
 
-/// Writes every row as one statement; fails with the first failure.
+/// Writes every row as one statement. Returns the error of the first statement that failed.
 async fn write(
     context: &OperationContext<'_>,
     into: &Namespace,
@@ -320,10 +321,13 @@ async fn write(
         }
         documents += batch.len();
         bytes += batch_bytes;
-        // Twice the statements that the last attempt finished, to limit wasted planning.
+        // The number of statements to plan at once. It is set to twice the number that the last
+        // attempt finished, because the planning of statements after a failure is wasted.
         let mut window = batch.len();
         while !batch.is_empty() {
-            // The statements after a failure must wait for its fallback, which keeps their order.
+            // If a statement fails, its fallback must run before the later statements. So a batch
+            // with fallbacks runs as an ordered write, and keeps its statements for another
+            // attempt.
             let may_fall_back = batch.iter().any(|it| it.fallback.is_some());
             let statements = if may_fall_back {
                 batch
@@ -397,7 +401,7 @@ fn options_of_target(
     }
 }
 
-/// `$out`.
+/// Runs `$out`: fills a temporary collection with `rows`, and replaces `target` with it.
 async fn replace(
     context: &OperationContext<'_>,
     snapshot: &Snapshot,
@@ -452,8 +456,8 @@ async fn fill(
     if !replaced.indexes.is_empty() {
         let mut specs = replaced.indexes.clone();
         for spec in &mut specs {
-            // A stored specification omits the simple collation, but in a request that means the
-            // collection's default.
+            // A stored index specification omits the simple collation, but in a request an omitted
+            // collation means the collection's default. So make the simple collation explicit.
             if created.collation.is_some() && spec.get_document("collation").is_err() {
                 spec.append(cstr!("collation"), rawdoc! { "locale": "simple" });
             }

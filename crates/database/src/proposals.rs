@@ -1,9 +1,9 @@
 //! Proposes one command, and maps the outcome to a result that a driver can act on.
 //!
 //! A write that exceeds its time limit (`maxTimeMS`, `wtimeout`) is abandoned only if nothing has
-//! been proposed yet. After that it may take effect, so it waits for the outcome, which is known
-//! soon even if the leadership is lost. The reply then reports the outcome, with a
-//! `writeConcernError` for the timeout.
+//! been proposed yet. Once proposed, the write may take effect, so the request waits for the
+//! outcome, which is known soon even if the leadership is lost. The reply then reports the outcome,
+//! with a `writeConcernError` for the timeout.
 //!
 //! A "not primary" error is delayed until `hello` reports the same, or drivers would immediately
 //! retry on this member.
@@ -46,7 +46,8 @@ const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a write waits for room in the node's queue before it is rejected.
 pub(crate) const OVERLOAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const OVERLOAD_PERIOD: Duration = Duration::from_millis(5);
-/// With its backoff, an evaluated write then waits about half a minute more.
+/// How often an evaluated write restarts its `OVERLOAD_TIMEOUT` because apply is making progress.
+/// With the growing backoff, this adds about half a minute of waiting.
 const EVALUATED_OVERLOADS_MAX: u32 = 100;
 /// How long a write waits for the members to announce their feature levels.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +62,8 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Timestamps(AtomicU64);
 
 impl Timestamps {
-    /// Returns the second and a counter within it. Results increase strictly.
+    /// Returns a timestamp made of the current second and a counter within that second. Successive
+    /// timestamps increase strictly.
     pub(crate) fn next(&self, now_ms: i64) -> Timestamp {
         let second = u32::try_from(now_ms / 1_000).unwrap_or_default();
         let least = u64::from(second) << 32 | 1;
@@ -88,9 +90,9 @@ pub struct WriteProgress {
     pub(crate) owes_answer: AtomicBool,
     /// Whether an outcome arrived after its time limit.
     is_late: AtomicBool,
-    /// Whether a statement was rejected.
+    /// Whether one of the request's statements failed.
     is_refused: AtomicBool,
-    /// The log index of its last entry; 0 if that is not known.
+    /// The log index of the request's last entry; 0 if that is not known.
     last_index: AtomicU64,
     pub(crate) claim_turn: ClaimTurn,
     pub(crate) claim_watch: ClaimWatch,
@@ -108,7 +110,8 @@ impl WriteProgress {
         self.last_index.store(index, Ordering::Relaxed);
     }
 
-    /// From now on the request watches its deadline itself, and [`finish_late`] waits for it.
+    /// Declares that the request checks its own deadline from now on, so that [`finish_late`] waits
+    /// for its result instead of abandoning it.
     pub fn promise_answer(&self) {
         self.owes_answer.store(true, Ordering::Relaxed);
     }
@@ -127,19 +130,19 @@ impl WriteProgress {
         self.is_refused.store(true, Ordering::Relaxed);
     }
 
-    /// Whether one of its statements was rejected.
+    /// Whether one of the request's statements failed.
     pub fn is_refused(&self) -> bool {
         self.is_refused.load(Ordering::Relaxed)
     }
 
-    /// Whether it took effect after `maxTimeMS` or `wtimeout`.
+    /// Whether the write took effect after `maxTimeMS` or `wtimeout` had expired.
     pub fn is_late(&self) -> bool {
         self.is_late.load(Ordering::Relaxed)
     }
 }
 
-/// Continues an operation whose deadline has passed, if it has proposed something: its outcome is
-/// known soon.
+/// Keeps awaiting an operation whose deadline has passed, if it has proposed a write, because the
+/// outcome will be known soon. Otherwise fails with a time limit error.
 pub async fn finish_late<T>(
     runtime: &Runtime,
     progress: &WriteProgress,
@@ -160,7 +163,8 @@ pub async fn propose(database: &Database, command: &Command) -> Result<Reply, Er
     }
 }
 
-/// Proposes a command that a transaction has blocked, as soon as that is possible.
+/// Proposes a command that was blocked by a transaction's lock, and retries until the lock is
+/// released.
 pub(crate) async fn propose_blocked(
     database: &Database,
     command: &Command,
@@ -176,7 +180,8 @@ pub(crate) async fn propose_blocked(
         match propose_noting(database, &command, context, OnLock::Wait).await? {
             Attempt::Applied(reply) => return Ok(reply),
             Attempt::Blocked(None) => {}
-            // Its results are outdated once the lock is released, so it cannot wait in the core.
+            // The command's evaluated results will be stale once the lock is released, so it cannot
+            // wait in the node's core. Wait here, and then evaluate it again.
             Attempt::Blocked(Some((holder, documents))) => {
                 let left = context.and_then(OperationContext::remaining);
                 let timeout = left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE));
@@ -189,8 +194,8 @@ pub(crate) async fn propose_blocked(
 /// The non-error outcome of a proposal.
 pub(crate) enum Attempt {
     Applied(Reply),
-    /// A transaction holds a lock. Includes the holder and the documents if the caller, rather than
-    /// the core, has to wait.
+    /// A transaction holds a lock on one of the documents. Includes the lock holder and the
+    /// documents' hashes if the caller, rather than the node's core, has to wait.
     Blocked(Option<(TransactionId, Vec<u64>)>),
 }
 
@@ -203,7 +208,8 @@ impl Attempt {
     }
 }
 
-/// Whether the leader evaluates writes. Otherwise their statements go into the log.
+/// Whether the leader evaluates writes and replicates their results. Otherwise the log carries the
+/// statements, and every member evaluates them.
 pub(crate) fn replicates_results(database: &Database) -> bool {
     database.feature_level() >= FEATURE_LEVEL_RESULTS
 }
@@ -213,7 +219,7 @@ pub(crate) fn replicates_results(database: &Database) -> bool {
 pub(crate) enum OnLock {
     /// Returns at once. Only such a proposal can be restricted to a term.
     Return { term: Option<Term> },
-    /// Waits up to [`HOLDER_PATIENCE`], unless it changes nothing.
+    /// Waits up to [`HOLDER_PATIENCE`] for the lock, unless the command is a no-op.
     Wait,
 }
 
@@ -278,7 +284,8 @@ pub(crate) async fn propose_noting(
             let proposing = propose_once(database, command, encoded, blocked, term);
             (asked_in, propose_in_time(context, proposing).await)
         };
-        // Measured from the first rejection, because evaluation may take any time.
+        // Timeouts are measured from the first rejection, because the evaluation before it may take
+        // arbitrarily long.
         let waited = |start: &mut Option<_>| {
             let runtime = &database.runtime;
             runtime.since(*start.get_or_insert_with(|| runtime.now()))
@@ -308,8 +315,9 @@ pub(crate) async fn propose_noting(
             }
             ProposeOutcome::DiskFull { what } => return Err(ErrorKind::DiskFull(what).into()),
             ProposeOutcome::Overloaded => {
-                // A small entry can be much work for apply. Its writer waits longer while apply
-                // progresses, and backs off, because each attempt is an evaluation.
+                // A small entry can cause much work for apply, so an evaluated write restarts its
+                // timeout while apply makes progress. It also backs off, because each attempt costs
+                // another evaluation.
                 let applied = Some(database.applied_index());
                 if evaluation.is_some()
                     && overloads < EVALUATED_OVERLOADS_MAX
@@ -330,8 +338,8 @@ pub(crate) async fn propose_noting(
     }
 }
 
-/// The data that the core needs to queue an unevaluated command behind a lock. `None` unless the
-/// command waits for locks.
+/// Builds the data that the node's core needs to queue an unevaluated command behind a lock.
+/// Returns `None` unless `on_lock` is `Wait`.
 fn blocked_write(
     database: &Database,
     command: &Command,
@@ -352,7 +360,8 @@ fn blocked_write(
     }))
 }
 
-/// Whether the command changes collections or indexes. Such commands carry no planning time.
+/// Whether the command changes collections or indexes. Such commands do not carry the leader's
+/// wall-clock time.
 fn changes_catalog(command: &Command) -> bool {
     matches!(
         command,
@@ -370,7 +379,7 @@ fn changes_catalog(command: &Command) -> bool {
     )
 }
 
-/// The error for a request that timed out or was killed before its proposal, if it did.
+/// Returns the error to report if the request has timed out or was killed before its proposal.
 pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
     let ended = match context.is_out_of_time() {
         true => ErrorKind::TimeLimit,
@@ -395,7 +404,7 @@ pub(crate) async fn take_turn(database: &Database, bytes: usize) {
 }
 
 /// Waits until every member has announced its feature level. The member that bootstraps a cluster
-/// does so shortly after its election, and counts as the oldest release until then.
+/// announces its level shortly after its election, and counts as the oldest release until then.
 pub(crate) async fn await_announcements(database: &Database) {
     let give_up = database.runtime.now() + ANNOUNCEMENT_TIMEOUT;
     loop {
@@ -439,7 +448,7 @@ async fn propose_in_time(
 fn is_overdue(concern: &WriteConcern, taken: Duration) -> bool {
     let limit = concern.timeout_ms.filter(|ms| *ms > 0);
     match concern.w {
-        // The first member to apply it is this one.
+        // This member has applied the write, which already satisfies `w: 0` and `w: 1`.
         Acknowledgement::Members(0 | 1) => false,
         _ => limit.is_some_and(|ms| taken > Duration::from_millis(ms)),
     }
@@ -487,8 +496,9 @@ pub fn unexpected(reply: &Reply) -> Error {
     ))
 }
 
-/// Keeps `$currentDate` from storing the time before a wait. A command has only one time, so one
-/// that may read `$$NOW` keeps the time for which its candidates were chosen.
+/// Advances the command's time to `wall_ms`, so that `$currentDate` does not store a time from
+/// before a wait. `$$NOW` reads the same time, so a command that may use `$$NOW` is left unchanged:
+/// its candidate documents were chosen with the old time.
 pub(crate) fn refresh_current_date(write: &mut WriteCommand, wall_ms: i64) {
     const NOW: &[u8] = b"$$NOW";
     let reads_now = |bytes: &[u8]| bytes.windows(NOW.len()).any(|window| window == NOW);

@@ -9,7 +9,7 @@ pub struct Queue {
     writers: AtomicUsize,
 }
 
-/// Counts an operation as waiting until it is dropped.
+/// A guard that counts an operation as waiting until the guard is dropped.
 pub struct Queued<'a>(&'a AtomicUsize);
 
 impl Queue {

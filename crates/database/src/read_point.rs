@@ -101,8 +101,8 @@ pub async fn snapshot(context: &OperationContext<'_>) -> Result<Snapshot, Error>
     let applied = database.applied_index();
     let is_ahead_of =
         |index| (concern.after_time).is_some_and(|it| !is_reached(database, it, index));
-    // A cluster time always names a committed entry. A time beyond the last one did not come from
-    // this cluster, and waiting for it would never end.
+    // A cluster time always refers to a committed entry. A time beyond the confirmed read index did
+    // not come from this cluster, so fail instead of waiting forever.
     if (confirmed || is_ahead_of(applied))
         && is_ahead_of(confirm(database, secondary_allowed, context.deadline).await?)
     {
@@ -126,18 +126,19 @@ async fn as_of(context: &OperationContext<'_>, secondary_allowed: bool) -> Resul
             ));
         }
     };
-    // A snapshot session requests the same time in its later reads.
+    // Keep this version readable for a while, because a snapshot session requests the same time in
+    // its later reads.
     snapshot.lease();
     Ok(snapshot)
 }
 
-/// The MVCC snapshot at a cluster time that is applied.
+/// The MVCC snapshot at a cluster time that this member has already applied.
 pub(crate) fn snapshot_at_time(database: &Database, time: Timestamp) -> Result<Snapshot, Error> {
     let snapshot = database.node.reader().snapshot_at_time(time)?;
     Ok(snapshot.ok_or(ErrorKind::SnapshotTooOld)?)
 }
 
-/// The MVCC snapshot at a log index that is applied.
+/// The MVCC snapshot at a log index that this member has already applied.
 pub fn snapshot_at(database: &Database, index: u64) -> Result<Snapshot, Error> {
     let snapshot = database.node.reader().snapshot_at(index)?;
     Ok(snapshot.ok_or(ErrorKind::SnapshotTooOld)?)
@@ -145,8 +146,8 @@ pub fn snapshot_at(database: &Database, index: u64) -> Result<Snapshot, Error> {
 
 /// A linearizable snapshot on the leader, for planning writes.
 pub async fn leader_snapshot(database: &Database) -> Result<Snapshot, Error> {
-    // A follower could get a read index too, and a write that matches nothing would then succeed on
-    // it.
+    // Check the role first. A follower could get a read index too, and a write that matches nothing
+    // would then succeed on the follower.
     if !database.topology.view().is_primary() {
         return Err(ErrorKind::NotLeader.into());
     }
@@ -203,7 +204,8 @@ pub async fn confirm(
                     }
                 }
                 if database.runtime.now() >= give_up {
-                    // The caller's own timer races with this check, and must give the same error.
+                    // The caller's own deadline timer races with this check, so both must give the
+                    // same error.
                     return Err(match deadline {
                         Some(_) => ErrorKind::TimeLimit.into(),
                         None => ErrorKind::NoQuorum.into(),
@@ -216,8 +218,9 @@ pub async fn confirm(
     }
 }
 
-/// Waits until this follower's leader has replied, no leader is known, or the time allowed for an
-/// election has passed. A follower can still name a leader that has just crashed.
+/// Waits until this follower's leader has answered a ReadIndex request, no leader is known, or the
+/// time allowed for an election has passed. Without this, a follower could report a leader that has
+/// just crashed.
 pub async fn await_live_leader(database: &Database) {
     let view = database.topology.view();
     if view.primary.is_some() && !view.is_primary() {
@@ -235,7 +238,8 @@ pub async fn read_index(database: &Database) -> Result<u64, ReadError> {
     index.await.unwrap_or(Err(ReadError::Stopping))
 }
 
-/// On the leader: the other members that have applied `index`; see [`node::Node::applied_by`].
+/// On the leader, returns the other members that have applied `index`; see
+/// [`node::Node::applied_by`].
 pub async fn applied_by(database: &Database, index: u64, known: usize) -> Option<BTreeSet<NodeId>> {
     ask(|done| database.node.applied_by(index, known, done)).await
 }

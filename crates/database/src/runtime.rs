@@ -47,8 +47,9 @@ pub trait Executor: Send + Sync {
     /// Calls `work` exactly once on this thread, without delaying other tasks.
     fn block_in_place(&self, work: &mut dyn FnMut());
 
-    /// [`Executor::block_in_place`] for work that is usually short and that calls
-    /// [`crate::hand_off::checkpoint`] regularly. Other tasks may wait for the short part.
+    /// Like [`Executor::block_in_place`], for work that is usually short and that calls
+    /// [`crate::hand_off::checkpoint`] regularly. Other tasks may be delayed until the work turns
+    /// out to be long.
     fn block_if_long(&self, work: &mut dyn FnMut()) {
         self.block_in_place(work);
     }
@@ -58,7 +59,8 @@ pub trait Executor: Send + Sync {
         None
     }
 
-    /// The reply of the member at the address `peer`; see [`Node::ask_peer`].
+    /// Sends a request to the member at the address `peer` and returns its reply, or `None` if the
+    /// request fails; see [`Node::ask_peer`].
     fn ask_peer(
         &self,
         node: &Node,
@@ -117,7 +119,8 @@ impl Runtime {
         .await
     }
 
-    /// Runs `work` on this thread. If it `may_be_long`, other tasks are handed off first.
+    /// Runs `work` on this thread. If it `may_be_long`, the thread's other tasks are first moved to
+    /// another thread.
     pub fn blocking<T>(&self, may_be_long: bool, work: impl FnOnce() -> T) -> T {
         if !may_be_long {
             return work();
@@ -127,8 +130,8 @@ impl Runtime {
         result.expect("the executor calls the work once")
     }
 
-    /// Runs a query that checks its [`query::Interrupt`] on this thread. Other tasks are handed off
-    /// once it turns out to be long.
+    /// Runs a query on this thread. The query must check its [`query::Interrupt`] regularly. The
+    /// thread's other tasks are moved to another thread once the query turns out to be long.
     pub fn query<T>(&self, work: impl FnOnce() -> T) -> T {
         let (mut work, mut result) = (Some(work), None);
         self.block_if_long(&mut || result = work.take().map(|work| work()));
@@ -160,7 +163,8 @@ pub fn block_on<T>(future: impl Future<Output = T>) -> T {
         }
     }
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    // Inside a tokio task, channels would otherwise wait for a yield that never comes.
+    // Disable tokio's cooperative budget. Inside a tokio task, channels would otherwise stay
+    // pending until the task yields, which it never does here.
     let mut future = pin!(tokio::task::unconstrained(future));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -182,8 +186,8 @@ pub(crate) async fn yield_now() {
     .await;
 }
 
-/// Makes a request of the node, and awaits what it passes to the callback. `None` if the node
-/// drops the callback.
+/// Turns a callback-based request to the node into a future of the callback's argument. Returns
+/// `None` if the node drops the callback.
 pub(crate) async fn ask<T: Send + 'static>(
     request: impl FnOnce(Box<dyn FnOnce(T) + Send>),
 ) -> Option<T> {

@@ -91,8 +91,9 @@ pub async fn create(
         .database
         .runtime
         .blocking(true, || check(&indexes))?;
-    // Apply compares bytes, but a client that builds its definition from a hash map orders the
-    // fields differently at each start.
+    // Apply compares definitions byte by byte, but a client that builds its definition from a hash
+    // map orders the fields differently in each run. So reuse the bytes of an equivalent existing
+    // definition.
     for index in &mut indexes {
         if let Some(existing) = collection.search_index(&index.name)
             && is_equivalent((&*existing.definition).into(), (&*index.definition).into())
@@ -144,7 +145,8 @@ pub async fn list(
     namespace: &Namespace,
     selector: Option<Selector<'_>>,
 ) -> Result<Vec<RawDocumentBuf>, Error> {
-    // An empty list would make a client assume that it can create an index.
+    // Fail if the feature level is too low, because an empty list would make a client assume that
+    // it can create an index.
     proposals::await_announcements(database).await;
     let level = database.feature_level();
     if level < FEATURE_LEVEL_IDENTITIES {

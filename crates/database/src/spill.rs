@@ -12,17 +12,18 @@ use document::{DocumentError, ErrorKind};
 use query_language::resources::{Records, SpillRun, SpillSpace};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The subdirectory of [`Spill::for_spool`].
+/// The name of the subdirectory that [`Spill::for_spool`] uses.
 const SPOOL: &str = "spool";
-/// The quota of all operations of a node on a small disk, and the quota of the spool.
+/// The minimum spill quota of a node, shared by all of its operations. Also the quota for spool
+/// files.
 const SPILLED_BYTES_MAX: u64 = 8 << 30;
 /// On a large disk, the quota is the disk's size divided by this.
 const DISK_SHARE_DIVISOR: u64 = 10;
 /// Free space reserved for the WAL and SSTables: a node whose disk is full rejects writes.
 const LEFT_FREE_BYTES: u64 = 512 << 20;
-/// Bytes written to a run between two checks of the free space.
+/// The number of bytes written to a spill file (a run) between two checks of the free space.
 const LOOK_INTERVAL_BYTES: u64 = 16 << 20;
-/// Bytes read and written at once, per run.
+/// The size of each run's read or write buffer.
 const BUFFER_BYTES: usize = 16 * 1024;
 
 /// A node's spill space. Cheap to clone.
@@ -31,7 +32,8 @@ pub struct Spill {
     dir: Arc<Path>,
     used: Arc<AtomicU64>,
     files: Arc<AtomicU64>,
-    /// The file descriptors that storage does not need, shared with client connections.
+    /// Permits for the file descriptors that the storage layer does not need. Spill files and
+    /// client connections share them.
     descriptors: Arc<Semaphore>,
     bytes_max: u64,
     left_free_bytes: u64,
@@ -59,8 +61,8 @@ impl Spill {
         }
     }
 
-    /// Space with a quota of its own in a subdirectory. Its records are large, and gain nothing
-    /// from a buffer per file.
+    /// Returns the space for spool files: a subdirectory with its own quota. Spool records are
+    /// large, so these files are not buffered.
     pub(crate) fn for_spool(&self) -> Spill {
         Spill {
             dir: self.dir.join(SPOOL).into(),
@@ -76,8 +78,8 @@ impl Spill {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// Permits one spill file or client connection; `None` if storage needs the remaining
-    /// descriptors.
+    /// Reserves a file descriptor for one spill file or client connection. Returns `None` if the
+    /// storage layer needs all remaining descriptors.
     pub fn reserve_descriptor(&self) -> Option<OwnedSemaphorePermit> {
         self.descriptors.clone().try_acquire_owned().ok()
     }
@@ -117,7 +119,8 @@ impl Spill {
     }
 }
 
-/// Removes spill files, and the directory if it holds nothing else. Usually it does not exist.
+/// Removes the spill files in `dir`, and `dir` itself if it holds nothing else. Errors are ignored:
+/// usually the directory does not exist.
 fn remove_leftovers(dir: &std::path::Path) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry
@@ -156,7 +159,8 @@ fn failed(error: std::io::Error) -> DocumentError {
 
 impl SpillSpace for Spill {
     fn begin(&self) -> Result<Box<dyn SpillRun>, DocumentError> {
-        // A caller can fall back to memory now, but not once it has begun to write.
+        // Fail early if the quota is nearly used up. A caller can fall back to memory now, but not
+        // once it has begun to write.
         if self.used_bytes() > self.bytes_max - self.bytes_max / 64 {
             return Err(self.quota_exceeded());
         }
@@ -253,7 +257,6 @@ impl SpillRun for Run {
 struct RunReader {
     file: BufReader<File>,
     left: u64,
-    /// Released when the reader is dropped.
     _share: DiskShare,
 }
 

@@ -1,12 +1,13 @@
 //! Temporary files for data that waits on a client while memory is short: partly received
 //! messages, unread replies, and the row that did not fit a cursor's last batch.
 //!
-//! The files are anonymous and bounded like those of sorts ([`super::spill`]), under a separate
-//! quota. Each holds a permit, which bounds the number of file descriptors.
+//! Like spill files ([`super::spill`]), the files are unlinked on creation and limited in size, but
+//! under a separate quota. Each file holds a permit, which bounds the number of file descriptors.
 //!
-//! Writes and short reads go to the page cache on the connection's own thread. Handing each one off
-//! would let many slow connections start hundreds of threads, each with its own allocator cache,
-//! and would let the worker build further large replies while this one is still in memory.
+//! Writes and short reads go to the page cache on the connection's own thread. Treating each of
+//! them as blocking work would let many slow connections start hundreds of threads, each with its
+//! own allocator cache, and would let the async worker build further large replies while the reply
+//! being spooled is still in memory.
 
 use std::io;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::Runtime;
 use crate::limits::SPOOL_CHUNK_BYTES;
 use crate::spill::Spill;
 
-/// A longer read moves other tasks off the thread.
+/// A read of more bytes than this first moves the thread's other tasks to another thread.
 const INLINE_BYTES_MAX: usize = 4 << 20;
 
 /// A spool file that is being written.

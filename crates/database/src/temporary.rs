@@ -7,7 +7,7 @@ use state_machine::{CollectionEntry, Command, CommandError, Namespace};
 
 use crate::{Database, Error, OperationContext, catalog, proposals};
 
-/// The collection is dropped unless it is kept, also if the operation is cancelled.
+/// A guard that drops the collection unless `keep` is called, even if the operation is cancelled.
 pub(crate) struct TemporaryCollection {
     database: Arc<Database>,
     namespace: Namespace,
@@ -25,8 +25,9 @@ impl TemporaryCollection {
         }
     }
 
-    /// Creates the collection. Later commands must name it by the id of the result, or an insert
-    /// would create it again after a client has dropped it.
+    /// Creates the collection and returns its catalog entry. Later commands must carry that entry's
+    /// id; otherwise an insert would implicitly recreate the collection after a client has dropped
+    /// it.
     pub(crate) async fn create(
         &mut self,
         context: &OperationContext<'_>,
@@ -73,6 +74,6 @@ impl Drop for TemporaryCollection {
 }
 
 async fn drop_quietly(database: &Database, namespace: Namespace) {
-    // The operation has already failed with its own error.
+    // Ignore a failure of the drop: the operation has already failed with its own error.
     let _ = proposals::propose(database, &Command::DropCollection { namespace }).await;
 }

@@ -59,7 +59,7 @@ impl Clock for ManualClock {
     }
 }
 
-/// Ends every sleep at its second poll, and has no background tasks.
+/// An executor whose sleeps complete at their second poll, and which runs no background tasks.
 struct Impatient {
     skipped_ms: Arc<AtomicU64>,
 }
@@ -103,20 +103,21 @@ pub struct Member {
 pub struct Members {
     pub all: Vec<Member>,
     network: Arc<Network>,
-    /// Cut off from the others, with its clock stopped.
+    /// The member that is partitioned from the others. Its clock is stopped.
     pub isolated: Option<NodeId>,
     pub heartbeats: usize,
     skipped_ms: Arc<AtomicU64>,
 }
 
 impl Members {
-    /// Advances the clock of operations' deadlines, but not those of the nodes.
+    /// Advances the clock that operation deadlines use, but not the nodes' clocks.
     pub fn skip(&self, time: Duration) {
         self.skipped_ms
             .fetch_add(time.as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// Steps all members until no work is left without a tick.
+    /// Steps all members and delivers their messages until they are idle, without advancing the
+    /// clocks.
     pub fn settle(&mut self) {
         loop {
             for Member { node, .. } in &mut self.all {
@@ -156,7 +157,8 @@ impl Members {
         panic!("it takes longer than 1,000 ticks");
     }
 
-    /// Advances the clocks by `minutes`, with enough ticks in each for the leader's housekeeping.
+    /// Advances the clocks by `minutes`, with enough ticks in each minute for the leader's
+    /// housekeeping.
     pub fn pass_minutes(&mut self, minutes: u32) {
         for _ in 0..minutes {
             for member in &self.all {
@@ -167,7 +169,8 @@ impl Members {
         }
     }
 
-    /// Polls a write while the members work, without a tick.
+    /// Polls a future up to ten times, and lets the members settle before each poll. The clocks do
+    /// not advance.
     pub fn drive<T>(&mut self, mut write: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
         let mut context = Context::from_waker(Waker::noop());
         let mut polls = (0..10).map(|_| {
@@ -238,7 +241,7 @@ pub fn with_cluster(test: impl FnOnce(&mut Members)) {
     with_cluster_at(node::FEATURE_LEVEL, test);
 }
 
-/// The same with all members held at a feature level.
+/// Like `with_cluster`, with all members at the feature level `level`.
 pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
     let skipped_ms = members.lock().skipped_ms.clone();

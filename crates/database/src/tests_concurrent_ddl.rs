@@ -1,5 +1,5 @@
-//! Operations of several log entries, while another client changes their collections. The expected
-//! results are those of MongoDB 8.0.
+//! Tests of operations that span several log entries, while another client changes their
+//! collections. The expected results are those of MongoDB 8.0.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -30,7 +30,8 @@ use crate::{
 /// More documents than fit in one entry of a multi-document write, `$out` or an index build.
 const DOCUMENTS: i32 = 1_100;
 
-/// Runs `test` where apply checks the expectations, and where the leader does.
+/// Runs `test` at two feature levels: the one at which apply checks a command's preconditions on
+/// collections, and the one below, at which the leader checks them.
 fn at_both_levels(test: impl Fn(&mut Members, &Arc<Database>)) {
     for level in [FEATURE_LEVEL_IDENTITIES, FEATURE_LEVEL_IDENTITIES - 1] {
         with_cluster_at(level, |members| {
@@ -45,7 +46,8 @@ fn poll<T>(future: Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Runs a future without ticks, and so without housekeeping.
+/// Runs a future to completion without advancing the clocks, so the leader's housekeeping does not
+/// run.
 fn complete<T>(members: &mut Members, future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     for _ in 0..100 {
@@ -56,7 +58,8 @@ fn complete<T>(members: &mut Members, future: impl Future<Output = T>) -> T {
     panic!("the operation does not end");
 }
 
-/// Stops when an entry of `operation` has made `condition` true, before it sees the reply.
+/// Runs `operation` until one of its log entries has made `condition` true, and stops before the
+/// operation sees the reply to that entry.
 fn advance<T>(
     members: &mut Members,
     mut operation: Pin<&mut impl Future<Output = T>>,
@@ -403,7 +406,7 @@ fn valid() -> Vec<RawDocumentBuf> {
     vec![spec("a", true), spec("b", false)]
 }
 
-/// The last document is a duplicate in the second index.
+/// Index specifications whose build fails: the last document is a duplicate in the second index.
 fn failing() -> Vec<RawDocumentBuf> {
     vec![spec("a", true), spec("b", true)]
 }
@@ -426,7 +429,7 @@ fn a_build_fails_as_a_whole_whichever_client_meets_the_error() {
 
         let mut build = pin!(create(database, &Uninterrupted, failing()));
         advance(members, build.as_mut(), has_begun);
-        // Housekeeping takes all steps.
+        // The request is not polled, so the leader's housekeeping proposes all build steps.
         members.tick_until(|_| (indexes(database, "a").len() < 2).then_some(()));
         assert_duplicate(complete(members, build));
         assert_eq!(indexes(database, "a"), []);

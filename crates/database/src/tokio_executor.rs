@@ -19,7 +19,8 @@ use low_priority::LowPriorityThread;
 /// Runs timers and background tasks on a tokio runtime.
 pub struct TokioExecutor {
     handle: Handle,
-    /// Whether operations run on the runtime's worker threads, which long work must give up.
+    /// Whether operations run on the runtime's worker threads. If so, long work must hand the
+    /// worker's other tasks off to another thread.
     is_shared: bool,
     hand_off: HandOff,
     low_priority: LowPriorityThread,
@@ -27,7 +28,8 @@ pub struct TokioExecutor {
 }
 
 impl TokioExecutor {
-    /// For operations that run as tasks of the current runtime, which must be multi-threaded.
+    /// An executor for operations that run as tasks of the current runtime, which must be
+    /// multi-threaded.
     pub fn current() -> Self {
         TokioExecutor {
             handle: Handle::current(),
@@ -38,7 +40,7 @@ impl TokioExecutor {
         }
     }
 
-    /// For operations that run on their callers' threads, with [`crate::block_on`].
+    /// An executor for operations that run on their callers' threads, with [`crate::block_on`].
     pub fn in_background(handle: Handle) -> Self {
         TokioExecutor {
             handle,
@@ -84,7 +86,8 @@ impl Executor for TokioExecutor {
 
     fn block_in_place(&self, work: &mut dyn FnMut()) {
         if self.is_shared {
-            // Otherwise the enclosing query would get the worker back afterwards.
+            // Hand off the enclosing query as a whole. Otherwise it would take the worker back
+            // after this call, and continue to block the worker's tasks.
             hand_off::force();
             tokio::task::block_in_place(work);
         } else {

@@ -1,7 +1,8 @@
 //! This member's view of the replica set as drivers see it, versioned by a counter.
 //!
-//! Every visible change increments the counter and wakes all waiting `hello`s. An error never
-//! carries a counter ahead of the one that `hello` returns, since both read the same view.
+//! Every visible change increments the counter and wakes all waiting `hello`s. The
+//! `topologyVersion` in an error reply is never ahead of the one that `hello` returns, since both
+//! come from the same view.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use tokio::sync::watch;
 
 use crate::Runtime;
 
-/// The year 2020: seconds since then fit an `i32` until 2088.
+/// The epoch of set versions: the start of 2020, in Unix seconds. Seconds since then fit an `i32`
+/// until 2088.
 const SET_VERSIONS_SINCE_S: u64 = 1_577_836_800;
 
 /// This member's role as reported to drivers.
@@ -24,11 +26,12 @@ pub enum Kind {
     Primary,
     /// A voter or a permanent non-voting member that serves reads.
     Secondary,
-    /// Such a member that has not caught up since it started: neither primary nor secondary.
+    /// A voter or permanent non-voting member that has not caught up since it started. It is
+    /// neither primary nor secondary.
     Recovering,
     /// A secondary that an operator has taken out of service. Drivers see it as recovering.
     Maintenance,
-    /// Catching up, to be promoted; not listed to drivers.
+    /// A new member that is catching up before its promotion to voter. It is not listed to drivers.
     Learner,
     /// Not a member yet.
     Outside,
@@ -41,11 +44,11 @@ pub enum Kind {
 /// How a member is presented to drivers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listing {
-    /// In `hosts`.
+    /// Listed in the `hosts` of the `hello` reply.
     Host,
-    /// In `passives`: it serves reads and is not meant to become the primary.
+    /// Listed in `passives`: the member serves reads and is not meant to become the primary.
     Passive,
-    /// In neither list: drivers use it only over a direct connection.
+    /// In neither `hosts` nor `passives`: drivers use the member only over a direct connection.
     Hidden,
 }
 
@@ -58,7 +61,7 @@ pub struct View {
     pub kind: Kind,
     /// This member's id.
     pub member: u64,
-    /// Its Raft term.
+    /// This member's Raft term.
     pub term: u64,
     /// The version of the replica set configuration, which drivers compare.
     pub set_version: i32,
@@ -87,7 +90,7 @@ pub struct Topology {
     changes: AtomicU64,
     /// The time since which this member has known no leader.
     leaderless_since: Mutex<Instant>,
-    /// The requests for maintenance mode that have not been ended. Locked before `view`.
+    /// The number of outstanding requests for maintenance mode. Lock order: before `view`.
     maintenance: Mutex<u32>,
 }
 
@@ -96,7 +99,7 @@ pub struct Topology {
 pub enum MaintenanceRefusal {
     /// This member is the primary, or is not ready to serve reads anyway.
     NotSecondary(Kind),
-    /// It is not in maintenance mode.
+    /// This member is not in maintenance mode.
     NotEntered,
 }
 
@@ -167,8 +170,8 @@ impl Topology {
         });
     }
 
-    /// Adds or ends one request for maintenance mode. While there is one, the member serves no
-    /// reads and declines leadership, but it still replicates and votes.
+    /// Adds or ends one request for maintenance mode. While any request is outstanding, the member
+    /// serves no reads and declines leadership, but it still replicates and votes.
     pub fn request_maintenance(&self, node: &Node, enters: bool) -> Result<(), MaintenanceRefusal> {
         let mut requests = self.maintenance.lock();
         let kind = self.view().kind;
@@ -217,8 +220,9 @@ impl Topology {
     }
 
     fn view_of(&self, status: &NodeStatus) -> View {
-        // This member knows its own address best: the membership learns it, or a changed one, only
-        // through the log. A host in the replica set configuration takes precedence.
+        // Use this member's advertised address, because the membership learns of a new or changed
+        // address only later, through the log. A host in the replica set configuration takes
+        // precedence.
         let own = status.member(status.id).unwrap_or_default();
         let configured = own.configured.and_then(|it| it.host);
         let me = configured.unwrap_or_else(|| self.advertise.clone());
@@ -243,8 +247,9 @@ impl Topology {
             .leader
             .filter(|leader| *leader != status.id || kind == Kind::Primary);
         let listing = |id| {
-            // Drivers drop a primary that is not in its own list, though it may lead with priority
-            // 0, or until its removal is committed.
+            // Always list the leader in `hosts`, because drivers drop a primary that is missing
+            // from its own list. A member can lead although it has priority 0, or while its removal
+            // is not yet committed.
             if Some(id) == leader {
                 Listing::Host
             } else if !is_established(id) || status.member(id).is_some_and(|it| it.hidden) {
@@ -297,21 +302,22 @@ impl Topology {
         }
         let mut views = self.subscribe();
         let changed = views.wait_for(|view| !view.is_primary() || view.term != asked_in.term);
-        // If it is still the primary, the rejection was transient.
+        // On a timeout this member is still the primary, so the rejection was transient.
         let _ = self.runtime.timeout(SETTLE_TIMEOUT, changed).await;
     }
 }
 
 /// A version that grows with the next node id, and so with every member that joins. Drivers from
-/// before 2022 compare it first, and reject a primary whose version has decreased. Node ids restart
-/// in a restored cluster, so the time in seconds at which its terms begin is added
-/// (`node::terms_begin_at_s`).
+/// before 2022 compare the set version before the election id, and reject a primary whose version
+/// has decreased. Node ids restart in a restored cluster, so the time of the restore in seconds,
+/// which its terms encode, is added (`node::terms_begin_at_s`).
 pub fn membership_version(status: &NodeStatus) -> i64 {
     let began = node::terms_begin_at_s(status.term).saturating_sub(SET_VERSIONS_SINCE_S);
     i64::try_from(began.saturating_add(status.membership.next_node_id)).unwrap_or(i64::MAX)
 }
 
-/// The version of the replica set configuration: the last one given, plus the joins since.
+/// The version of the replica set configuration: the version last set by `replSetInitiate` or
+/// `replSetReconfig`, plus the number of members that have joined since.
 pub fn set_version(status: &NodeStatus) -> i32 {
     let configured = status.members().find_map(|(_, member)| member.configured);
     let offset = configured.map_or(0, |it| it.version_offset);
@@ -440,8 +446,8 @@ mod tests {
         assert_eq!(topology.view().primary, None);
     }
 
-    /// Drivers keep the greatest pair of term and version, in either order, and reject a primary
-    /// with a smaller one.
+    /// Drivers remember the greatest (term, set version) pair, and reject a primary with a smaller
+    /// pair. Some compare the term first, and others the version.
     #[tokio::test]
     async fn a_restored_cluster_is_newer_to_drivers_whatever_they_compare_first() {
         let topology = Topology::new("h:1".to_owned(), false, runtime());

@@ -25,7 +25,7 @@ use self::measurements::Expiry;
 use crate::proposals::{propose, unexpected};
 use crate::{Database, Error, containment};
 
-/// Index entries per command.
+/// The maximum number of index entries in one delete command.
 const BATCH_ENTRIES: usize = 100;
 /// The pause after a batch, as a multiple of the batch's duration.
 const PAUSE_FACTOR: u32 = 3;
@@ -38,9 +38,10 @@ pub struct TtlMonitor {
     pace: watch::Sender<Pace>,
     /// Completed passes.
     pub passes: AtomicU64,
-    /// Rounds over all indexes; a pass continues until a round finds nothing left.
+    /// The number of rounds. A round deletes one batch from each index, and a pass repeats rounds
+    /// until nothing is left.
     pub rounds: AtomicU64,
-    /// Documents deleted.
+    /// The number of deleted documents.
     pub deleted: AtomicU64,
 }
 
@@ -93,7 +94,7 @@ pub async fn run(database: Arc<Database>) {
             },
         }
         if database.topology.view().is_primary() {
-            // The next pass finds the remaining documents again.
+            // A failed pass is not retried: the next pass finds the remaining documents again.
             if let Err(failure) = pass(&database).await {
                 tell(&database, &failure);
             }
@@ -135,7 +136,8 @@ pub async fn pass(database: &Arc<Database>) -> Result<(), Error> {
                 .deleted
                 .fetch_add(u64::from(deleted), Ordering::Relaxed);
             if (1..batch.entries).contains(&(deleted as usize)) {
-                // A batch of large documents is applied only in part.
+                // Only part of the batch was deleted, as happens with large documents, so scan from
+                // the same position again.
                 places.insert(index_id, after);
             } else if batch.entries == BATCH_ENTRIES {
                 places.insert(index_id, Some(batch.last));

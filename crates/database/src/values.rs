@@ -47,7 +47,8 @@ pub fn is_absent(value: RawBsonRef<'_>) -> bool {
     matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)
 }
 
-/// The fields of an option's document, without those of `optional` that are null or undefined.
+/// Iterates over the fields of an options document, skipping the fields named in `optional` whose
+/// value is null or undefined.
 pub fn given<'a>(
     document: &'a RawDocument,
     optional: &'static [&'static str],
@@ -115,7 +116,7 @@ pub fn boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError
     }
 }
 
-/// A boolean, for the options that MongoDB accepts no number for.
+/// A boolean, for the options for which MongoDB does not accept a number.
 pub fn strict_boolean(field: &str, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
     value
         .as_bool()

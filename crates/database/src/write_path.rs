@@ -41,7 +41,8 @@ async fn try_propose_for(
     }
     if let Some(transaction) = &context.transaction {
         let outcome = transactions::execute(context, transaction, command).await;
-        // `killOp` has aborted the transaction. The error must not make the driver retry it.
+        // If `killOp` has aborted the transaction, report `Interrupted`, because the abort's own
+        // error would make the driver retry the transaction.
         return match context.caller.is_killed() {
             true => Err(ErrorKind::Interrupted.into()),
             false => outcome.map(Some),

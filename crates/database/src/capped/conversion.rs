@@ -1,9 +1,10 @@
 //! `cloneCollectionAsCapped` and `convertToCapped`.
 //!
-//! Both copy the newest documents that fit into a temporary collection, in bounded entries, and
-//! then rename it. A conversion locks its source from before the snapshot until the rename has its
-//! place in the log, so writes wait and none is lost. A failure leaves the source untouched; after
-//! a failover, the collection `tmp.capped.…` remains and can be dropped.
+//! Both copy the newest documents that fit into a temporary collection, in log entries of bounded
+//! size, and then rename that collection. A conversion locks its source from before the snapshot
+//! until the rename is appended to the log, so concurrent writes wait and none is lost. A failure
+//! leaves the source untouched; after a failover, the collection `tmp.capped.…` remains and can be
+//! dropped.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::temporary::TemporaryCollection;
 use crate::transactions::CollectionLock;
 use crate::{Error, ErrorKind, OperationContext, catalog, proposals, read_point, write_path};
 
-/// The limits of one entry of the copy.
+/// The maximum number of documents, and of bytes, that one log entry copies.
 const BATCH_DOCUMENTS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// MongoDB's error for a collection that changed during the operation.
@@ -91,7 +92,7 @@ fn find_source(snapshot: &Snapshot, namespace: &Namespace) -> Result<Arc<Collect
     let namespace = namespace.clone();
     let error = match snapshot.collection(&namespace) {
         None => CommandError::NamespaceNotFound { namespace },
-        // MongoDB treats a time series as a view.
+        // MongoDB treats a time series as a view, so both get the same error.
         Some(it) if it.is_view() || it.options.get_document("timeseries").is_ok() => {
             CommandError::NotOnView { namespace }
         }
@@ -177,7 +178,8 @@ async fn insert(
         if let Some((_, StatementResult::Failed(error))) = results.last() {
             return Err(error.clone().into());
         }
-        // An entry that exhausts its budget does not apply the remaining statements.
+        // Apply stops when a log entry exhausts its work budget, so the remaining statements are
+        // proposed again.
         match &mut command {
             Command::Write(write) if results.len() < write.statements.len() => {
                 write.statements.drain(..results.len());
@@ -202,7 +204,7 @@ fn capped_options(source: &CollectionEntry, size: RawBson) -> Result<RawDocument
     Ok(options)
 }
 
-/// The last documents in natural order that fit `cap`, oldest first.
+/// Returns a scan of the newest documents (in natural order) that fit within `cap`, oldest first.
 fn newest(
     context: &OperationContext<'_>,
     snapshot: &Snapshot,

@@ -1,7 +1,7 @@
 //! The source of a tailable cursor on a capped collection.
 //!
-//! It reads the collection itself, always from this member's newest state. The change history only
-//! wakes it, through the subscriptions of change streams.
+//! The cursor reads the collection itself, always from this member's newest state. It uses a change
+//! stream subscription only to be woken when the collection is written.
 
 use std::sync::{Arc, Weak};
 
@@ -21,15 +21,15 @@ pub struct CappedTail {
     quota: Arc<Quota>,
     awaits: bool,
     found: Option<Row>,
-    /// The log index of the last pass.
+    /// The log index of the snapshot that the last pass over the collection read.
     read_index: u64,
-    /// Whether the last pass has reached its end.
+    /// Whether the last pass has reached the end of the collection.
     is_caught_up: bool,
 }
 
 impl CappedTail {
-    /// Opens a request that has passed [`FindRequest::make_tailable`] on `state`. Returns `None` if
-    /// the collection does not exist.
+    /// Opens the cursor on `state`. `request` must have passed [`FindRequest::make_tailable`].
+    /// Returns `None` if the collection does not exist.
     pub fn open(
         context: &OperationContext<'_>,
         state: &dyn ReadableState,

@@ -1,8 +1,9 @@
 //! Backfills the change history from other members, so that clients can resume from before the
 //! snapshot that this member received.
 //!
-//! This file only chooses donors and requests parts. The node checks each part for continuity, so a
-//! donor that fails or trims its history cannot cause a gap.
+//! This file only chooses the donors (the members to fetch from) and requests their history part by
+//! part. The node checks each part for continuity, so a donor that fails or trims its history
+//! cannot cause a gap.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,17 +17,18 @@ use crate::containment::blocking;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PART_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between rounds.
+/// The pause between two iterations of the backfill task.
 const PERIOD: Duration = Duration::from_millis(250);
-/// The pause between parts, which leaves the disks and the network to clients.
+/// The pause between two requests for history, which leaves disk and network bandwidth for clients.
 const REST: Duration = Duration::from_millis(20);
-/// After this long without progress, waiting streams fail with 286.
+/// After this long without progress the backfill is abandoned, and the streams that wait for it
+/// fail with `ChangeStreamHistoryLost` (286).
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Donor {
     peer: String,
     version: Version,
-    /// Its history starts after this log index.
+    /// The donor's history starts after this log index.
     since: u64,
 }
 
@@ -36,7 +38,8 @@ pub async fn run(database: Arc<Database>) {
     loop {
         let history = database.node.change_history();
         let progress = Some((history.since, history.fetched_until));
-        // Without a leader this member may be isolated, and its membership out of date.
+        // Without a leader this member may be isolated, and its membership out of date, so it does
+        // not abandon the backfill.
         let has_leader = database.node.status().leader.is_some();
         if !history.is_partial || !has_leader || progress > furthest {
             (furthest, progressed) = (progress, database.runtime.now());
@@ -59,7 +62,8 @@ pub async fn run(database: Arc<Database>) {
     }
 }
 
-/// Tries the donors with the longest history first. False if no member has anything before `since`.
+/// Fetches history from other members, starting with the donor that retains the most. Returns false
+/// only if it is certain that no member has history before the log index `since`.
 async fn try_donors(database: &Arc<Database>, since: u64) -> bool {
     let status = database.node.status();
     let (mut donors, mut is_uncertain) = (Vec::new(), status.member(status.id).is_none());
@@ -84,7 +88,8 @@ async fn try_donors(database: &Arc<Database>, since: u64) -> bool {
     for donor in &mut donors {
         let before = database.node.change_history().fetched_until;
         fetch(database, donor).await;
-        // A donor that made progress gets another round before one that retains less takes over.
+        // If the donor made progress, retry it in the next iteration instead of falling back to a
+        // donor that retains less.
         if database.node.change_history().fetched_until != before {
             break;
         }
@@ -93,7 +98,8 @@ async fn try_donors(database: &Arc<Database>, since: u64) -> bool {
 }
 
 async fn probe(database: &Arc<Database>, peer: String) -> Option<Donor> {
-    // The reply for a position beyond the log carries no records.
+    // Ask for a position beyond the end of the log, so that the reply reports where the donor's
+    // history starts but carries no records.
     let end = HistoryPosition::after(u64::MAX);
     for version in [Version::Parts, Version::WholeRecords] {
         if let Some(reply) = request(database, &peer, version, end, PROBE_TIMEOUT).await {

@@ -12,11 +12,12 @@ use state_machine::{Change, ChangeDecoder, ChangedEntry, DecodeError, timestamp_
 use super::options::EventShape;
 use crate::{Database, Error, ErrorKind};
 
-/// Bytes of records that are read at once.
+/// The number of record bytes that are read for one chunk.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
-/// Well above a difference and two images of the largest document.
+/// A sanity limit on the size of one change: well above an update's diff plus the pre- and
+/// post-image of the largest document.
 const CHANGE_BYTES_MAX: usize = 128 << 20;
-/// Changes of an entry whose events are kept for other streams.
+/// The maximum number of changes per log entry and chunk whose events are cached for other streams.
 const SHARED_EVENTS_MAX: usize = 64;
 /// Approximate size of an event without its documents.
 const EVENT_BYTES: usize = 512;
@@ -32,16 +33,16 @@ pub(super) enum ReadError {
 /// Where a chunk starts.
 #[derive(Clone)]
 pub struct ChunkStart {
-    /// Its position in the history.
+    /// The chunk's position in the history.
     pub at: HistoryPosition,
-    /// Set if the position is inside a record.
+    /// The decoder state to resume from, if the position is inside a record.
     record: Option<Arc<PartialRecord>>,
 }
 
 struct PartialRecord {
     decoder: ChangeDecoder,
     record_bytes: u32,
-    /// Changes in earlier chunks.
+    /// The number of this record's changes that are in earlier chunks.
     changes: usize,
 }
 
@@ -51,7 +52,7 @@ pub struct Chunk {
     /// Where the following chunk starts.
     pub next: ChunkStart,
     entries: Vec<FedEntry>,
-    /// Whether it was decoded from a record larger than `CHUNK_BYTES`.
+    /// Whether the chunk holds part of a record that is larger than `CHUNK_BYTES`.
     pub is_fragment: bool,
     /// Approximate memory use, including shared events.
     pub bytes: usize,
@@ -59,14 +60,15 @@ pub struct Chunk {
 
 /// The changes of one log entry that fall into a chunk.
 pub struct FedEntry {
-    /// Its log index.
+    /// The entry's log index.
     pub index: u64,
-    /// Changes of the entry in earlier chunks.
+    /// The position within the entry of the first change in `changed`, that is, the number of the
+    /// entry's changes in earlier chunks.
     pub first_place: usize,
     /// The changes.
     pub changed: ChangedEntry,
-    /// Cached events by change position. Only one shape is kept for each, which bounds their
-    /// memory.
+    /// Cached events, with the position of their change in the entry. Only one `EventShape` is kept
+    /// per change, which bounds the memory.
     events: Mutex<Vec<(usize, EventShape, Row)>>,
 }
 
@@ -80,7 +82,7 @@ impl ChunkStart {
 }
 
 impl Chunk {
-    /// `None` at the end of the history.
+    /// Reads and decodes the chunk at `start`. Returns `None` at the end of the history.
     pub(super) fn read(
         database: &Database,
         start: &ChunkStart,
@@ -110,7 +112,8 @@ impl Chunk {
         at == self.start || (at.offset == 0 && self.start < at && at < self.next.at)
     }
 
-    /// The size of the record that this chunk ends within, or else of the chunk.
+    /// The size of the whole record if this chunk ends in the middle of one; otherwise the size of
+    /// the chunk.
     pub fn record_bytes(&self) -> usize {
         self.next
             .record
@@ -156,7 +159,8 @@ impl Chunk {
         });
     }
 
-    /// Decodes the changes that are complete in `bytes`, and at least one.
+    /// Decodes a chunk from a fragment of a large record: the changes that are complete in `bytes`.
+    /// If there is none, reads more of the record until one change is complete.
     fn of_fragment(
         database: &Database,
         start: &ChunkStart,
@@ -188,7 +192,8 @@ impl Chunk {
                     used = bytes.len() - rest.len();
                     changes.push(change);
                 }
-                // The next chunk starts with this change, and reports it if it is invalid.
+                // This change is incomplete or invalid. The next chunk starts with it, and reports
+                // the error if it is invalid.
                 Err(_) if !changes.is_empty() => break,
                 Err(error) if offset + bytes.len() >= record_bytes as usize => {
                     return Err(undecodable(index, &error).into());
@@ -219,7 +224,8 @@ impl Chunk {
 }
 
 impl FedEntry {
-    /// The `clusterTime` of the change at `place`. A transaction's changes share the last one's.
+    /// The `clusterTime` of the entry's change at position `place`. All changes of a transaction
+    /// have the time of its last change.
     pub fn cluster_time(&self, place: usize) -> Timestamp {
         match self.changed.times {
             Some(times) if self.changed.transaction.is_some() => times.last(),
@@ -228,7 +234,8 @@ impl FedEntry {
         }
     }
 
-    /// The event of the change at `place`, built once for all streams that use the same shape.
+    /// Returns the event of the change at position `place`. `make` builds it once for all streams
+    /// that use the same `shape`.
     pub(super) fn event(
         &self,
         place: usize,
@@ -266,7 +273,7 @@ pub(super) fn history_lost(reason: &str) -> Error {
     ErrorKind::HistoryLost(reason.to_owned()).into()
 }
 
-/// Grows a fragment that was read at `start` by half.
+/// Extends `bytes`, a record fragment that was read at `start`, by half of its length.
 fn read_more(node: &Node, start: HistoryPosition, bytes: &mut Vec<u8>) -> Result<(), ReadError> {
     let at = HistoryPosition {
         offset: start.offset + bytes.len() as u32,

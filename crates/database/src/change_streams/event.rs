@@ -101,7 +101,7 @@ fn write_namespace(event: &mut DocumentWriter, field: &str, namespace: &Namespac
     event.close();
 }
 
-/// `fullDocument` of an update.
+/// Writes the `fullDocument` field of an update event.
 fn write_after(
     event: &mut DocumentWriter,
     options: &StreamOptions,
@@ -236,7 +236,7 @@ fn write_key(event: &mut DocumentWriter, id: RawBsonRef<'_>) {
     event.close();
 }
 
-/// `fullDocumentBeforeChange`.
+/// Writes the `fullDocumentBeforeChange` field, if the stream asks for it.
 fn write_before(event: &mut DocumentWriter, options: &StreamOptions, before: Option<&RawDocument>) {
     match (options.before_change, before) {
         (Image::Default, _) => {}

@@ -1,7 +1,7 @@
 //! The state that all change streams and oplog cursors of a member share.
 //!
 //! The cache is the only long-lived owner of decoded history. It holds [`CACHE_BYTES_MAX`] plus the
-//! newest chunk, however many readers there are and however far apart.
+//! newest chunk, however many readers there are and however far apart their positions are.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -17,12 +17,14 @@ use crate::cursors::Quotas;
 use crate::{Database, Runtime};
 
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// Chunks loaded in parallel for lagging readers, and as many for up-to-date ones.
+/// The number of chunks that lagging readers may load in parallel. Up-to-date readers have a
+/// separate limit of the same size.
 const LOADS_MAX: usize = 2;
 
-/// All streams together scan without a result at most once in this time.
+/// The pause that each open stream adds to `ChangeFeed::rest`. All streams together then make at
+/// most one scan without a result per this interval.
 const LOOK_SHARE: Duration = Duration::from_micros(50);
-/// The resolution of timers.
+/// Shorter pauses are skipped, because they are below the timer resolution.
 const REST_MIN: Duration = Duration::from_millis(1);
 const REST_MAX: Duration = Duration::from_millis(100);
 
@@ -32,17 +34,20 @@ pub struct ChangeFeed {
     pub subscriptions: Subscriptions,
     /// The limits of each client.
     pub quotas: Quotas,
-    /// Counts the rounds of the backfill task. Readers that wait for it retry after each.
+    /// Counts the iterations of the backfill task. Readers that wait for missing history retry
+    /// after each iteration.
     pub(super) backfill_rounds: watch::Sender<u64>,
     cache: Mutex<Cache>,
-    /// Readers at the same position take the same lock, so only the first one loads the chunk.
+    /// Striped locks for loading chunks: one set for up-to-date readers and one for lagging
+    /// readers. Readers at the same position take the same lock, so only the first of them loads
+    /// the chunk.
     loading: [[Mutex<()>; LOADS_MAX]; 2],
 }
 
 #[derive(Default)]
 struct Cache {
     chunks: BTreeMap<HistoryPosition, Arc<Chunk>>,
-    /// Keys in insertion order.
+    /// The keys of `chunks` in insertion order, for FIFO eviction.
     order: VecDeque<HistoryPosition>,
     bytes: usize,
 }
@@ -69,7 +74,7 @@ impl ChangeFeed {
     }
 
     /// How long a stream pauses after it was woken for changes that it filters out, so that many
-    /// such streams do not take the CPU from writers. Zero while there are few.
+    /// such streams do not take the CPU from writers. Zero while few streams are open.
     pub fn rest(&self) -> Duration {
         let rest = LOOK_SHARE * u32::try_from(self.streams()).unwrap_or(u32::MAX);
         if rest < REST_MIN {
@@ -79,7 +84,8 @@ impl ChangeFeed {
         }
     }
 
-    /// A chunk that covers `start`; `None` at the end of the history.
+    /// Returns a chunk that covers `start`, from the cache if possible; `None` at the end of the
+    /// history.
     pub(super) fn chunk(
         &self,
         database: &Database,
@@ -98,7 +104,7 @@ impl ChangeFeed {
         let chunk = Chunk::read(database, start)?.map(Arc::new);
         if let Some(chunk) = &chunk {
             let evicted = self.cache.lock().insert(start.at, chunk);
-            // Freed outside the lock.
+            // Free the evicted chunks outside the cache's lock.
             drop(evicted);
         }
         Ok(chunk)
@@ -115,7 +121,7 @@ impl Cache {
         chunk.covers(at).then(|| chunk.clone())
     }
 
-    /// Returns the evicted chunks.
+    /// Adds a chunk to the cache, and returns the chunks that were evicted to make room.
     fn insert(&mut self, at: HistoryPosition, chunk: &Arc<Chunk>) -> Vec<Arc<Chunk>> {
         let mut evicted = Vec::new();
         if self.chunks.contains_key(&at) {

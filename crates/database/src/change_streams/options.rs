@@ -52,7 +52,7 @@ pub enum Image {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Start {
     Now,
-    /// At the first change of this entry.
+    /// At the first change of the entry with this log index.
     At(u64),
     /// At the first change from this wall-clock time on.
     AtClock(Timestamp),
@@ -82,8 +82,8 @@ pub(super) struct EventShape {
 }
 
 impl StreamOptions {
-    /// Streams with equal shapes share the event for `change`. `None` if the event needs a lookup
-    /// of the current document, and so cannot be shared.
+    /// Returns the cache key of the event for `change`: streams with equal shapes share that event.
+    /// `None` if the event needs a lookup of the current document, and so cannot be shared.
     pub(super) fn shape_of(&self, change: &Change) -> Option<EventShape> {
         let is_update = matches!(change.kind, ChangeKind::Update { .. });
         (!is_update || self.full_document != Image::Lookup).then_some(EventShape {
@@ -93,7 +93,8 @@ impl StreamOptions {
         })
     }
 
-    /// A stream of `scope` from now on, with the default events.
+    /// The options of a stream that watches `scope` from now on, with all other options at their
+    /// defaults.
     pub fn new(scope: Scope) -> Self {
         StreamOptions {
             scope,

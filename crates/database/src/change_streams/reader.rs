@@ -1,7 +1,8 @@
 //! One cursor's position in the change history.
 //!
-//! A reader gets the chunk at its position, waits for it, or fails with code 286. It owns no history
-//! between reads, so an idle cursor costs the same wherever it stopped.
+//! A reader gets the chunk at its position, waits for it, or fails with `ChangeStreamHistoryLost`
+//! (286). It holds no chunk between reads, so the memory of an idle cursor does not depend on its
+//! position.
 
 use std::sync::{Arc, Weak};
 
@@ -18,25 +19,26 @@ pub struct HistoryReader {
     position: ChunkStart,
     /// The chunk last read, until the cache evicts it.
     chunk: Weak<Chunk>,
-    /// The end of the history when the reader was opened.
+    /// The last log index of the history when the reader was opened.
     opened_at: u64,
     subscription: Subscription,
     quota: Arc<Quota>,
     backfill_rounds: watch::Receiver<u64>,
-    /// The backfill round in which the last read found its position missing.
+    /// Set if the last read found its position not yet backfilled: the value of `backfill_rounds`
+    /// at that time.
     missing_in_round: Option<u64>,
 }
 
-/// A chunk and, for a lagging reader, its client's turn to scan it.
+/// A chunk to scan, with the permit that a lagging reader needs for the scan.
 pub struct Scan {
     /// The changes.
     pub chunk: Arc<Chunk>,
-    /// Held until the scan ends.
+    /// A permit of the client's `Quota::turns`, held until the scan ends.
     pub turn: Option<OwnedSemaphorePermit>,
 }
 
 impl HistoryReader {
-    /// Starts after the log index `after`.
+    /// Creates a reader that starts after the log index `after`.
     pub fn new(context: &OperationContext<'_>, interest: Interest, after: u64) -> HistoryReader {
         let database = context.database;
         HistoryReader {
@@ -50,7 +52,7 @@ impl HistoryReader {
         }
     }
 
-    /// The database, unless it has been dropped.
+    /// Returns the `Database`, or a shutdown error if it no longer exists.
     pub fn database(&self) -> Result<Arc<Database>, Error> {
         self.subscription
             .database
@@ -87,7 +89,8 @@ impl HistoryReader {
         self.position = chunk.next.clone();
     }
 
-    /// Moves past `done`, and past the entries known not to concern this reader.
+    /// Moves past the log index `done`, and then past the entries that are known not to concern
+    /// this reader.
     pub fn skip(&mut self, database: &Database, done: u64) {
         let index = self
             .subscription
@@ -97,7 +100,8 @@ impl HistoryReader {
         }
     }
 
-    /// The chunk at the current position; `None` until it has been written or fetched.
+    /// Returns the chunk at the current position; `None` if that part of the history has not been
+    /// written or backfilled yet.
     pub fn read(&mut self, database: &Database) -> Result<Option<Scan>, Error> {
         self.missing_in_round = None;
         if let Some(chunk) = self
@@ -126,7 +130,8 @@ impl HistoryReader {
         }
     }
 
-    /// Takes the client's turn even if the reader is up to date, before expensive work.
+    /// Acquires the client's scan permit (`Scan::turn`) even if the reader is up to date. Call
+    /// before expensive work.
     pub fn take_turn(&self, scan: &mut Scan) -> Result<(), Error> {
         if scan.turn.is_none() {
             scan.turn = Some(self.quota.turns.acquire_blocking()?);
@@ -134,7 +139,7 @@ impl HistoryReader {
         Ok(())
     }
 
-    /// The next chunk of the record that `chunk` ends within.
+    /// Returns the next chunk of a large record. `chunk` must end in the middle of that record.
     pub fn rest_of_record(&self, database: &Database, chunk: &Chunk) -> Result<Arc<Chunk>, Error> {
         match database.changes.chunk(database, &chunk.next, true) {
             Ok(Some(next)) => Ok(next),
@@ -143,7 +148,8 @@ impl HistoryReader {
         }
     }
 
-    /// Fails with 286 if the position is neither retained nor being fetched.
+    /// Fails with `ChangeStreamHistoryLost` if the position is neither retained nor being
+    /// backfilled.
     pub(super) fn check_retained(&self, database: &Database) -> Result<(), Error> {
         let history = database.node.change_history();
         if self.after() < history.since && !history.is_partial {
@@ -152,7 +158,7 @@ impl HistoryReader {
         Ok(())
     }
 
-    /// Code 286 for the current position.
+    /// The `ChangeStreamHistoryLost` error for the current position.
     pub fn lost(&self, database: &Database) -> Error {
         history_lost(&format!(
             "the resume point is at log index {}, but the change history starts after {}",
@@ -161,7 +167,8 @@ impl HistoryReader {
         ))
     }
 
-    /// A counter, and the value that it exceeds once another read may succeed.
+    /// Returns a counter to wait on, and a threshold. Another read may succeed once the counter
+    /// exceeds the threshold.
     pub fn news(&mut self) -> (&mut watch::Receiver<u64>, u64) {
         match self.missing_in_round {
             Some(round) => (&mut self.backfill_rounds, round),
@@ -169,7 +176,8 @@ impl HistoryReader {
         }
     }
 
-    /// See [`crate::cursors::Tail::limiter`]. `has_pipeline`: even a single row may be expensive.
+    /// Implements [`crate::cursors::Tail::limiter`]. If the cursor `has_pipeline`, even a single
+    /// row may be expensive, so any unread change requires the limiter.
     pub fn limiter(&self, has_pipeline: bool) -> Option<Limiter> {
         let database = self.subscription.database.upgrade()?;
         let all = &database.changes.subscriptions;
@@ -192,7 +200,7 @@ impl HistoryReader {
     }
 }
 
-/// The extent of the history, once it is `sufficient` or no backfill is pending.
+/// Waits until the history is `sufficient` or no backfill is pending, and returns its extent.
 pub(super) async fn await_backfill(
     database: &Database,
     sufficient: impl Fn(&HistorySize) -> bool,

@@ -1,7 +1,8 @@
 //! Fails a stream that requires a pre- or post-image which a change does not have.
 //!
 //! As in MongoDB, this applies only to events that the stream's filter may select. A stream on a
-//! database can therefore require the images of one collection although others record none.
+//! database can therefore require images and filter on one collection, even if the other
+//! collections record no images.
 
 use bson::raw::RawDocument;
 use query_language::aggregation::{PartialFilter, Pipeline};
@@ -29,8 +30,9 @@ impl RequiredImages {
         }
     }
 
-    /// Returns true if the event of `change` has the required images. Otherwise returns false if
-    /// the filter rejects the event regardless of its images, and fails if not.
+    /// Returns true if the event of `change` has the required images. If an image is missing,
+    /// returns false when the filter would reject the event whatever its images are, and fails
+    /// otherwise.
     pub fn admit(
         &self,
         database: &Database,

@@ -1,7 +1,8 @@
 //! Finds a cluster time in the change history, by binary search over log indexes.
 //!
-//! Records from before the cluster's clock started have log positions as their times. A change
-//! stream may still address them by the wall clock, through their planning times.
+//! Records that were written before cluster times became wall-clock times have their log index as
+//! their cluster time. A change stream can still find them by wall-clock time, through their
+//! planning times (the leader's clock when it planned the write).
 
 use bson::Timestamp;
 use node::{HistoryError, HistoryPart, HistoryPosition, HistorySize};
@@ -12,15 +13,15 @@ use super::reader::await_backfill;
 use crate::cluster_time::{self, index_of, is_wall_time, timestamp_of};
 use crate::{Database, Error, OperationContext, read_point};
 
-/// Enough for the header of a record.
+/// The number of bytes to read of a record in order to decode its header.
 const HEADER_BYTES: usize = 256;
 
 /// Where a cluster time falls in this member's history.
 #[derive(Debug, Clone, Copy)]
 pub struct Location {
-    /// The retained changes at that time or later are those after this log index.
+    /// All retained changes at or after the searched time follow this log index.
     pub after: u64,
-    /// No change up to `after`, retained or not, is later; see
+    /// An upper bound on the times of all changes up to `after`, retained or not; see
     /// [`state_machine::ClockReading::last_change`].
     pub previous: Timestamp,
     /// The history that was searched starts after this log index.
@@ -39,12 +40,13 @@ enum SearchError {
     Failed(Error),
 }
 
-/// Searches the history as it is, without waiting for a backfill.
+/// Finds `time` in the currently retained history, without waiting for a backfill.
 pub async fn locate(context: &OperationContext<'_>, time: Timestamp) -> Result<Location, Error> {
     let database = context.database;
     let quota = database.changes.quotas.of(context.caller.client_id());
     loop {
-        // The history and the state are published one after the other, in either order.
+        // The history and the applied state are not published atomically, and either may be ahead,
+        // so wait for each to catch up with the other.
         let since = database.node.change_history().since;
         read_point::wait_applied(database, since).await?;
         let clock = database.node.reader().clock();
@@ -73,7 +75,7 @@ pub async fn locate(context: &OperationContext<'_>, time: Timestamp) -> Result<L
     }
 }
 
-/// [`locate`], once the history covers `time` or no backfill is pending.
+/// Like [`locate`], but first waits until the history covers `time` or no backfill is pending.
 pub async fn locate_backfilled(
     context: &OperationContext<'_>,
     time: Timestamp,
@@ -91,8 +93,9 @@ pub async fn locate_backfilled(
     }
 }
 
-/// The log index after which a stream that starts at the wall-clock `time` reads, and whether
-/// cluster times alone decide which events it delivers. Fails with 286 if events are missing.
+/// Finds the start of a stream that begins at the wall-clock `time`. Returns the log index after
+/// which to read, and whether that start is exact, that is, whether cluster times alone decide
+/// which events are delivered. Fails with `ChangeStreamHistoryLost` if events are missing.
 pub(super) async fn start_at(
     context: &OperationContext<'_>,
     time: Timestamp,
@@ -118,13 +121,14 @@ pub(super) async fn start_at(
 }
 
 impl Location {
-    /// Whether everything up to here is known to have happened before the wall-clock `time`.
+    /// Whether all changes up to this location are known to be earlier than the wall-clock `time`.
     fn precedes(&self, time: Timestamp) -> bool {
         is_wall_time(self.previous) && self.previous < time
     }
 }
 
-/// The first record after `low`, up to `high`, that has a change at `time` or later.
+/// Finds the first record with a log index in `low + 1..=high` that has a change at `time` or
+/// later.
 fn first_from(
     database: &Database,
     time: Timestamp,
@@ -144,7 +148,7 @@ fn first_from(
     Ok(found)
 }
 
-/// The first record after the log index `after`, up to `last`.
+/// Returns the first record with a log index in `after + 1..=last`.
 fn next_record(
     database: &Database,
     mut after: u64,
@@ -172,11 +176,13 @@ fn next_record(
     Ok(None)
 }
 
-/// Returns the log index that precedes all changes from `time_ms` on, by the leaders' clocks.
+/// Returns the log index just before the first change that was planned at or after `time_ms`,
+/// according to the leaders' wall clocks.
 async fn by_planning_time(context: &OperationContext<'_>, time_ms: i64) -> Result<u64, Error> {
     let database = context.database;
-    // An empty history covers the time since the last write. If that is unknown, it covers the
-    // current second, unless a snapshot from another member may contain writes of that second.
+    // An empty history counts as complete since the last write. If the time of that write is
+    // unknown, a sole member counts it as complete for the last second. Other members get no such
+    // margin, because a snapshot that they received may contain writes of that second.
     let is_alone = database.node.status().membership.members.len() == 1;
     let margin_ms = if is_alone { 1_000 } else { 0 };
     let start_ms = |history: &HistorySize| match history.since_ms {

@@ -41,7 +41,8 @@ pub(super) fn take_stage(stages: &mut Vec<&RawDocument>) -> Result<bool, Error> 
     }
 }
 
-/// Splits the event if necessary, and skips the first `told` fragments.
+/// Splits the event if necessary, and skips the first `told` fragments, which the client has
+/// already received.
 pub(super) fn split(
     event: RawDocumentBuf,
     token: &Token,
@@ -58,7 +59,8 @@ pub(super) fn split(
     Ok(parts.split_off(usize::from(told)))
 }
 
-/// Small fields come first, so that the first fragment identifies the event.
+/// Distributes the event's fields over fragments. Small fields come first, so that the first
+/// fragment identifies the event.
 fn fragments(event: &RawDocument, token: &Token) -> Result<Vec<RawDocumentBuf>, Error> {
     let mut fields = Vec::new();
     for element in event.iter_elements() {

@@ -48,7 +48,8 @@ pub struct ChangeStream {
     splits: bool,
     /// Every event up to this position is in `ready`, delivered, or filtered out.
     read_up_to: Position,
-    /// The latest cluster time known up to `read_up_to`, or the start if that lies ahead.
+    /// The latest known cluster time up to `read_up_to`, or the stream's start time if that is
+    /// later.
     time: Timestamp,
     /// Changes with an earlier wall-clock time are skipped.
     not_before: Timestamp,
@@ -158,10 +159,11 @@ impl ChangeStream {
         }
     }
 
-    /// The token of the position that has been read up to.
+    /// Returns the resume token for `read_up_to`.
     fn high_water_mark(&mut self) -> RawDocumentBuf {
         let index = self.read_up_to.entry_before();
-        // Entries without changes have times too, which only the state machine knows.
+        // Log entries without changes also advance the cluster time, but they are not in the
+        // history, so ask the state machine.
         if let Ok(database) = self.reader.database()
             && let Ok(Some(time)) = database.node.reader().time_at(index)
         {
@@ -199,13 +201,15 @@ impl ChangeStream {
         Ok(Look::ReadOn)
     }
 
-    /// Brings the reader and the stream's position up to whichever is further.
+    /// Moves both the reader and `read_up_to` to whichever of the two is further ahead, and past
+    /// the entries that do not concern this stream.
     fn skip(&mut self, database: &Database) {
         self.reader.skip(database, self.read_up_to.entry_before());
         self.read_up_to = self.read_up_to.max(Position::after(self.reader.after()));
     }
 
-    /// Emits the events of one change. Returns false, without advancing, if that needs a permit.
+    /// Emits the events of one change. Returns false, without advancing, if the event is large and
+    /// no `LargeEventPermit` is free.
     fn tell(
         &mut self,
         database: &Database,
@@ -220,7 +224,9 @@ impl ChangeStream {
         let is_due = time >= self.not_before || !is_wall_time(time);
         if is_due && position > self.read_up_to && self.is_about(change) {
             let token = self.token(time, position);
-            // An event with a lookup is not shared, so an incomplete one can be discarded.
+            // The lookup skips a large document if no permit is free, which leaves the event
+            // incomplete. Such an event can be discarded, because events with a lookup are never
+            // cached for other streams.
             let is_complete = Cell::new(true);
             let admits = |bytes| {
                 is_complete.set(self.gate.admits(bytes));
@@ -396,8 +402,8 @@ fn pipeline(stages: &[&RawDocument], evaluation: &Context) -> Result<Option<Pipe
     Ok((!stages.is_empty()).then_some(pipeline))
 }
 
-/// Looks up the current document. Also `None` if its collection was replaced or `admits` rejects
-/// its size.
+/// Looks up the current version of a document. Returns `None` if the document no longer exists, its
+/// collection was replaced, or `admits` rejects its size.
 fn find(
     database: &Database,
     change: &Change,

@@ -1,9 +1,9 @@
 //! Wakes only the streams whose namespace has changed.
 //!
 //! While any stream is open, one task scans new history and records, for each watched collection or
-//! database, the last log index that touched it. An idle stream skips the scanned range without
-//! reading it, so a write costs the same beside 10,000 idle streams as beside one. A range that the
-//! task could not read counts as touching everything.
+//! database (a *topic*), the last log index that touched it. An idle stream skips the scanned range
+//! without reading it, so a write costs the same with 10,000 idle streams as with one. A range that
+//! the task could not read counts as touching everything.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -35,11 +35,11 @@ pub enum Interest {
 /// The subscriptions of one member.
 pub struct Subscriptions {
     state: Mutex<State>,
-    /// Changed under the lock of `state`.
+    /// The number of subscriptions. Only changed while `state` is locked.
     count: AtomicUsize,
-    /// Every topic reflects the entries up to this index.
+    /// The log index up to which the history has been scanned and all topics are up to date.
     scanned: AtomicU64,
-    /// The last scanned entry whose record is larger than a chunk.
+    /// The log index of the last scanned entry whose record is larger than a chunk.
     last_large: AtomicU64,
     applied: watch::Sender<u64>,
     task: Once,
@@ -52,9 +52,10 @@ struct State {
 }
 
 struct Topic {
-    /// The last log index that may have touched it.
+    /// The last log index that may have changed the topic's collection or database.
     touched: watch::Sender<u64>,
-    /// The latest long stretch without changes: none after `start` up to and including `end`.
+    /// The latest long range of log indexes without a change to this topic, which lagging streams
+    /// can skip. It excludes `start` and includes `end`.
     quiet: Mutex<Range<u64>>,
 }
 
@@ -100,7 +101,7 @@ impl Subscriptions {
         self.last_large.load(Ordering::Relaxed) > after
     }
 
-    /// Scans one chunk; false if there is nothing to scan.
+    /// Scans one chunk of new history. Returns false if there is nothing to scan.
     fn scan(&self, database: &Database) -> bool {
         if self.count() == 0 {
             return false;
@@ -113,7 +114,7 @@ impl Subscriptions {
             });
         let mut state = self.state.lock();
         if state.next.at != start.at {
-            // A new first subscriber has moved the position.
+            // All streams were closed meanwhile, and a new subscriber has reset the position.
             return true;
         }
         state.next = match read {
@@ -126,7 +127,8 @@ impl Subscriptions {
                 chunk.next.clone()
             }
             Err(_) => {
-                // Each stream reads the range itself, and waits for it or reports the error.
+                // The range is unreadable, so wake all streams. Each then reads the range itself,
+                // and waits for a backfill or reports the error.
                 let until = database.node.change_history().until;
                 for (topic, _) in state.topics.values() {
                     advance(&topic.touched, until);
@@ -153,7 +155,8 @@ impl State {
                 }
             }
         }
-        // A database's quiet stretch ends at the earliest change of any of its collections.
+        // Process the collections in the order of their first changes, because a database's `quiet`
+        // range must end before the earliest change to any of its collections.
         let mut touched: Vec<_> = touched.into_iter().collect();
         touched.sort_unstable_by_key(|(_, (first, _))| *first);
         for (namespace, (first, last)) in touched {
@@ -190,7 +193,8 @@ impl Subscription {
             state.next = ChunkStart::after(until);
             all.applied(until);
         }
-        // Anything scanned before a topic exists may have touched it.
+        // Nothing is known about the entries that were scanned before the topic existed, so assume
+        // that they touched it.
         let touched = state.next.at.after + u64::from(state.next.at.offset > 0);
         let (topic, subscribers) = state.topics.entry(interest.clone()).or_insert_with(|| {
             (
@@ -212,7 +216,8 @@ impl Subscription {
 
     /// The log index to which a stream at `after` can skip without missing a change.
     pub fn skippable(&self, all: &Subscriptions, after: u64) -> u64 {
-        // Loaded first: topics are updated before `scanned` is.
+        // Load `scanned` before `touched`. The scan updates them in the opposite order, so
+        // `touched` then reflects every entry up to `scanned`.
         let scanned = all.scanned.load(Ordering::Acquire);
         if *self.touched.borrow() <= after {
             return after.max(scanned);

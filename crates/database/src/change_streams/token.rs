@@ -7,12 +7,12 @@ use state_machine::{is_wall_time, timestamp_of};
 
 use crate::{Error, ErrorKind};
 
-/// `version u8 · index u64 BE · event u32 BE · fragment u8 · kind u8 · cluster 16 bytes`, in
-/// hexadecimal.
+/// The version of the token format, which is the hexadecimal encoding of
+/// `version u8 · index u64 BE · event u32 BE · fragment u8 · kind u8 · cluster 16 bytes`.
 const VERSION: u8 = 1;
 const BYTES: usize = 31;
-/// With a wall-clock time, `0x82 · seconds u32 BE · increment u32 BE` comes first. MongoDB's tokens
-/// begin the same way, and connectors decode that part.
+/// A token with a wall-clock time has the prefix `0x82 · seconds u32 BE · increment u32 BE`.
+/// MongoDB's tokens begin the same way, and connectors decode that prefix.
 const TIME_MARKER: u8 = 0x82;
 const TIME_BYTES: usize = 9;
 
@@ -20,7 +20,7 @@ const TIME_BYTES: usize = 9;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub index: u64,
-    /// The event within that entry; [`Position::ALL`] for all of them.
+    /// The event's number within the log entry at `index`; [`Position::ALL`] for all of its events.
     pub event: u32,
     /// The number of delivered fragments if that event was split; [`Position::WHOLE`] for the
     /// complete event.
@@ -31,12 +31,12 @@ impl Position {
     pub(super) const ALL: u32 = u32::MAX;
     pub(super) const WHOLE: u8 = u8::MAX;
 
-    /// After everything up to this entry.
+    /// The position after all events of the log entry at `index`.
     pub(super) fn after(index: u64) -> Position {
         Position::after_event(index, Position::ALL)
     }
 
-    /// After this event of an entry.
+    /// The position after one event of the log entry at `index`.
     pub(super) fn after_event(index: u64, event: u32) -> Position {
         Position {
             index,
@@ -67,7 +67,8 @@ impl Position {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Token {
     pub cluster_id: [u8; 16],
-    /// No event up to `position` is later, and none after it that the stream wants is earlier.
+    /// The cluster time at `position`: events up to `position` are at or before this time, and the
+    /// events that the stream has yet to deliver are at or after it.
     pub time: Timestamp,
     pub position: Position,
     /// Whether this is the token of an `invalidate` event.

@@ -8,7 +8,7 @@
 //! records    until u64 · (index u64 · length u32 · record)…
 //! ```
 //!
-//! The request's length selects the version; a member that knows only version 1 rejects the other.
+//! The request's length selects the version; a member that knows only version 1 rejects version 2.
 //! The bracketed part is absent if the position is not retained. Version 1 cannot carry a record
 //! larger than a peer frame.
 
@@ -16,7 +16,7 @@ use node::{ChangeBatch, HistoryError, HistoryPart, HistoryPosition, Node};
 
 /// The request kind on the peer transport.
 pub const CHANGES: u8 = 2;
-/// Bytes of records in one reply.
+/// The limit on the record bytes in one reply.
 const REPLY_BYTES: usize = 1 << 20;
 /// The frame limit of members that use version 1.
 const WHOLE_RECORD_BYTES_MAX: u32 = 64 << 20;

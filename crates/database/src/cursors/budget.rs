@@ -1,11 +1,13 @@
 //! Admission control for the memory of idle cursors.
 //!
 //! Small cursors share the `cursors` part of the memory budget, large ones the `queries` part. Any
-//! client may fill a part to 7/8. The next 1/16 is reserved for connections that hold little, and
-//! the last 1/16 for clients that hold little. So a client that hoards cursors is rejected while
-//! the others can still open theirs, and no cursor is closed on another client's behalf.
+//! client may fill a part to 7/8. The next 1/16 is reserved for *light* connections, which use
+//! little cursor memory, and the last 1/16 for light clients. So a client that hoards cursors is
+//! rejected while other clients can still open cursors, and no cursor is ever evicted to make room
+//! for another.
 //!
-//! When the `cursors` part is full, new small cursors overflow into a quarter of the other part.
+//! When the `cursors` part is full, new small cursors overflow into a quarter of the `queries`
+//! part.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -19,9 +21,9 @@ use crate::ClientId;
 
 /// A cursor above this size is large.
 const SMALL_BYTES_MAX: usize = 64 << 10;
-/// A connection holds little if it has at most this fraction of a part.
+/// A connection is light if it uses at most the size of a budget part divided by this.
 const LIGHT_CONNECTION_DIVISOR: usize = 1024;
-/// The same for a client.
+/// A client is light if it uses at most the size of a budget part divided by this.
 const LIGHT_CLIENT_DIVISOR: usize = 128;
 
 /// The client and connection that opened a cursor.
@@ -36,7 +38,7 @@ pub struct Opener {
 /// The memory of an idle cursor.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Footprint {
-    /// Held by sorts and groups, which have charged it to the query pool themselves.
+    /// The memory of sorts and groups, which have already charged it to the query pool.
     pub pooled_bytes: usize,
     /// An estimate of everything else.
     pub other_bytes: usize,
@@ -56,7 +58,7 @@ pub(crate) struct Charge {
     ledger: Arc<Mutex<Ledger>>,
     opener: Opener,
     bytes: usize,
-    /// Makes sorts and groups leave room for a large cursor.
+    /// Charges a large cursor to the query pool too, so that sorts and groups leave room for it.
     share: MemoryShare,
 }
 
@@ -84,7 +86,7 @@ impl CursorBudget {
         }
     }
 
-    /// Bytes in use of the `cursors` part.
+    /// The bytes in use in the `cursors` part of the memory budget.
     pub(crate) fn small_bytes(&self) -> usize {
         self.small.lock().used
     }

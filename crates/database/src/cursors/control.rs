@@ -14,16 +14,16 @@ use tokio::sync::Notify;
 
 use crate::{Runtime, hand_off};
 
-/// Shared with the [`Interrupt`] inside the work. One thread works at a time, so counters need no
-/// atomic addition.
+/// The control block of one operation or cursor, shared with the [`Interrupt`] that its query
+/// checks. Only one thread runs the query at a time, so the counters need no atomic addition.
 #[derive(Debug)]
 pub struct Control {
     pub(super) runtime: Runtime,
     started: Instant,
-    /// Milliseconds after `started`; `u64::MAX` for none.
+    /// The deadline in milliseconds after `started`; `u64::MAX` if there is none.
     deadline_ms: AtomicU64,
     killed: AtomicBool,
-    /// Wakes waiting work when the operation is killed.
+    /// Wakes the tasks that wait in `Control::killed`.
     kill_notice: Notify,
     plan: Mutex<Option<PlanSummary>>,
     source: Mutex<Option<ReadSource>>,
@@ -34,7 +34,7 @@ pub struct Control {
     steps: [AtomicU64; CostlyStep::COUNT],
     /// Whether the operation is waiting for changes by other operations.
     waits: AtomicBool,
-    /// The total time spent in such waits.
+    /// The total time spent waiting for changes by other operations.
     waited_micros: AtomicU64,
     /// The command that opened the cursor, if profiling was enabled for its database then.
     origin: OnceLock<Box<Document>>,
@@ -102,7 +102,7 @@ impl Control {
             .sum()
     }
 
-    /// Interrupts the work.
+    /// Kills the operation, and wakes it if it is waiting.
     pub fn kill(&self) {
         self.killed.store(true, Ordering::Relaxed);
         self.kill_notice.notify_waiters();
@@ -139,12 +139,12 @@ impl Control {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// The total time spent in such waits.
+    /// The total time spent waiting for changes by other operations.
     pub fn waited(&self) -> Duration {
         Duration::from_micros(self.waited_micros.load(Ordering::Relaxed))
     }
 
-    /// The handle that a query checks.
+    /// Returns the handle through which a query checks for a kill or an expired deadline.
     pub fn interrupt(self: &Arc<Self>) -> Interrupt {
         Interrupt::of(self.clone())
     }
@@ -161,7 +161,7 @@ impl Control {
 
     /// Records the command that opened the cursor.
     pub fn remember_origin(&self, command: Document) {
-        // A cursor is opened once.
+        // A cursor is opened only once, so the cell is still empty.
         let _ = self.origin.set(Box::new(command));
     }
 

@@ -1,5 +1,5 @@
-//! Per-client limits on reading the change history. A client is a user at an IP address; it queues
-//! behind its own reads only. All queues are first in, first out, and hold at most one waiter per
+//! Per-client limits on reading the change history. A client is a user at an IP address, and waits
+//! only for its own reads. All queues are first in, first out, and hold at most one waiter per
 //! connection.
 
 use std::collections::HashMap;
@@ -14,13 +14,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::limits::CLIENT_THREADS_MAX;
 use crate::{ClientId, Error, ErrorKind, Runtime, block_on};
 
-/// Threads that one client's lagging readers may occupy, and as many for its up-to-date ones.
+/// The number of threads that one client's lagging readers may occupy. Its up-to-date readers have
+/// a separate limit of the same size.
 const THREADS_MAX: usize = 32;
-// Leaves threads for the same client's other commands.
+// Both limits together must leave threads for the same client's other commands.
 const _: () = assert!(2 * THREADS_MAX < CLIENT_THREADS_MAX);
-/// Chunks that one client's lagging readers scan in parallel.
+/// The number of chunks that one client's lagging readers may scan in parallel.
 const TURNS_MAX: usize = 2;
-/// Batches with large events that are built in parallel, one per client.
+/// The number of batches with large events that may be built in parallel. Each client may build one
+/// at a time.
 const LARGE_BATCHES_MAX: usize = 3;
 /// How often a waiting command checks whether it was killed or timed out.
 const INTERRUPT_PERIOD: Duration = Duration::from_millis(100);
@@ -29,21 +31,23 @@ const INTERRUPT_PERIOD: Duration = Duration::from_millis(100);
 pub struct Quotas {
     runtime: Runtime,
     clients: Mutex<HashMap<ClientId, Weak<Quota>>>,
-    /// Shared by all clients: held while an oplog entry over the document limit is in memory.
+    /// A single permit for all clients, held while an oplog entry over the document size limit is
+    /// in memory.
     pub oversized_entry: Limiter,
-    /// Shared by all clients; see [`super::LargeEventGate`].
+    /// Limits the batches with large events across all clients; see [`super::LargeEventGate`].
     pub large_events: Limiter,
 }
 
 /// The quota of one client.
 pub struct Quota {
-    /// For readers that are behind.
+    /// Limits the threads of the client's readers that are behind.
     pub lagging_threads: Limiter,
-    /// For readers that are up to date.
+    /// Limits the threads of the client's readers that are up to date.
     pub live_threads: Limiter,
-    /// Held per chunk, so that a short read does not wait for the end of a long one.
+    /// Limits the client's concurrent chunk scans. A permit is held for one chunk only, so that a
+    /// short read does not wait for the end of a long one.
     pub turns: Limiter,
-    /// For batches with large events.
+    /// Limits the client to one batch with large events at a time.
     pub large_events: Limiter,
 }
 
@@ -124,7 +128,7 @@ pub(crate) async fn interruptibly<T>(
         if let Ok(done) = runtime.timeout(INTERRUPT_PERIOD, &mut work).await {
             return Ok(done);
         }
-        // The largest step count forces a check.
+        // Counting `usize::MAX` steps forces an immediate check for interruption.
         interruption::count(usize::MAX)?;
     }
 }

@@ -1,8 +1,8 @@
 //! Limits how many streams copy a large event at once; one write can wake thousands of them.
 //!
-//! A permit lasts until the reply is sent, spooled or covered by the message budget, and is never
-//! held while waiting for a client or a write. A stream waits for one without holding a thread or
-//! any other permit.
+//! A permit is held until the reply is sent, spooled to a file or charged to the memory budget for
+//! messages, and is never held while waiting for a client or a write. A stream waits for a permit
+//! without holding a thread or any other permit.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub struct LargeEventGate {
 }
 
 impl LargeEventGate {
-    /// For a stream of the operation's client.
+    /// Creates the gate for a stream of the operation's client.
     pub fn new(context: &OperationContext<'_>) -> Self {
         let quotas = &context.database.changes.quotas;
         let quota = quotas.of(context.caller.client_id());
@@ -60,7 +60,8 @@ impl LargeEventGate {
         Ok(())
     }
 
-    /// Must be called before the stream becomes idle.
+    /// Takes the permit out of the gate, if it holds one. Must be called before the stream becomes
+    /// idle.
     pub fn take(&mut self) -> Option<LargeEventPermit> {
         self.permit.take()
     }

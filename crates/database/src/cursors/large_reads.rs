@@ -1,9 +1,10 @@
 //! Limits how many cursor batches copy large documents at once.
 //!
 //! A batch takes a lease at its first large document and keeps it until the reply is sent, spooled
-//! or covered by the message budget. Unlike a change stream, a query cannot be suspended there, so
-//! it waits on its thread. Leases expire without help from the runtime: a holder that is slow, or
-//! needs something that a waiter holds, cannot cause a deadlock.
+//! to a file or charged to the memory budget for messages. Unlike a change stream, a query cannot
+//! be suspended in the middle of a batch, so it blocks its thread while it waits. The waiters
+//! themselves expire old leases, without the runtime's timers, so a holder that is slow, or needs
+//! something that a waiter holds, cannot cause a deadlock.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -25,11 +26,12 @@ const LEASE_TIME: Duration = Duration::from_secs(1);
 /// How often a waiter checks for interruption and expired leases.
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 
-/// Shared by all connections.
+/// The lease queue, shared by all connections.
 #[derive(Debug, Clone)]
 pub struct LargeReads(Arc<Mutex<Queue>>, Runtime);
 
-/// A place in the queue, then the right to copy; released when dropped.
+/// A place in the queue and, once granted, the right to copy large documents. Released when
+/// dropped.
 #[derive(Debug)]
 pub struct Lease {
     reads: LargeReads,
@@ -39,7 +41,8 @@ pub struct Lease {
 #[derive(Debug, Default)]
 struct Queue {
     last_ticket: u64,
-    /// At most one per thread.
+    /// The waiting batches by ticket (arrival number). A waiter blocks its thread, so there is at
+    /// most one per thread.
     waiters: BTreeMap<u64, (ClientId, Thread)>,
     holders: BTreeMap<u64, (ClientId, Instant)>,
 }
@@ -73,7 +76,7 @@ impl LargeReads {
         };
         while !self.0.lock().poll(ticket, self.1.now()) {
             self.1.blocking(true, || thread::park_timeout(POLL_PERIOD));
-            // The largest step count forces a check.
+            // Counting `usize::MAX` steps forces an immediate check for interruption.
             interruption::count(usize::MAX)?;
         }
         Ok(lease)

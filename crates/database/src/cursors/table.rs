@@ -16,12 +16,13 @@ use super::{Control, OpenCursor};
 use crate::limits::CURSOR_TIMEOUT;
 use crate::{Error, ErrorKind, Principal, Runtime};
 
-/// Spooled rows of all cursors. Beyond this, rows stay in memory and are charged in full.
+/// The limit on spooled rows across all cursors. Further rows stay in memory and are charged in
+/// full.
 const SPOOLED_ROWS_MAX: usize = 128;
 
 /// A cursor checked out by a command. It is closed on drop unless it is returned to the table.
 pub struct TakenCursor<'a> {
-    /// `None` once it has been returned.
+    /// The cursor; `None` once it has been returned to the table.
     cursor: Option<Box<OpenCursor>>,
     cursors: &'a Cursors,
     id: i64,
@@ -91,7 +92,8 @@ impl Slot {
 #[derive(Default)]
 struct Table {
     slots: HashMap<i64, Slot>,
-    /// Lets a session or transaction end without visiting every cursor.
+    /// An index of (session id, cursor id), so that ending a session or transaction does not scan
+    /// all cursors.
     by_session: BTreeSet<(Vec<u8>, i64)>,
 }
 
@@ -114,7 +116,8 @@ pub struct Cursors {
     timed_out: AtomicU64,
     timeout_ms: AtomicI64,
     pub(super) budget: CursorBudget,
-    /// Permits for spooled rows. Idle cursors must not use up those of their client's messages.
+    /// Permits for the files of spooled rows. They are separate from the permits for spooled
+    /// messages, so that idle cursors cannot exhaust those.
     pub(super) spool_files: Arc<Semaphore>,
 }
 
@@ -141,7 +144,7 @@ impl Cursors {
         self.open.lock().slots.len()
     }
 
-    /// Bytes in use of the memory budget's `cursors` part.
+    /// The bytes in use in the `cursors` part of the memory budget.
     pub fn small_bytes(&self) -> usize {
         self.budget.small_bytes()
     }
@@ -156,7 +159,7 @@ impl Cursors {
         self.timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
-    /// Cursors closed for being idle, since the start.
+    /// The number of cursors that have timed out since startup.
     pub fn timed_out(&self) -> u64 {
         self.timed_out.load(Ordering::Relaxed)
     }
@@ -168,7 +171,7 @@ impl Cursors {
         cursor.used = Some(self.runtime.now());
         loop {
             let serial = self.issued.fetch_add(1, Ordering::Relaxed);
-            // Not guessable, never 0 and never negative.
+            // Cursor ids must be positive and not guessable.
             let id = (self.hasher.hash_one(serial) >> 1) as i64;
             if id != 0 && !open.slots.contains_key(&id) {
                 if let Some(session) = &cursor.session {
@@ -237,7 +240,7 @@ impl Cursors {
 
     /// Closes a cursor. Returns whether it existed.
     pub fn close(&self, id: i64) -> bool {
-        // Dropped outside the lock: rows may hold a lot of memory.
+        // Drop the cursor outside the lock, because its rows may hold a lot of memory.
         let slot = self.open.lock().remove(id);
         if let Some(Slot::InUse { control, .. }) = &slot {
             control.kill();
@@ -274,11 +277,13 @@ impl Cursors {
         self.timed_out.fetch_add(closed, Ordering::Relaxed);
     }
 
-    /// Releases the snapshots of idle cursors whose collection or index was dropped, which would
-    /// keep its data on disk. The cursors stay, to report the drop to their clients.
+    /// Releases the snapshots of idle cursors whose collection or index was dropped, because those
+    /// snapshots would keep the dropped data on disk. The cursors stay, to report the drop to their
+    /// clients.
     pub(crate) fn release_dropped(&self, node: &Node) {
         let mut open = self.open.lock();
-        // Read under the lock, so that no cursor has a newer catalog.
+        // Read the catalog under the lock, so that no cursor in the table was opened on a newer
+        // catalog and is mistaken for dropped.
         let catalog = node.reader().catalog();
         let mut released = Vec::new();
         for slot in open.slots.values_mut() {
@@ -286,7 +291,7 @@ impl Cursors {
                 released.extend(cursor.take_dropped_source(&catalog));
             }
         }
-        // Dropped outside the lock: rows may hold a lot of memory.
+        // Drop the sources outside the lock, because their rows may hold a lot of memory.
         drop(open);
         drop(released);
     }
@@ -309,7 +314,7 @@ impl Cursors {
             None => open.slots.keys().copied().collect(),
         };
         ids.retain(|id| open.slots.get(id).is_some_and(&condition));
-        // Dropped outside the lock: rows may hold a lot of memory.
+        // Drop the cursors outside the lock, because their rows may hold a lot of memory.
         let closed: Vec<Slot> = ids.into_iter().filter_map(|id| open.remove(id)).collect();
         drop(open);
         for slot in &closed {

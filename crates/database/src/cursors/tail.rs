@@ -47,15 +47,17 @@ pub trait Tail: Send {
     /// Releases what an idle cursor must not hold, such as a snapshot.
     fn suspend(&mut self) {}
 
-    /// The client's limit on threads, if the next look may be expensive; see [`super::admit`].
+    /// The client's limit on threads, if the next call of `look` may be expensive; see
+    /// [`super::admit`].
     fn limiter(&self) -> Option<Limiter>;
 
-    /// Whether the next look is cheap enough for a worker thread.
+    /// Whether the next call of `look` is cheap enough to run on an async worker thread.
     fn is_near(&self) -> bool {
         self.limiter().is_none()
     }
 
-    /// A counter, and the value that it exceeds once another look may find a row.
+    /// Returns a counter to wait on, and a threshold. `look` may find another row once the counter
+    /// exceeds the threshold.
     fn news(&mut self) -> (&mut watch::Receiver<u64>, u64);
 
     /// The limit on large rows, if the source has one.
@@ -73,8 +75,9 @@ pub trait Tail: Send {
     }
 }
 
-/// Fails on a member that was removed from the replica set. It receives no more writes, so a tail
-/// would return empty batches for ever; the error makes the client resume on another member.
+/// Fails on a member that was removed from the replica set. Such a member receives no more writes,
+/// so a tailable cursor would return empty batches forever; the error makes the client resume on
+/// another member.
 pub(super) fn check_not_removed(database: &Database) -> Result<(), Error> {
     let view = database.topology.view();
     if view.kind == Kind::Removed {
@@ -174,7 +177,8 @@ mod tests {
                 let outcome = members.drive(waiting).map(|it| it.map_err(is_removal));
                 assert_eq!(outcome, Poll::Ready(Err(true)));
             }
-            // A tailable cursor without `awaitData` never waits.
+            // A tailable cursor without `awaitData` never waits, so `check_resumable` must report
+            // the removal too.
             let source = || Ok::<_, Error>(Source::Tail(Box::new(stream)));
             let opener = Opener {
                 client: Uninterrupted.client_id(),

@@ -1,8 +1,8 @@
 //! Keeps two requests from sharing an unfinished index below feature level 9.
 //!
-//! There an index becomes ready by itself, and its request still drops it if a later one fails. So
-//! no other request may report it as created until the first has ended. From level 9 on, apply
-//! ensures this.
+//! At those levels each index becomes ready on its own, but the request that created it still drops
+//! it if another of its indexes fails. So no other request may report the index as created until
+//! the creating request has ended. From level 9 on, apply ensures this.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,14 +24,16 @@ type IndexName = (Namespace, String);
 #[derive(Default)]
 pub(crate) struct IndexReservations(Mutex<BTreeSet<IndexName>>);
 
-/// Releases its indexes when it is dropped.
+/// The index names that one request has reserved; released when dropped.
 pub(super) struct Reservation<'a> {
     all: &'a IndexReservations,
     names: Vec<IndexName>,
 }
 
 impl IndexReservations {
-    /// Waits until no other request creates one of these indexes. `None` if there is no need to.
+    /// Waits until no other request is creating one of these indexes, and reserves those that are
+    /// not ready yet. Returns `None` in a transaction and from feature level 9 on, where no
+    /// reservation is needed.
     pub(super) async fn reserve(
         &self,
         context: &OperationContext<'_>,
@@ -50,7 +52,8 @@ impl IndexReservations {
             {
                 let mut reserved = self.0.lock();
                 if !specs.iter().any(|spec| reserved.contains(&name(spec))) {
-                    // A request for an index that exists must not wait for an unrelated build.
+                    // Reserve only the missing indexes, so that a request for an existing index
+                    // does not wait for an unrelated build.
                     let catalog = database.catalog();
                     let collection = catalog.collection(namespace);
                     let missing = specs

@@ -160,8 +160,8 @@ impl Merge {
         Ok(())
     }
 
-    /// The fields of `on` must be unique in the target, or a result could match several documents.
-    /// `collation` is that of the pipeline.
+    /// Checks that a unique index of the target covers the `on` fields, because otherwise a result
+    /// could match several documents. `collation` is the pipeline's collation.
     pub(super) fn check_target(
         &self,
         snapshot: &Snapshot,
@@ -251,7 +251,9 @@ impl Merge {
             BulkStatement::Update(statement, self.constants(&document, context, runtime)?);
         Ok(match by_paths {
             None => by_names.into(),
-            // MongoDB fails if a path is invalid or blocked. Earlier releases accepted such results.
+            // MongoDB treats dotted field names as paths, and fails if a path is invalid or cannot
+            // be created. Our earlier releases accepted such results, so fall back to treating the
+            // names literally.
             Some(by_paths) => RowWrite {
                 statement: BulkStatement::Update(by_paths, RawDocumentBuf::new()),
                 fallback: Some(by_names),
@@ -286,8 +288,9 @@ impl Merge {
         if document.get("_id")?.is_some() {
             return Ok(variables);
         }
-        // An upsert inserts the first `new`, which needs an `_id`. The pipeline sees the last one,
-        // which must not change the `_id` of the matched document.
+        // The variable `new` is defined twice. An upsert inserts the first definition, which needs
+        // an `_id`. The pipeline sees the last definition, which has no `_id` so that it does not
+        // change that of the matched document.
         let mut constants = RawDocumentBuf::new();
         constants.append(cstr!("new"), with_id(document, runtime)?);
         for variable in &variables {

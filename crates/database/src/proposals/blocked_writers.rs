@@ -1,8 +1,9 @@
 //! Writes outside transactions that wait for a transaction's lock.
 //!
-//! Such a write is evaluated again once the lock is released. Until it has had that turn, other
-//! transactions do not lock its documents, so a series of transactions cannot starve it. While the
-//! holder is open, a waiting write reserves nothing. Each connection has at most one here.
+//! Such a write is evaluated again once the lock is released. Until then, other transactions may
+//! not lock its documents, so a series of transactions cannot starve it. This reservation takes
+//! effect only when the lock holder ends or starts to commit. Each connection has at most one
+//! waiting write.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,19 +20,20 @@ use crate::Database;
 
 #[derive(Default)]
 pub(crate) struct BlockedWriters {
-    /// The transaction that last blocked each waiter, by document and waiter. `None` for a write
-    /// that commits have invalidated.
+    /// The transaction that last blocked each waiter, keyed by (document hash, waiter id). `None`
+    /// if the write is not waiting for a lock, but reserves the document because commits have
+    /// repeatedly invalidated its evaluation.
     holders: Mutex<BTreeMap<(u64, u64), Option<TransactionId>>>,
     changed: Notify,
     issued: AtomicU64,
 }
 
-/// One write's reservation of the next turn; released when it is dropped.
+/// One write's reservation of its documents against transactions; released when it is dropped.
 pub(super) struct Waiter<'a> {
     writers: &'a BlockedWriters,
     id: u64,
     documents: Vec<u64>,
-    /// The last holder that this waiter saw end.
+    /// The last lock holder that has ended while this waiter waited for it.
     ended: Option<TransactionId>,
 }
 
@@ -45,8 +47,8 @@ impl BlockedWriters {
         }
     }
 
-    /// Waits while a write of one of these documents is about to take its turn. Returns false on
-    /// timeout.
+    /// Makes the transaction `own` wait while a blocked write that can now proceed has reserved one
+    /// of the `written` documents. Returns false on timeout.
     pub(crate) async fn yield_to(
         &self,
         database: &Database,
@@ -94,7 +96,7 @@ impl Waiter<'_> {
     ) {
         self.register(documents, Some(holder));
         if self.ended == Some(holder) {
-            // The core has not learned of its end yet.
+            // The holder has ended, but the node's core has not released its locks yet.
             database.runtime.sleep(OVERLOAD_PERIOD).await;
         } else if database.transactions.await_end(holder, timeout).await {
             self.ended = Some(holder);

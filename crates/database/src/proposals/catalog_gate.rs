@@ -1,8 +1,9 @@
-//! Checks a command's expectations on the leader, for a cluster whose formats cannot carry them.
+//! Checks a command's expectations (its preconditions on collections) on the leader. This is needed
+//! below feature level 9, where log entries cannot carry them for apply to check.
 //!
-//! The entry is applied to the current catalog only if no catalog change is in flight. So below
-//! feature level 9, such a change and a command with expectations are never proposed at the same
-//! time. Unlike the check in apply, this misses a change that an earlier leader proposed, one whose
+//! A check against the current catalog is valid only if no catalog change is in flight. So a
+//! catalog change and a command with expectations are never proposed at the same time. Unlike the
+//! check in apply, this check misses a change that an earlier leader proposed, a change whose
 //! client has stopped waiting, and the rename that ends `convertToCapped`.
 
 use state_machine::{Command, CommandError, FEATURE_LEVEL_IDENTITIES};
@@ -14,7 +15,7 @@ use crate::Database;
 #[derive(Default)]
 pub(crate) struct CatalogGate(RwLock<()>);
 
-/// Held until the outcome of the proposal is known.
+/// The guard of the `CatalogGate`, held until the outcome of the proposal is known.
 #[derive(Default)]
 pub(super) struct Passage<'a> {
     _shared: Option<RwLockReadGuard<'a, ()>>,
@@ -22,7 +23,8 @@ pub(super) struct Passage<'a> {
 }
 
 impl CatalogGate {
-    /// Fails with the error that apply would give at feature level 9.
+    /// Waits for conflicting proposals to finish, and checks the command's expectations. Fails with
+    /// the error that apply would give at feature level 9.
     pub(super) async fn enter(
         &self,
         database: &Database,

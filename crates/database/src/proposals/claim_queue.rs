@@ -1,13 +1,16 @@
-//! Progress for claims: writes that change the first match in a sort order. Evaluation decides
-//! whether a claim is correct; this module only bounds how often it is planned again.
+//! Prevents the starvation of *claims*: writes that change the first match in a sort order, such as
+//! a sorted `findAndModify`. A claim is *stale*, and is planned again, if a concurrent write may
+//! have changed that first match. Evaluation detects this; this module only bounds the number of
+//! retries.
 //!
-//! At most [`RUNNING_MAX`] claims on one collection run at a time, in arrival order. A claim that
-//! was stale [`STALE_ATTEMPTS_MAX`] times pauses the collection's other writers until it succeeds.
-//! Claims that wait for a pause together share it. Only their own writes can then make one of them
-//! stale, so all of them finish, and the waiting writers run before the next pause.
+//! At most [`RUNNING_MAX`] claims on one collection have a *turn* to run at a time, in arrival
+//! order. A claim that was stale [`STALE_ATTEMPTS_MAX`] times *pauses* the collection's other
+//! writers until it succeeds. Claims that wait for a pause at the same time share one pause. During
+//! the pause only these claims can make each other stale, so all of them finish. The waiting
+//! writers then run before the next pause.
 //!
-//! A claim gives up its turn before it waits for a transaction, whose commit the pause would block.
-//! The queues hold at most one waiter per connection.
+//! A claim gives up its turn before it waits for a transaction, because the pause would block that
+//! transaction's commit. The queues hold at most one waiter per connection.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -19,16 +22,17 @@ use tokio::sync::{
     OnceCell, OwnedRwLockReadGuard, OwnedRwLockWriteGuard, OwnedSemaphorePermit, RwLock, Semaphore,
 };
 
-/// A claim is checked against every write that overlaps it, so the total cost grows with the
-/// square of this.
+/// The limit on concurrent claims per collection. A claim is checked against every concurrent
+/// write, so the total cost grows with the square of this limit.
 const RUNNING_MAX: usize = 64;
 const STALE_ATTEMPTS_MAX: u32 = 2;
-/// A claim that a pause does not help must let the other writers run.
+/// A claim gives up its turn after this many stale attempts, so that the other writers can run even
+/// if the pause does not help the claim.
 const ATTEMPTS_PER_TURN_MAX: u32 = 128;
 
-/// Ends when the last claim that shares it drops it.
+/// A pause of a collection's writers. It ends when the last claim that shares it drops it.
 type Pause = Arc<OnceCell<OwnedRwLockWriteGuard<()>>>;
-/// Delays pauses while a proposal is in flight.
+/// The guards that keep a pause from beginning while a proposal is in flight.
 pub(crate) type Admission = Vec<OwnedRwLockReadGuard<()>>;
 
 /// The queues of the collections that have claims in progress.
@@ -39,11 +43,11 @@ pub(crate) struct ClaimQueues(parking_lot::RwLock<BTreeMap<Namespace, Weak<Queue
 struct Queue {
     running: Arc<Semaphore>,
     writers: Arc<RwLock<()>>,
-    /// The pause that has not begun yet.
+    /// The next pause, which claims can join until it begins.
     next_pause: Mutex<Pause>,
 }
 
-/// A request's place among the running claims, if it has one.
+/// A request's turn among the running claims, if it has one.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimTurn(Mutex<Option<Turn>>);
 
@@ -67,7 +71,7 @@ impl ClaimQueues {
         admission
     }
 
-    /// [`ClaimQueues::admit`] for one collection, unless that would wait.
+    /// Like [`ClaimQueues::admit`] for one collection, but returns `None` instead of waiting.
     pub(crate) fn try_admit(&self, namespace: &Namespace) -> Option<Admission> {
         match self.existing(namespace) {
             Some(queue) => Some(vec![queue.writers.clone().try_read_owned().ok()?]),
@@ -110,8 +114,8 @@ impl Queue {
 }
 
 impl ClaimTurn {
-    /// Call before taking the planner's snapshot. Waits only if its next statement is a claim.
-    /// Only a stale claim keeps the turn that the request has.
+    /// Waits for a turn if the planner's next statement is a claim. Call before taking the
+    /// planner's snapshot. The request keeps its current turn only to retry a stale claim.
     pub(crate) async fn wait(&self, queues: &ClaimQueues, planner: &mut WritePlanner) {
         if let Some(stale_attempts) = planner.stale_claim_attempts() {
             let namespace = planner.namespace().clone();
@@ -119,7 +123,8 @@ impl ClaimTurn {
         }
     }
 
-    /// Call with each step of the planner, so that later statements do not run in a claim's turn.
+    /// Releases the turn unless the planner's next statement is a claim. Call after each step of
+    /// the planner, so that later statements do not run in a claim's turn.
     pub(crate) fn release_unless_claiming(&self, planner: &WritePlanner) {
         if planner.stale_claim_attempts().is_none() {
             self.release();
@@ -130,13 +135,15 @@ impl ClaimTurn {
         *self.0.lock() = None;
     }
 
-    /// Whether this request has paused the other writers, and so proposes without admission.
+    /// Whether this request has paused the other writers, and so must propose without
+    /// `ClaimQueues::admit`.
     pub(crate) fn holds_pause(&self) -> bool {
         let turn = self.0.lock();
         turn.as_ref().is_some_and(|turn| turn.pause.is_some())
     }
 
-    /// Returns the number of running claims.
+    /// Waits for a turn, and for a pause if the claim was stale too often. Returns the number of
+    /// running claims.
     async fn acquire(
         &self,
         queues: &ClaimQueues,
@@ -160,7 +167,8 @@ impl ClaimTurn {
             if stale_attempts >= STALE_ATTEMPTS_MAX {
                 turn.pause = Some(turn.queue.pause().await);
             } else {
-                // A plan made during another claim's pause would be outdated when that ends.
+                // Wait for the end of another claim's pause, because a plan made during the pause
+                // would be stale by then.
                 drop(turn.queue.writers.read().await);
             }
         }

@@ -1,4 +1,5 @@
-//! A request's [`Watch`]: the writes that its claims must consider besides their snapshot.
+//! A request's [`Watch`], which collects the writes proposed since its snapshot. A claim (a write
+//! of the first match in a sort order) must consider these writes as well as the snapshot.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,12 +10,13 @@ use state_machine::{Namespace, Watch};
 
 use crate::Database;
 
-/// A watch sees only this member's proposals, so it is complete only within one term.
+/// The watch and the term in which it began. A watch sees only this member's proposals, so it is
+/// complete only within that term.
 #[derive(Default)]
 pub(crate) struct ClaimWatch(Mutex<Option<(Term, Arc<Watch>)>>);
 
 impl ClaimWatch {
-    /// Call before each snapshot.
+    /// Starts a new watch on `namespace`. Call before taking each snapshot.
     pub(crate) fn restart(&self, database: &Database, namespace: &Namespace) {
         let position = database.node.leader_position();
         let position = position.filter(|_| super::replicates_results(database));

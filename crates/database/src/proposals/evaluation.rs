@@ -1,5 +1,6 @@
-//! Evaluates a write on the leader and submits its results. Waits for latches and for room among
-//! the pending writes; [`state_machine::Writer`] does the rest.
+//! Evaluates a write on the leader and submits its results to the log. This file does the waiting:
+//! for document latches, and for memory among the pending (proposed but not yet applied) writes.
+//! [`state_machine::Writer`] does the evaluation itself.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,25 +19,28 @@ use super::{HOLDER_PATIENCE, OVERLOAD_PERIOD, OnLock, ended_before};
 use crate::topology::View;
 use crate::{Error, ErrorKind, OperationContext, Runtime};
 
-/// Evaluations of a claim that other writes invalidate before it is stale. Planning it again ends in
-/// a pause of those writers.
+/// How often other writes may invalidate the evaluation of a claim (see `claim_queue`) before the
+/// claim is treated as stale. It is then planned again, which eventually pauses those writers.
 const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
-/// Wasted evaluations after which a write holds the gates or reserves its documents.
+/// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
+/// is evaluated, or reserves its documents against transactions.
 const SETBACKS_MAX: u32 = 2;
-/// The lower bound of the memory limit on pending versions: two of the largest documents.
+/// The minimum of the memory limit for pending writes: enough for two documents of the maximum
+/// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
 
 /// The attempts to get the results of one command into the log.
 pub(super) struct Attempts<'a> {
     gates: Gates<'a>,
     watch: Option<(Term, Arc<Watch>)>,
-    /// Evaluations that other writes have invalidated.
+    /// The number of evaluations that other writes have invalidated.
     invalidated: u32,
-    /// Evaluations after which a gate was closed.
+    /// The number of evaluations that were discarded because one of the `Gates` was closed
+    /// afterwards.
     denied: u32,
-    /// The documents that the last attempt read; recorded if it waits for locks or was invalidated
-    /// before.
+    /// The hashes of the documents that the last attempt read. Recorded only if the write waits for
+    /// locks or was invalidated before.
     documents: Vec<u64>,
     reservation: Option<Waiter<'a>>,
 }
@@ -76,15 +80,16 @@ impl<'a> Attempts<'a> {
         self.watch.as_ref().map(|(term, _)| *term)
     }
 
-    /// Evaluates the command until its results are queued for `term`. `None` if the caller must pass
-    /// the gates again.
+    /// Evaluates the command until its results are queued for `term`. Returns `None` if the caller
+    /// must pass the `Gates` again.
     pub(super) async fn submit(
         &mut self,
         term: Option<Term>,
         passed: Passed<'a>,
     ) -> Result<Option<Submitted<'a>>, Error> {
         let database = self.gates.database;
-        // A slow evaluation inside the gates would stop every writer that queues behind a pause.
+        // Normally release the gates during the evaluation. A slow evaluation that held them would
+        // delay a claim's pause, and with it every writer that queues behind that pause.
         let mut passed = Some(passed).filter(|_| self.denied >= SETBACKS_MAX);
         let bytes_max = PENDING_BYTES_MIN.max(database.config.memory.query_bytes() / 2);
         let mut writer = database.pending_writes.writer();
@@ -176,7 +181,8 @@ impl<'a> Attempts<'a> {
         Ok(())
     }
 
-    /// Turns the reply into that of the statements. `None` if they must be evaluated again.
+    /// Converts apply's reply to the evaluated entry into the reply to the original statements.
+    /// Returns `None` if the statements must be evaluated again.
     pub(super) fn resolve(
         &mut self,
         mut outcomes: Outcomes,
@@ -227,7 +233,7 @@ pub(crate) fn check_not_cut_short(context: &OperationContext<'_>) -> Result<(), 
 pub(crate) struct RandomSeeds(OnceLock<AtomicU64>);
 
 impl RandomSeeds {
-    /// Differs from those of other requests and other processes.
+    /// Returns a seed that differs from those of other requests and other processes.
     pub(crate) fn next(&self, runtime: &Runtime) -> u64 {
         let next = self.0.get_or_init(|| {
             let [_, _, _, _, process_and_counter @ ..] = runtime.object_id().bytes();

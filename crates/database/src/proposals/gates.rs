@@ -1,4 +1,5 @@
-//! The gates that a proposal must pass: a claim's pause of its collection, and `fsyncLock`.
+//! The two gates that can hold back a proposal: a pause of its collection's writers (see
+//! `claim_queue`), and `fsyncLock`.
 
 use state_machine::{Command, Namespace};
 use tokio::sync::RwLockReadGuard;
@@ -16,7 +17,8 @@ pub(super) struct Gates<'a> {
     pub on_lock: OnLock,
 }
 
-/// Delays pauses and `fsyncLock` until the outcome of a proposal is known.
+/// The guards of both gates. They keep a pause or an `fsyncLock` from beginning until the outcome
+/// of the proposal is known.
 pub(super) struct Passed<'a> {
     _unpaused: Admission,
     _unlocked: Option<RwLockReadGuard<'a, ()>>,
@@ -41,7 +43,7 @@ impl<'a> Gates<'a> {
         })
     }
 
-    /// [`Gates::pass`], unless that would wait.
+    /// Like [`Gates::pass`], but returns `None` instead of waiting.
     pub(super) fn try_pass(self) -> Option<Passed<'a>> {
         Some(Passed {
             _unpaused: match self.paused_by_claims() {

@@ -9,7 +9,8 @@ use tokio::sync::oneshot;
 
 use crate::Database;
 
-/// The registration travels with the outcome, so the apply thread does not pay for removing it.
+/// A proposal's outcome, and its registration in the pending writes. The registration is sent to
+/// the waiting task and dropped there, so that the apply thread does not pay for removing it.
 type Settled = (ProposeOutcome, InFlight);
 
 /// An encoded command that is not queued yet.
@@ -19,7 +20,7 @@ pub(crate) struct Proposal {
     sender: oneshot::Sender<Settled>,
 }
 
-/// The other end of a [`Proposal`]. Must live until that is queued.
+/// The receiver of a [`Proposal`]'s outcome. Must not be dropped before the proposal is queued.
 pub(crate) struct Proposed(oneshot::Receiver<Settled>);
 
 impl Proposal {
@@ -33,7 +34,8 @@ impl Proposal {
         (proposal, Proposed(receiver))
     }
 
-    /// Safe under the lock of the pending writes.
+    /// Queues the proposal in the node without processing it. Safe to call while the pending writes
+    /// are locked.
     pub(crate) fn enqueue(self, database: &Database, mut in_flight: InFlight) {
         let done = move |outcome: ProposeOutcome| {
             in_flight.settle(match &outcome {
@@ -50,7 +52,8 @@ impl Proposal {
 }
 
 impl Proposed {
-    /// Lets the core process the proposal. Call as soon as it is queued, holding no lock.
+    /// Lets the node's core process the proposal. Call as soon as the proposal is queued, without
+    /// holding any lock.
     pub(crate) fn start(self, database: &Database) -> Outcome {
         database.node.process_enqueued();
         Outcome(self.0)

@@ -1,5 +1,5 @@
-//! This member's search indexes. The crate `search` keeps them; a build without the feature of that
-//! name replicates their definitions, but can neither create nor search one.
+//! This member's search indexes, which the crate `search` implements. A build without the Cargo
+//! feature `search` replicates index definitions, but can neither create nor query a search index.
 
 #[cfg_attr(not(feature = "search"), path = "disabled.rs")]
 mod service;
@@ -19,7 +19,8 @@ impl Database {
         self.search.statuses()
     }
 
-    /// Answers the search stages of a query; see [`query::Interrupt::with_search`].
+    /// The provider that executes the search stages of a query; see
+    /// [`query::Interrupt::with_search`].
     pub fn search_provider(&self) -> Arc<dyn SearchProvider> {
         self.search.clone()
     }

@@ -19,17 +19,18 @@ use tokio::sync::Notify;
 use crate::runtime::ask;
 use crate::{Config, Database};
 
-/// The pause after a step without work doubles between these bounds. Searches do not depend on it.
+/// The bounds of the background task's exponential backoff while it has no work. Searches do not
+/// wait for that task.
 const IDLE_MIN: Duration = Duration::from_millis(2);
 const IDLE_MAX: Duration = Duration::from_millis(64);
-/// How often a member without search indexes looks for one.
+/// How often a member without search indexes checks whether one has been created.
 const UNUSED_PERIOD: Duration = Duration::from_secs(1);
 const HISTORY_READ_BYTES: usize = 256 << 10;
 const PAUSE: Duration = Duration::from_micros(20);
 
 pub(crate) struct SearchService {
     indexes: Arc<SearchIndexes>,
-    /// Ends the pause of the background task.
+    /// Wakes the background task from its sleep.
     wake: Notify,
 }
 
@@ -49,7 +50,8 @@ impl SearchService {
 
     pub fn statuses(&self) -> Vec<SearchIndexStatus> {
         let statuses = self.indexes.statuses();
-        // A client that polls for a new index should not wait for the task's period.
+        // Wake the background task, so that a client that polls for a new index does not have to
+        // wait for the task's next wake-up.
         if !statuses.is_empty() {
             self.wake.notify_one();
         }
@@ -73,8 +75,8 @@ impl SearchProvider for SearchService {
     }
 }
 
-/// The background task. Dropping it waits for its current step, so that the data directory can be
-/// opened again at once.
+/// Runs the background indexing. Dropping the future waits for the current step, so that the data
+/// directory can be reopened at once.
 pub(crate) async fn run(database: Arc<Database>) {
     let (service, runtime) = (&database.search, &database.runtime);
     let indexes = CloseOnDrop(service.indexes.clone());

@@ -10,11 +10,13 @@ use document::raw::{self, DocumentWriter};
 
 use super::column;
 
-/// MongoDB closes a bucket at 1,000 measurements unless it is configured otherwise.
+/// A sanity limit on the measurements in one bucket. MongoDB closes a bucket at 1,000 unless it is
+/// configured otherwise.
 const ROWS_MAX: usize = 100_000;
 /// Bounds the memory and the work of unpacking one bucket.
 const UNPACKED_BYTES_MAX: usize = 128 << 20;
-/// The bytes charged for each row of a column, with or without a value.
+/// The bytes that each row of a column counts towards `UNPACKED_BYTES_MAX`, whether or not it has a
+/// value.
 const CELL_BYTES: usize = 8;
 
 /// The measurements that are being assembled, column by column.
@@ -23,7 +25,8 @@ struct Rows {
     bytes: usize,
 }
 
-/// The measurements of a bucket, whose meta value goes into `meta_field`.
+/// Returns the measurements of a bucket. The bucket's `meta` value is added to each of them as the
+/// field `meta_field`.
 pub fn unpack(
     bucket: &RawDocument,
     meta_field: Option<&str>,

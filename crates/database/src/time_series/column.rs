@@ -15,15 +15,19 @@ use document::{DocumentError, validate};
 use super::simple8b::{Block, Slot};
 
 const END: u8 = 0x00;
-/// Interleaved documents in which arrays are leaves, documents in which they are not, and arrays.
+/// The first and last control byte of an interleaved section. `0xf0` interleaves documents and
+/// treats their arrays as leaves, `0xf1` interleaves documents and descends into their arrays, and
+/// `0xf2` interleaves arrays.
 const LEGACY_DOCUMENTS: u8 = 0xf0;
 const ARRAYS: u8 = 0xf2;
-/// The scale factors of doubles, for control bytes from `0x90` on. `0x80` uses their raw bits.
+/// The scale factors of doubles, for control bytes from `0x90` on. With `0x80`, deltas apply to a
+/// double's raw bits.
 const SCALES: [f64; 5] = [1.0, 10.0, 100.0, 10_000.0, 100_000_000.0];
 /// The bytes of an ObjectId that deltas apply to, least significant first.
 const OBJECT_ID_BYTES: [usize; 7] = [11, 3, 10, 2, 9, 1, 0];
 
-/// Receives each row's value, and the work of decoding it in cells.
+/// A callback that receives each row's value, and the cost of decoding it as a number of cells (a
+/// scalar is one cell).
 pub(super) type Emit<'e> =
     &'e mut dyn FnMut(Option<RawBsonRef<'_>>, usize) -> Result<(), DocumentError>;
 
@@ -45,7 +49,7 @@ pub(super) fn decode(mut input: &[u8], emit: Emit<'_>) -> Result<(), DocumentErr
     }
 }
 
-/// Returns the input after the section.
+/// Decodes one interleaved section, and returns the input that follows it.
 fn decode_interleaved<'a>(
     kind: u8,
     input: &'a [u8],
@@ -82,7 +86,8 @@ fn decode_interleaved<'a>(
     }
 }
 
-/// The members of a value that is not a leaf of the reference.
+/// Returns the members of `value` if it is an inner node of the reference document; `None` if it is
+/// a leaf.
 fn branch(kind: u8, value: RawBsonRef<'_>) -> Option<&RawDocument> {
     match kind {
         LEGACY_DOCUMENTS => value.as_document(),
@@ -132,9 +137,9 @@ struct Values<'a> {
     last: Option<RawBson>,
     /// `last` as the integer that deltas apply to.
     encoded: i128,
-    /// The last delta, for the types that store differences of deltas.
+    /// The last delta, for the types that use delta-of-delta encoding.
     stride: i64,
-    /// `None` if doubles are encoded by their bits.
+    /// The factor that scales doubles to integers; `None` if deltas apply to their raw bits.
     scale: Option<f64>,
     blocks: &'a [u8],
     block: Block,
@@ -197,7 +202,8 @@ impl<'a> Values<'a> {
 
     fn advance(&mut self, mut delta: i128) -> Result<(), DocumentError> {
         let Some(last) = &mut self.last else {
-            // Rows before the first value can only be missing.
+            // Before the first literal there is no value to apply a delta to, so only a zero delta
+            // (a missing row) is valid.
             return (delta == 0).then_some(()).ok_or_else(corrupt);
         };
         if let RawBson::DateTime(_) | RawBson::Timestamp(_) | RawBson::ObjectId(_) = last {
@@ -245,7 +251,8 @@ impl<'a> Values<'a> {
     }
 }
 
-/// The integer form of a literal; 0 if it has none. That of a double depends on the scale.
+/// The integer form of a literal, to which deltas apply; 0 if it has none. Doubles are converted in
+/// `begin_blocks` instead, because their integer form depends on the scale.
 fn encode(literal: &RawBson) -> i128 {
     let little_endian = |bytes: &mut dyn DoubleEndedIterator<Item = u8>| {
         bytes.rfold(0, |sum, byte| sum << 8 | i128::from(byte))
@@ -303,7 +310,7 @@ fn take_literal(input: &mut &[u8]) -> Result<RawBson, DocumentError> {
     raw::field(framed, "").map(raw::owned).ok_or_else(corrupt)
 }
 
-/// The length that a document or string begins with.
+/// Reads the length prefix of a document or string.
 fn length(bytes: &[u8]) -> Result<usize, DocumentError> {
     let length = i32::from_le_bytes(*bytes.first_chunk().ok_or_else(corrupt)?);
     usize::try_from(length).map_err(|_| corrupt())

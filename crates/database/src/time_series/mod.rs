@@ -33,7 +33,8 @@ struct Bucketing {
     rounding: Option<i32>,
 }
 
-/// The `timeseries` option of a new collection, with its defaults. `parent` names it in errors.
+/// Validates the `timeseries` option of a new collection, and fills in its defaults. `parent` is
+/// the option's path in error messages.
 pub fn options(parent: &str, given: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
     let (mut time, mut meta, mut bucketing) = (None, None, Bucketing::default());
     let optional = &["timeField", "metaField", GRANULARITY, SPAN, ROUNDING];
@@ -86,13 +87,15 @@ pub fn modified(
     Ok(listed(current.get_str("timeField")?, meta, after))
 }
 
-/// The value of the collection option `expireAfterSeconds`, which `field` names in errors.
+/// Validates the collection option `expireAfterSeconds`. `field` is the option's path in error
+/// messages.
 pub fn expire_after_seconds(
     field: &str,
     value: RawBsonRef<'_>,
     now_ms: i64,
 ) -> Result<i64, DocumentError> {
-    // MongoDB reads NaN as 0, which would delete every measurement.
+    // MongoDB's usual conversion reads NaN as 0, which would delete every measurement, so treat NaN
+    // as `i32::MAX` seconds (68 years).
     if values::number(field, value)?.as_double().is_nan() {
         return Ok(i32::MAX.into());
     }
@@ -154,7 +157,7 @@ impl Bucketing {
         Err(invalid(message))
     }
 
-    /// The span and rounding of valid options.
+    /// The bucket span and rounding in seconds. The options must have passed `check`.
     fn seconds(&self) -> (i32, i32) {
         let (_, span, rounding) = self.granularity.unwrap_or(GRANULARITIES[0]);
         self.rounding.map_or((span, rounding), |both| (both, both))

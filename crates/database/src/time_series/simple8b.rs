@@ -1,9 +1,11 @@
 //! The Simple-8b blocks of a compressed BSON column: 64 bits that hold up to 60 unsigned integers
-//! of equal width, or a run of the last one. The low four bits select the form.
+//! of equal width, or a run that repeats the previous integer. The low four bits are the selector,
+//! which determines the layout.
 
-/// The widths of the integers in selectors 1 to 14.
+/// The bit width of each integer, for the selectors 1 to 14.
 const WIDTHS: [u32; 14] = [1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 15, 20, 30, 60];
-/// The widths in the extensions 1 and up of selectors 7 and 8.
+/// The bit width of each slot for the selectors 7 and 8, by extension (the next four bits), from 1
+/// up.
 const EXTENDED_7: [u32; 9] = [6, 7, 8, 9, 11, 14, 18, 28, 56];
 const EXTENDED_8: [u32; 13] = [8, 9, 11, 14, 18, 28, 56, 9, 11, 14, 18, 28, 56];
 const RUN_UNIT: u32 = 120;
@@ -16,15 +18,16 @@ pub(super) type Slot = Option<u128>;
 pub(super) struct Block {
     bits: u64,
     remaining: u32,
-    /// 0 in a run.
+    /// The bit width of each slot; 0 in a run-length block.
     width: u32,
-    /// The low `shift_bits` of a slot count trailing zeros, in units of `shift_unit` bits.
+    /// The low `shift_bits` bits of a slot hold the value's number of trailing zeros, in units of
+    /// `shift_unit` bits.
     shift_bits: u32,
     shift_unit: u32,
 }
 
 impl Block {
-    /// `None` for an unknown selector.
+    /// Parses a block. Returns `None` for an unknown selector.
     pub fn parse(bits: u64) -> Option<Block> {
         let (selector, extension) = (bits as usize & 0xf, (bits >> 4) as usize & 0xf);
         let (header, width, shift_bits, shift_unit) = match (selector, extension) {
@@ -54,7 +57,7 @@ impl Block {
         self.remaining == 0
     }
 
-    /// The next slot of a block that is not empty. A run repeats `previous`.
+    /// Takes the next slot. The block must not be empty. A run-length block repeats `previous`.
     pub fn take(&mut self, previous: Slot) -> Slot {
         self.remaining -= 1;
         if self.width == 0 {

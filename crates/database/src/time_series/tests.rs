@@ -20,7 +20,8 @@ fn samples() -> Vec<&'static RawDocument> {
     samples
 }
 
-/// MongoDB returns the top-level fields in an order of its own.
+/// The top-level fields by name, for a comparison that ignores their order, because MongoDB returns
+/// them in a different order.
 fn fields(document: &RawDocument) -> BTreeMap<&str, &[u8]> {
     raw::elements(document)
         .map(|it| (it.name, it.bytes))

@@ -6,7 +6,7 @@
 //! is resumed at once inside `block_in_place`.
 //!
 //! Work that blocks between checkpoints, such as a read from a slow disk, delays the worker's other
-//! tasks. After each such case, the next queries hand off before they start.
+//! tasks. After such a stall, the next few queries hand off before they start.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,19 +16,22 @@ use corosensei::stack::DefaultStack;
 use corosensei::{CoroutineResult, ScopedCoroutine, Yielder};
 use state_machine::limits::STACK_BYTES;
 
-/// About ten times the cost of a hand-off.
+/// How long a query may run before it hands off: about ten times the cost of a hand-off.
 const INLINE_TIME: Duration = Duration::from_micros(500);
-/// Inline work that takes this long has blocked between checkpoints.
+/// Work that runs this long without a hand-off is assumed to have blocked between checkpoints (a
+/// stall).
 const STALL_TIME: Duration = Duration::from_millis(2);
-/// Few enough that a preempted thread, which looks like a stall, costs little.
+/// The number of queries that hand off before they start after a stall. It is small, because a
+/// preempted thread also looks like a stall.
 const EAGER_RUNS_PER_STALL: u32 = 16;
 
 scoped_tls::scoped_thread_local!(static YIELDER: Yielder<(), ()>);
 
 thread_local! {
-    /// Set while a coroutine runs on this thread and has not handed off.
+    /// The time at which to hand off. Set only while a coroutine runs on this thread and has not
+    /// handed off yet.
     static DEADLINE: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// Only the pages that are touched take memory.
+    /// The coroutine stack that this thread reuses. Only the pages that are touched take memory.
     static STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
 }
 
@@ -48,14 +51,16 @@ pub(crate) fn force() {
     }
 }
 
-/// The policy of one runtime.
+/// The hand-off state of one runtime: the number of upcoming queries that hand off before they
+/// start.
 #[derive(Default)]
 pub(crate) struct HandOff {
     eager_runs: AtomicU32,
 }
 
 impl HandOff {
-    /// Calls `work` once on this thread. `block_in_place` is called at most once, with the rest of it.
+    /// Calls `work` once on this thread. If the work hands off, `block_in_place` is called once,
+    /// with a closure that runs the remainder of the work.
     pub(crate) fn run(
         &self,
         work: &mut dyn FnMut(),
@@ -121,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    /// The order of the notes of `work` and of the hand-off.
+    /// Runs `work`, and returns the notes that it and the hand-off record, in order.
     fn trace(policy: &HandOff, work: impl Fn(&dyn Fn(&'static str))) -> Vec<&'static str> {
         let notes = RefCell::new(Vec::new());
         let note = |text| notes.borrow_mut().push(text);

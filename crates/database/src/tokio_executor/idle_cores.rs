@@ -7,9 +7,11 @@ use platform::IdleCores;
 use query::Workers;
 use state_machine::limits::STACK_BYTES;
 
-/// A few hundred microseconds of work, against about ten for opening a range.
+/// The number of documents in one key range of a parallel scan. That is a few hundred microseconds
+/// of work, while opening a range takes about ten.
 const RANGE_DOCUMENTS: u64 = 2_048;
-/// A query that takes no range for this long is slower than its scan.
+/// A worker exits if the query consumes no range for this long, because the query is then the
+/// bottleneck rather than the scan.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// The [`Workers`] of a server.

@@ -1,8 +1,9 @@
 //! An exclusive lock on the documents of one collection, for an operation that replaces it.
 //!
-//! To the node it is a transaction that holds the whole collection. Other writes and commits wait
-//! for it, and it ends with the leadership, so its last command can never follow a write that
-//! another leader accepted. It does not block catalog changes or TTL deletions.
+//! The node treats the lock as a transaction that has locked the whole collection, so other writes
+//! and commits wait for it. The lock is lost with the leadership, so the holder's final command can
+//! never follow a write that another leader accepted. The lock does not block catalog changes or
+//! TTL deletions.
 
 use node::{HoldOutcome, ProposeOutcome, ReadCondition, TransactionId};
 use state_machine::{Command, Namespace, Reply, Snapshot, TransactionReads, WriteSet};
@@ -14,14 +15,14 @@ use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
 use crate::{Error, ErrorKind, OperationContext, cluster_time};
 
-/// Released when it is dropped.
+/// The guard of a collection lock, which is released on drop.
 pub(crate) struct CollectionLock<'a> {
     context: &'a OperationContext<'a>,
     id: TransactionId,
 }
 
 impl<'a> CollectionLock<'a> {
-    /// Returns once every earlier write to the collection is applied.
+    /// Acquires the lock, and returns once every earlier write to the collection is applied.
     pub(crate) async fn acquire(
         context: &'a OperationContext<'a>,
         namespace: &Namespace,
@@ -51,8 +52,10 @@ impl<'a> CollectionLock<'a> {
         }
     }
 
-    /// Proposes a command ahead of the waiting writes. `prepare` makes it, or cancels it, and sees
-    /// the names and options of the collections in `names` as the command will find them.
+    /// Releases the lock by proposing a final command, ahead of the waiting writes. `prepare`
+    /// builds the command, or cancels it by returning an error. In the snapshot that `prepare`
+    /// receives, the collections in `names` have the same names and options as when the command is
+    /// applied.
     pub(crate) async fn release_with(
         self,
         names: &[&Namespace],
@@ -103,8 +106,9 @@ impl Drop for CollectionLock<'_> {
     }
 }
 
-/// A drop that is proposed but not applied does not name its collection, so the condition also
-/// covers the catalog as a whole.
+/// The commit condition that the collections in `names` are unchanged since `snapshot`. It also
+/// covers the catalog as a whole, because the write set of a drop that is proposed but not yet
+/// applied does not name the collection.
 fn unchanged_since(snapshot: Snapshot, names: &[&Namespace]) -> ReadCondition {
     ReadCondition {
         reads: TransactionReads {

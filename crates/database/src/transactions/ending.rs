@@ -1,8 +1,9 @@
 //! Commit and abort.
 //!
 //! A commit runs independently of its request: if the request times out or loses its connection,
-//! the transaction is still decided exactly once. A retry gets the same outcome from this table or,
-//! also on the next primary, from the session's record in the replicated state.
+//! the transaction is still decided exactly once. A retry gets the same outcome from the in-memory
+//! transaction table or, also on the next primary, from the session's record in the replicated
+//! state.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
 };
 
-/// Returns once the transaction is committed and visible. A retry gets the same outcome.
+/// Commits a transaction, and returns once its writes are visible. A retry gets the same outcome.
 pub async fn commit(
     context: &OperationContext<'_>,
     session: &[u8],
@@ -96,10 +97,10 @@ async fn recorded(
     fate(latest, number, has_led)
 }
 
-/// Derives a transaction's outcome from its session's latest number and whether that committed. If
-/// no commit is recorded, only a member that was the leader throughout (`has_led`) knows that there
-/// will be none. A deposed leader got its read index from its successor, where the commit may still
-/// be in flight.
+/// Derives the outcome of transaction `number` from `latest`: the session's latest transaction
+/// number, and whether that transaction committed. If no commit is recorded, only a member that was
+/// the leader throughout the lookup (`has_led`) knows that there will be none. A deposed leader got
+/// its read index from its successor, where the commit may still be in flight.
 fn fate(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
     match latest {
         Some((latest, true)) if latest == number => Ok(()),
@@ -127,7 +128,8 @@ async fn decide(database: Arc<Database>, transaction: Arc<SessionTransaction>) {
     undecided.finish(outcome);
 }
 
-/// Publishes a commit's outcome to its waiters: unknown, if it is dropped before `finish`.
+/// A guard that publishes a commit's outcome to its waiters. If it is dropped before `finish`, it
+/// reports the outcome as unknown.
 struct Undecided<'a> {
     database: &'a Database,
     transaction: &'a SessionTransaction,

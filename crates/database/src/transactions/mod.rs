@@ -46,7 +46,7 @@ pub(crate) use statement::execute;
 /// Called with each transaction that has ended.
 type EndObserver = Box<dyn Fn(&SessionTransaction, Outcome) + Send + Sync>;
 
-/// All transactions of one member.
+/// The transaction coordinator of one member.
 pub struct Transactions {
     runtime: Runtime,
     table: Mutex<Table>,
@@ -56,11 +56,11 @@ pub struct Transactions {
     lock_timeout_ms: AtomicI32,
     /// The number of sessions in the table. While it is 0, lookups skip the lock.
     known: AtomicU64,
-    /// Transactions begun since the start.
+    /// The number of transactions that have begun since startup.
     pub started: AtomicU64,
-    /// Transactions that committed.
+    /// The number of transactions that have committed.
     pub committed: AtomicU64,
-    /// Transactions that aborted, or whose outcome is unknown here.
+    /// The number of transactions that have aborted, or whose outcome this member does not know.
     pub aborted: AtomicU64,
 }
 
@@ -129,8 +129,8 @@ impl Transactions {
         self.lifetime_s.store(lifetime.as_secs(), Ordering::Relaxed);
     }
 
-    /// How long a first statement waits for a lock, in milliseconds. If it is negative, the limit is
-    /// the transaction's lifetime.
+    /// How long a transaction's first statement waits for a lock, in milliseconds. If the value is
+    /// negative, the limit is the transaction's lifetime.
     pub fn lock_timeout_ms(&self) -> i32 {
         self.lock_timeout_ms.load(Ordering::Relaxed)
     }
@@ -140,8 +140,9 @@ impl Transactions {
         self.lock_timeout_ms.store(timeout_ms, Ordering::Relaxed);
     }
 
-    /// How long a first statement waits for `holder`. A large timeout applies only to collection
-    /// locks: MongoDB never waits for a document, so clients expect such a conflict promptly.
+    /// How long a transaction's first statement waits for the lock of `holder`. A timeout above
+    /// `DOCUMENT_LOCK_TIMEOUT` applies only to collection locks: MongoDB never waits for a document
+    /// lock, so clients expect such a conflict promptly.
     fn lock_timeout(&self, holder: TransactionId) -> Duration {
         let timeout =
             u64::try_from(self.lock_timeout_ms()).map_or(Duration::MAX, Duration::from_millis);
@@ -165,7 +166,7 @@ impl Transactions {
         self.table.lock().by_session.get(session).cloned()
     }
 
-    /// Bytes written by the other open transactions of the same client.
+    /// The memory in bytes that the same client's other open transactions hold.
     fn bytes_beside(&self, transaction: &SessionTransaction) -> usize {
         let table = self.table.lock();
         let own = table.open_of(transaction.client);
@@ -191,12 +192,14 @@ impl Transactions {
         Ok(())
     }
 
-    /// Removes a transaction from the open ones. It remains the latest of its session.
+    /// Removes a transaction from the open transactions. It remains its session's latest
+    /// transaction.
     fn close(&self, transaction: &SessionTransaction) {
         self.table.lock().by_id.remove(&transaction.id);
     }
 
-    /// Removes a transaction from both maps, so that the log determines its outcome.
+    /// Removes a transaction from the table altogether, so that a retry looks up its outcome in the
+    /// replicated state.
     fn forget(&self, transaction: &SessionTransaction) {
         let mut table = self.table.lock();
         table.by_id.remove(&transaction.id);
@@ -225,7 +228,8 @@ impl Transactions {
         }
     }
 
-    /// Whether it is certain to keep its locks until its client acts again.
+    /// Whether the transaction `id` will keep its locks until its client acts again: it is open and
+    /// not committing, or it is a collection lock.
     pub(crate) fn keeps_locks(&self, id: TransactionId) -> bool {
         let found = self.table.lock().by_id.get(&id).cloned();
         match found {
@@ -318,7 +322,8 @@ pub async fn begin(
     session_transaction::begin(context, session, number, owner).await
 }
 
-/// The open transaction that a later statement belongs to. Fixes its snapshot.
+/// Returns the open transaction that a statement after the first belongs to. From then on, the
+/// transaction cannot restart on a newer snapshot.
 pub fn resume(
     database: &Database,
     session: &[u8],
@@ -338,7 +343,7 @@ pub fn resume(
     }
 }
 
-/// Whether a transaction of this number may begin after the session's latest number.
+/// Checks that a new transaction's `number` is greater than the session's `latest` number.
 fn check_new(number: i64, latest: i64) -> Result<(), Error> {
     match number.cmp(&latest) {
         std::cmp::Ordering::Greater => Ok(()),

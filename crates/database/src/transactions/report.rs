@@ -11,15 +11,16 @@ use state_machine::{Transaction, timestamp_of};
 /// How a transaction ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect.
+    /// The transaction took effect.
     Committed,
-    /// It did not take effect, and never will.
+    /// The transaction did not take effect, and never will.
     Aborted,
-    /// Leadership was lost during the commit; the log decides.
+    /// Leadership was lost during the commit, so the outcome depends on whether the log entry
+    /// survives.
     Unknown,
 }
 
-/// The client that has sent the last statement.
+/// The client that sent a transaction's last statement.
 #[derive(Debug, Clone)]
 pub struct Client {
     /// The id of its connection.
@@ -37,7 +38,7 @@ pub struct Progress {
     documents: AtomicU64,
     bytes: AtomicU64,
     memory_bytes: AtomicUsize,
-    /// The total duration of its finished statements.
+    /// The total duration of the transaction's finished statements.
     active_micros: AtomicU64,
     client: Mutex<Option<Client>>,
 }
@@ -53,13 +54,13 @@ impl Progress {
         self.memory_bytes.store(memory_bytes, Ordering::Relaxed);
     }
 
-    /// The memory that it held after its last statement.
+    /// The memory that the transaction held after its last statement.
     pub(super) fn memory_bytes(&self) -> usize {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    /// Records that a statement on `connection` took `elapsed`. `client` describes a new
-    /// connection.
+    /// Records that a statement on `connection` took `elapsed`. `client` is called only if the
+    /// connection differs from that of the previous statement.
     pub fn note_statement(
         &self,
         elapsed: Duration,
@@ -74,7 +75,8 @@ impl Progress {
         }
     }
 
-    /// The cluster time of the state that it reads; log position 0 before its first statement.
+    /// The cluster time of the transaction's snapshot; the timestamp of log index 0 before its
+    /// first statement.
     pub fn read_time(&self) -> Timestamp {
         self.read_time.lock().unwrap_or(timestamp_of(0))
     }
@@ -84,7 +86,7 @@ impl Progress {
         self.documents.load(Ordering::Relaxed)
     }
 
-    /// The size of its buffered writes.
+    /// The size of the transaction's buffered writes.
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -94,12 +96,12 @@ impl Progress {
         self.client.lock().clone()
     }
 
-    /// Splits the time that it has been `open` into active and inactive time. `running` is the
-    /// duration of its current command.
+    /// Splits the time for which the transaction has been `open` into active and inactive time.
+    /// `running` is the duration of its current command.
     pub fn times(&self, open: Duration, running: Duration) -> Times {
         let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
         let ended = Duration::from_micros(self.active_micros.load(Ordering::Relaxed));
-        // The first command starts before its transaction does.
+        // The first command starts before its transaction does, so cap the active time at `open`.
         let active_micros = micros(ended.saturating_add(running).min(open));
         Times {
             active_micros,

@@ -1,7 +1,7 @@
 //! Partial rollback of an open transaction; see [`state_machine::Savepoint`].
 //!
-//! The transaction keeps its locks. A savepoint does not fix the snapshot, and stays valid if the
-//! first statement restarts on a newer one.
+//! The transaction keeps its locks. A savepoint does not prevent the first statement from
+//! restarting on a newer snapshot, and stays valid after such a restart.
 
 use state_machine::Savepoint;
 

@@ -19,30 +19,30 @@ use crate::{
     Resource,
 };
 
-/// The stage of a transaction. It only advances.
+/// The lifecycle stage of a transaction, which never returns to an earlier stage.
 #[derive(Debug, Clone)]
 pub enum Stage {
-    /// Statements may follow.
+    /// The transaction accepts further statements.
     Open,
     /// The commit is in progress, and the transaction can no longer be aborted.
     Committing,
-    /// All of its writes are applied.
+    /// All of the transaction's writes are applied.
     Committed,
-    /// It was aborted or, if the error says so, its outcome is unknown here.
+    /// The transaction was aborted or, if the error says so, this member does not know its outcome.
     Ended(Error),
 }
 
 /// The latest transaction of a session.
 pub struct SessionTransaction {
-    /// Its id in the leader's lock table.
+    /// The transaction's id in the leader's lock table.
     pub id: TransactionId,
     /// The id of its session.
     pub session: Vec<u8>,
-    /// Its number in that session.
+    /// The transaction's `txnNumber` in its session.
     pub number: i64,
-    /// When it began, on the runtime's clock.
+    /// The time at which the transaction began, on the runtime's monotonic clock.
     pub began: Instant,
-    /// The same in milliseconds since 1970.
+    /// The time at which the transaction began, in milliseconds since 1970.
     pub began_ms: i64,
     /// Its monitoring data.
     pub progress: Progress,
@@ -50,12 +50,14 @@ pub struct SessionTransaction {
     pub owner: Option<Principal>,
     /// The client whose limits it counts against.
     pub(super) client: ClientId,
-    /// No statement has a result yet, so the first may still restart on a newer snapshot.
+    /// True until a statement has a result. Until then, the first statement may restart on a newer
+    /// snapshot.
     may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
     /// The log index of its commit, if it has written anything.
     pub(super) commit_index: OnceLock<u64>,
-    /// `None` once it has ended. Locked by the running statement.
+    /// The snapshot and buffered writes; `None` once the transaction has ended. The running
+    /// statement holds the lock.
     pub(super) work: Mutex<Option<Work>>,
 }
 
@@ -64,7 +66,7 @@ pub(super) struct Restart(());
 
 /// The state of an open transaction.
 pub(super) struct Work {
-    /// The term in which it began, and must commit.
+    /// The Raft term in which the transaction began, and in which it must commit.
     pub term: u64,
     pub transaction: Transaction,
     /// Its share of the query memory pool.
@@ -82,13 +84,15 @@ impl SessionTransaction {
         self.stage.borrow().0.clone()
     }
 
-    /// From now on the transaction keeps its snapshot. Every command after the first calls this on
-    /// entry, so only the first has to say when one of its statements has a result.
+    /// Prevents the transaction from restarting on a newer snapshot. Every command after the first
+    /// calls this on entry. The first command must call it as soon as one of its statements has a
+    /// result.
     pub fn fix_snapshot(&self) {
         self.may_restart.store(false, Ordering::SeqCst);
     }
 
-    /// Fixes the snapshot. If it was not fixed before, the caller may still restart once.
+    /// Prevents later restarts on a newer snapshot. If a restart was still allowed, returns the
+    /// right to perform one.
     pub(super) fn take_restart(&self) -> Option<Restart> {
         self.may_restart
             .swap(false, Ordering::SeqCst)
@@ -100,7 +104,7 @@ impl SessionTransaction {
         self.stage.borrow().1
     }
 
-    /// Returns once it has ended.
+    /// Waits until the transaction has ended, and returns its final stage.
     pub(super) async fn ended(&self) -> Stage {
         let mut stages = self.stage.subscribe();
         let ended = stages.wait_for(|(_, ended)| ended.is_some()).await;
@@ -123,7 +127,8 @@ impl SessionTransaction {
     /// is committing.
     pub(super) fn abort(&self, failure: Error, now: Instant) -> bool {
         let is_aborted = self.leave_open(Stage::Ended(failure), Some(now));
-        // Otherwise the running statement releases the state.
+        // If a running statement holds the lock, that statement releases the state when it
+        // finishes.
         if is_aborted && let Ok(mut work) = self.work.try_lock() {
             *work = None;
         }

@@ -2,9 +2,10 @@
 //!
 //! A write is evaluated and applied to the transaction's view like any other write, and kept once
 //! the leader has locked the changed documents for the transaction. On a conflict the transaction
-//! aborts, and its client retries it. But while no statement has a result, the first one briefly
-//! waits for the lock holder and is planned again on a newer snapshot. A transaction that holds a
-//! lock never waits for another, so there are no deadlocks.
+//! aborts, and its client retries it. The exception is the first statement: while the transaction
+//! has no result yet, that statement briefly waits for the lock holder and is planned again on a
+//! newer snapshot. A transaction that holds a lock never waits for another, so there are no
+//! deadlocks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +29,13 @@ use crate::{Database, Error, ErrorKind, OperationContext, Resource, proposals};
 /// The longest time that a write conflict is withheld from the client while the winning transaction
 /// is still open. An immediate retry would only conflict again.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a first statement yields to a slow write outside transactions.
+/// How long a first statement waits for a slow non-transactional write that has reserved its
+/// documents.
 const FIRST_YIELD_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a first statement retries to acquire its locks.
 const FIRST_TRIES_MAX: u32 = 100;
-/// A write of up to this many documents is evaluated without a prior hand-off.
+/// A write of up to this many documents is evaluated without first moving the thread's other tasks
+/// to another thread.
 pub(super) const SHORT_DOCUMENTS_MAX: usize = 16;
 /// A transaction that uses at most this much memory is not charged to the pool.
 pub(super) const UNCOUNTED_BYTES: usize = 4 << 10;
@@ -104,9 +107,11 @@ async fn write(
     let read_index = work.transaction.view().read_index();
     let written = executed.written.clone();
     if written.documents.is_empty() && written.collections.is_empty() {
-        // Nothing needs a lock: the command at most created a collection.
+        // Nothing needs a lock: the command wrote no document, and at most created a collection
+        // implicitly.
         let reply = executed.reply.clone();
-        // The client still sees the result, so a created collection must be kept.
+        // The client sees the command's result, so a collection that the command created must be
+        // kept.
         work.transaction.keep(executed);
         check_size(database, transaction, work)?;
         return Ok(Written::Kept(reply));
@@ -143,7 +148,8 @@ fn is_short(command: &Command) -> bool {
         return false;
     };
     let named = write.statements.iter().map(|it| match &it.operation {
-        // A transaction's view does not change, so the first candidate still matches.
+        // A single-document statement counts as one: a transaction's view does not change
+        // concurrently, so its first candidate still matches.
         Operation::Insert { .. }
         | Operation::Update { multi: false, .. }
         | Operation::Delete { multi: false, .. } => 1,
@@ -163,7 +169,8 @@ async fn lock_and_restart(
     restart: Restart,
 ) -> Result<Written, Error> {
     for _ in 0..FIRST_TRIES_MAX {
-        // While the reservation stands, the repeated statement would only conflict with it.
+        // Wait for the non-transactional writes that have reserved these documents. Otherwise the
+        // repeated statement would only conflict with them again.
         let writers = &database.blocked_writers;
         if !writers
             .yield_to(database, transaction.id, written, FIRST_YIELD_TIMEOUT)
@@ -197,7 +204,8 @@ pub(super) async fn hold(
     read_index: Option<u64>,
     written: &WriteSet,
 ) -> HoldOutcome {
-    // With a snapshot to keep, a write that is about to change a document is a conflict.
+    // A transaction that must keep its snapshot (`read_index`) waits only briefly, because a write
+    // that is about to change one of its documents is a conflict anyway.
     let timeout = read_index.map_or(FIRST_YIELD_TIMEOUT, |_| CONFLICT_PAUSE);
     let writers = &database.blocked_writers;
     if !writers.yield_to(database, id, written, timeout).await && read_index.is_some() {
@@ -260,7 +268,8 @@ fn check_is_new(transaction: &Transaction, command: &Command) -> Result<(), Erro
     }
 }
 
-/// As in MongoDB, the only write to a time series collection is the delete of one measurement.
+/// Rejects every write to a time series collection in a transaction, except the delete of one
+/// measurement, as MongoDB does.
 fn check_time_series(transaction: &Transaction, command: &Command) -> Result<(), Error> {
     let what = match command {
         Command::CreateCollection { options, .. } if options.get_document("timeseries").is_ok() => {
@@ -332,7 +341,8 @@ fn check_size(
     }
     let bytes = work.transaction.memory_bytes();
     let bytes_max = client_quota(database).min(TRANSACTION_MEMORY_BYTES_MAX);
-    // Unlike a full pool, this would fail again on every retry.
+    // A transaction over this limit would fail on every retry, so its error is not retryable,
+    // unlike that of a full pool.
     if bytes > bytes_max {
         return too_large(format!(
             "this transaction needs more than {bytes_max} bytes of memory: split the transaction"
@@ -346,9 +356,10 @@ fn check_size(
     Ok(())
 }
 
-/// One client's transactions may fill three quarters of the query memory. The pool does not bound
-/// them by itself, because it always grants a small share. A small pool gives more, so that the
-/// largest document fits, but never all: such a transaction would be told to retry forever.
+/// The memory limit for all transactions of one client: three quarters of the query pool. The pool
+/// alone does not bound them, because it always grants small requests. With a small pool the quota
+/// is a larger fraction, so that the largest document fits. It is never the whole pool, because a
+/// transaction of that size would get a retryable error on every attempt.
 fn client_quota(database: &Database) -> usize {
     let pool_bytes = database.config.memory.query_bytes();
     (pool_bytes / 4 * 3).max(TRANSACTION_BYTES_MAX.min(pool_bytes / 16 * 15))
@@ -356,7 +367,8 @@ fn client_quota(database: &Database) -> usize {
 
 fn fits_client_quota(database: &Database, transaction: &SessionTransaction, bytes: usize) -> bool {
     let quota = client_quota(database);
-    // The pool's total includes the client's, so the scan is rarely needed.
+    // The pool's total includes this client's memory, so the first check usually avoids the scan of
+    // the open transactions.
     database.query_memory.held_bytes() + bytes <= quota
         || database.transactions.bytes_beside(transaction) + bytes <= quota
 }

@@ -2,9 +2,9 @@
 //!
 //! Everything that such a transaction has read must be unchanged at its commit. The leader
 //! validates point reads against the keys that writers report. Range reads are validated here: a
-//! later change conflicts if its document is in a scanned range before or after it. Other clients
-//! may write again between this validation and the commit's position in the log, so after a few
-//! attempts the transaction briefly locks those collections.
+//! later change conflicts if its document is in a scanned range before or after the change. Other
+//! clients may write again between this validation and the commit's position in the log, so after a
+//! few attempts the transaction briefly locks the collections that it has scanned.
 
 use std::sync::Arc;
 
@@ -19,9 +19,9 @@ use super::{SessionTransaction, write_conflict};
 use crate::read_point::wait_applied_as_leader;
 use crate::{Database, Error, ErrorKind};
 
-/// Bytes of change history that are validated at once.
+/// The number of bytes of change history that are validated at once.
 const LOOK_BYTES: usize = 1 << 20;
-/// Validation attempts before the collections are locked.
+/// The number of validation attempts before the scanned collections are locked.
 const LOOKS_MAX: u32 = 3;
 
 /// The read set of a strict transaction, and the progress of its validation.
@@ -33,7 +33,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// `None` if the transaction is not strict.
+    /// Returns the transaction's read set; `None` if the transaction is not strict.
     pub(super) fn of(transaction: &Transaction) -> Option<Reads> {
         let read_index = transaction.view().read_index();
         Some(Reads {
@@ -68,7 +68,7 @@ impl Reads {
             };
             match hold(database, open.id, None, &places).await {
                 HoldOutcome::Held { log_end: held_at } => log_end = held_at,
-                // The next validation covers the holder's writes.
+                // Wait for the lock holder. The next validation attempt covers its writes.
                 HoldOutcome::HeldBy(holder) => {
                     let lifetime = database.transactions.lifetime();
                     database.transactions.await_end(holder, lifetime).await;
@@ -79,7 +79,8 @@ impl Reads {
         wait_applied_as_leader(database, log_end).await?;
         while self.checked < log_end && !self.reads.places.is_empty() {
             let batch = database.node.changes_after(self.checked, LOOK_BYTES);
-            // The history no longer reaches back that far.
+            // If the history no longer reaches back that far, the reads cannot be validated, so
+            // report a conflict.
             let batch = batch.map_err(|_| write_conflict())?;
             for (index, record) in &batch.records {
                 let changed = ChangedEntry::decode(record).map_err(|error| {
@@ -131,7 +132,7 @@ fn id_of(document: &bson::RawDocument) -> Result<bson::RawBsonRef<'_>, Error> {
     Ok(document.get("_id")?.unwrap_or(bson::RawBsonRef::Null))
 }
 
-/// The document as of a log index, which a strict transaction keeps readable.
+/// Reads a document as of a log index. An open strict transaction keeps those versions readable.
 fn stored(
     database: &Database,
     index: u64,

@@ -18,16 +18,17 @@ use state_machine::{
 use crate::proposals::{propose, unexpected};
 use crate::{Database, Error, containment};
 
-/// Measurements per command.
+/// The maximum number of measurements in one delete command.
 const BATCH_MEASUREMENTS: usize = 1_000;
 
 /// The expiry of one collection during one pass.
 pub(super) struct Expiry {
     collection: Arc<CollectionEntry>,
     filter: RawDocumentBuf,
-    /// `None` once it is exhausted.
+    /// The search for expired measurements; `None` once it is exhausted.
     search: Option<FindCursor>,
-    /// Candidates that the last command did not reach.
+    /// The expired measurements that the last command did not reach, which the next command
+    /// deletes.
     remaining: Vec<RawBson>,
 }
 
@@ -41,7 +42,8 @@ impl Expiry {
         let seconds = series.expire_after_seconds.expect("it expires");
         let cutoff = DateTime::from_millis(now_ms.saturating_sub(seconds.saturating_mul(1_000)));
         let filter = if series.time_field.starts_with('$') {
-            // A filter would read the name as an operator.
+            // A plain filter would read a field name that starts with `$` as an operator, so use
+            // `$getField`.
             let time = rawdoc! { "$getField": { "$literal": &*series.time_field } };
             rawdoc! { "$expr": { "$lte": [time, cutoff] } }
         } else {
@@ -96,7 +98,8 @@ impl Expiry {
             other => return Err(unexpected(&other)),
         };
         if let Some(StatementResult::Suspended { done, remaining }) = result {
-            // The next pass finds the measurements that have moved.
+            // Retry only the measurements that the command did not reach. The next pass finds those
+            // that have moved.
             let is_unreached =
                 |it: &RawBson| matches!(Candidate::parse(it.as_raw_bson_ref()), Candidate::At(_));
             self.remaining = remaining.into_iter().filter(is_unreached).collect();

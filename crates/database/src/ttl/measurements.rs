@@ -13,16 +13,17 @@ use crate::{Database, Error, containment};
 pub(super) enum Expiry {
     Ranges {
         collection_id: u32,
-        /// The time at which the pass began, so that it ends.
+        /// The time at which the pass began. The cutoff stays fixed, so the pass ends even if
+        /// documents keep expiring.
         now_ms: i64,
-        /// `None` at the end of the collection.
+        /// The key at which the search resumes; `None` at the end of the collection.
         position: Option<Vec<u8>>,
     },
     Legacy(Box<legacy_measurements::Expiry>),
 }
 
 impl Expiry {
-    /// One for each collection whose documents expire.
+    /// Returns an `Expiry` for each collection whose documents expire.
     pub fn of_all(database: &Database) -> Result<Vec<Expiry>, Error> {
         let (snapshot, now_ms) = (database.local_snapshot(), database.runtime.wall_ms());
         let has_ranges = database.feature_level() >= FEATURE_LEVEL_RESULTS;

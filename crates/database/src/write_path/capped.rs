@@ -6,7 +6,7 @@ use state_machine::ReadableState;
 
 use crate::{Error, OperationContext};
 
-/// MongoDB's errors for a delete command and for any other write.
+/// MongoDB's error codes: the first for a delete command, the second for any other write.
 const ILLEGAL_OPERATION: i32 = 20;
 const NOT_SUPPORTED_IN_TRANSACTION: i32 = 263;
 

@@ -1,6 +1,7 @@
-//! Proposes one write command, in parts if some of its documents are locked or latched.
+//! Proposes one write command, in parts if some of its documents are locked by a transaction or
+//! latched by another write.
 //!
-//! As in MongoDB, such a write proceeds in order up to a locked document, waits for that one and
+//! As in MongoDB, such a write proceeds in order up to a locked document, waits for its lock and
 //! continues. It never needs all of its documents unlocked at once. Without contention the command
 //! is one log entry.
 
@@ -19,13 +20,13 @@ use crate::{Error, OperationContext};
 
 /// The progress of one command.
 pub(super) struct Parts {
-    /// The remainders that have not been proposed, the next one last.
+    /// A stack of the parts that have not been proposed yet, with the next part on top.
     remaining: Vec<Split>,
     /// The results of complete statements; `None` until a part is applied.
     reply: Option<WriteReply>,
     /// Set if a part was rejected because its collection is gone.
     gone: Option<CommandError>,
-    /// Of the snapshot on which the command was planned.
+    /// The leadership confirmation that the command's planning snapshot may still need.
     unconfirmed: Unconfirmed,
 }
 
@@ -39,7 +40,8 @@ impl Parts {
         }
     }
 
-    /// After a failure, earlier parts may have been applied: see [`Parts::into_reply`].
+    /// Proposes the command `part`, splitting it as needed. After a failure, earlier parts may have
+    /// been applied: see [`Parts::into_reply`].
     pub(super) async fn propose(
         &mut self,
         context: &OperationContext<'_>,
@@ -54,7 +56,8 @@ impl Parts {
             let Some((mut proposed, WriteReply { mut results })) =
                 self.propose_prefix(context, planner, part).await?
             else {
-                // The planner would repeat a statement without a result, and this one has begun.
+                // If an earlier part of this statement was applied, give the statement an error
+                // result. The planner would repeat a statement that has no result.
                 if earlier.is_some()
                     && let (Some(error), Some(reply)) = (self.gone.take(), &mut self.reply)
                 {
@@ -88,7 +91,8 @@ impl Parts {
                 // The planner handles the statements that have no result.
                 self.remaining.clear();
             } else if is_short && !is_suspended {
-                // Planning them again would repeat their searches at every busy latch.
+                // Propose the unreached statements as the next part. Returning them to the planner
+                // would repeat their searches each time a latch is busy.
                 let unreached = proposed.split_off(results.len());
                 self.remaining.push(Split::Statements(unreached));
             }
@@ -100,7 +104,8 @@ impl Parts {
             else {
                 return Ok(());
             };
-            // Below feature level 9 the time seeds `$rand`, which must not repeat in every part.
+            // Below feature level 9 the command's time seeds `$rand`, so each part needs a
+            // different time.
             now_ms += i64::from(!replicates_results(context.database));
             part = WriteCommand { now_ms, ..next };
             refresh_current_date(&mut part, context.database.runtime.wall_ms());
@@ -108,8 +113,8 @@ impl Parts {
         }
     }
 
-    /// Discards the later parts and appends their candidates to `unreached`, with which the planner
-    /// continues the suspended statement.
+    /// Discards the later parts, and appends their candidate documents to `unreached`: the list
+    /// from which the planner continues the suspended statement.
     fn return_candidates(&mut self, unreached: &mut Vec<RawBson>) {
         while let Some(Split::Documents(mut part)) = self.remaining.pop() {
             if let Operation::Update { candidates, .. } | Operation::Delete { candidates, .. } =
@@ -121,16 +126,16 @@ impl Parts {
         self.remaining.clear();
     }
 
-    /// The results so far, or else the error of a collection that is gone; `None` if nothing was
-    /// applied for another reason.
+    /// Returns the results so far. If no part was applied, returns the error that the collection is
+    /// gone if that was the cause, and otherwise `None`.
     pub(super) fn into_reply(self) -> Option<Reply> {
         let applied = self.reply.map(Reply::Write);
         applied.or(self.gone.map(Reply::Failed))
     }
 
-    /// Halves `part` until it is not blocked or cannot be split, and applies that much. Returns
-    /// the statements that were proposed, and their results; `None` if the planner takes the
-    /// rest of the command back, or the collection is gone.
+    /// Halves `part` until it is no longer blocked or cannot be split, and proposes that prefix.
+    /// Returns the proposed statements and their results. Returns `None` if the planner must plan
+    /// the rest of the command again, or the collection is gone.
     async fn propose_prefix(
         &mut self,
         context: &OperationContext<'_>,
@@ -141,7 +146,8 @@ impl Parts {
         let reply = loop {
             let mut unconfirmed = std::mem::take(&mut self.unconfirmed);
             if let Some(reply) = try_propose_for(context, &command, unconfirmed.term()).await? {
-                // Below feature level 9 this rejection has no entry that confirms the snapshot.
+                // Below feature level 9 the leader rejects the command without a log entry, so no
+                // commit has confirmed the snapshot.
                 if matches!(reply, Reply::Failed(CommandError::CollectionGone { .. })) {
                     unconfirmed.confirm(context.database).await?;
                 }
@@ -154,7 +160,8 @@ impl Parts {
             match part.split() {
                 None => {
                     let position = self.reply.as_ref().map_or(0, |it| it.results.len());
-                    // With candidates it may be a later part of its statement.
+                    // A statement with candidates may be a later part of a statement that has
+                    // begun, so it cannot be planned again.
                     if !has_candidates(&part.statements[0].operation)
                         && planner.require_search(position)
                     {

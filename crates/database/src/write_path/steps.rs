@@ -22,7 +22,8 @@ pub async fn run(
     run_after(context, planner, false).await
 }
 
-/// Runs a plan to completion, after earlier plans of the same request that may have written.
+/// Runs a plan to completion. `anything_applied` is true if an earlier plan of the same request has
+/// already written.
 pub async fn run_after(
     context: &OperationContext<'_>,
     mut planner: WritePlanner,
@@ -102,8 +103,9 @@ async fn run_steps(
                         watch.restart(database, planner.namespace());
                     }
                 }
-                // After a part is applied, a timeout reports the results so far, with no time left
-                // to confirm them.
+                // Only use an unconfirmed snapshot while nothing is applied. After that, a timeout
+                // must report the results so far, and there would be no time left to confirm the
+                // snapshot that they came from.
                 if lasts && !anything_applied {
                     let snapshot = unconfirmed.snapshot(database).await;
                     snapshot.map(|snapshot| planner.snapshot(&snapshot))
@@ -137,7 +139,8 @@ async fn run_steps(
 }
 
 /// Adjusts an error that occurred after part of the command was applied. A retry is safe only if
-/// the session has recorded that part, so otherwise the error is not marked retryable.
+/// the session has recorded that part (`at_most_once`), so otherwise the error is not marked
+/// retryable.
 pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
     failure.nothing_written = false;
     if !at_most_once {
@@ -146,7 +149,8 @@ pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
     failure
 }
 
-/// Runs the planner's next step. Only a search for candidates can be long enough for a hand-off.
+/// Runs the planner's next step. Only a search for candidates can take long enough that the
+/// thread's other tasks must be handed off.
 fn next_step(
     database: &Database,
     planner: &mut WritePlanner,

@@ -8,7 +8,7 @@ use super::steps::after_a_part;
 use crate::Resource;
 use crate::tests_cluster::{options, with_cluster};
 
-/// The second chunk of an `updateMany` is rejected: a retry would repeat the first.
+/// If the second chunk of an `updateMany` is rejected, a retry would apply the first chunk twice.
 #[test]
 fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
     let failure = after_a_part(Resource::Queue.into(), false);
@@ -19,7 +19,8 @@ fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
     assert!(!remembered.nothing_written);
 }
 
-/// The planner's clock stands still here, so it is far behind the one that session expiry reads.
+/// The planner's clock is frozen in this fixture, so it falls far behind the node's clock, which
+/// session expiry reads.
 #[test]
 fn a_session_stamped_by_a_slow_clock_lasts_for_the_whole_timeout() {
     with_cluster(|members| {

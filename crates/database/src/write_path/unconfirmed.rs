@@ -5,8 +5,9 @@
 //! term after the snapshot was taken, and is then committed, rules that out: a later leader has every
 //! committed entry of earlier terms in its log when it is elected (Raft §5.4).
 //!
-//! So the command is proposed for that term only. Anything else that depends on the snapshot, such as
-//! a result without a command or a wait for a lock, first calls [`Unconfirmed::confirm`].
+//! So the command is proposed for the snapshot's term only. Anything else that depends on the
+//! snapshot, such as a result without a command or a wait for a lock, first calls
+//! [`Unconfirmed::confirm`].
 
 use node::Term;
 use state_machine::Snapshot;
@@ -18,7 +19,7 @@ use crate::{Database, Error, ErrorKind, read_point};
 pub(super) struct Unconfirmed(Option<Term>);
 
 impl Unconfirmed {
-    /// A snapshot to plan on.
+    /// Returns a snapshot to plan on. It may be stale until it is confirmed.
     pub(super) async fn snapshot(&mut self, database: &Database) -> Result<Snapshot, Error> {
         self.confirm(database).await?;
         let is_primary = database.topology.view().is_primary();

@@ -37,7 +37,8 @@ fn only_a_search_without_a_command_needs_a_read_round() {
 
 #[test]
 fn a_deposed_leader_does_not_answer_from_its_stale_snapshot() {
-    // The stale snapshot has one match of two, or none of one.
+    // With `k` = 1 the stale snapshot has one of the two matching documents; with `k` = 2 it lacks
+    // the only match.
     for k in [1, 2] {
         with_cluster(|members| {
             let successor = depose(members);

@@ -2,8 +2,8 @@
 //! in a sort order. Apply checks the planner's choice against later writes
 //! (`apply::legacy::claim`).
 //!
-//! Written from format 6 on. Older formats omit it, and their claims take the first candidate that
-//! still matches.
+//! This data is encoded from command format 6 on. In older formats, a claim takes the first
+//! candidate that still matches.
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::{DocumentError, key_encoding};
@@ -11,7 +11,8 @@ use query_language::sort::SortSpec;
 
 use crate::fields::{DecodeError, Input, Output};
 
-/// The end of one collection's journal at some log index.
+/// The end position, at some log index, of a collection's write journal: the ring buffer of its
+/// recently written document keys (`write_journal.rs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JournalPosition {
     /// The collection.
@@ -25,7 +26,8 @@ pub struct JournalPosition {
 pub struct Claims {
     /// The snapshot's log index.
     pub planned_at: u64,
-    /// The end of the collection's write journal in the snapshot; `None` if it was not recording.
+    /// The end of the collection's write journal in the snapshot; `None` if the journal was not
+    /// recording.
     pub journal: Option<JournalPosition>,
     /// One element per statement; `None` for a statement that is not a claim.
     pub orders: Vec<Option<ClaimOrder>>,
@@ -35,7 +37,7 @@ pub struct Claims {
 }
 
 impl Claims {
-    /// Moves the claims from statement `at` on to a command of their own.
+    /// Splits off the claims of the statements from position `at` on, for a separate command.
     pub(crate) fn split_off(&mut self, at: usize) -> Claims {
         Claims {
             planned_at: self.planned_at,
@@ -45,7 +47,8 @@ impl Claims {
         }
     }
 
-    /// Must be called when the last candidates of the statements are removed.
+    /// Records that the candidate lists no longer hold every match. Must be called whenever they
+    /// are truncated.
     pub(crate) fn mark_incomplete(&mut self) {
         for order in self.orders.iter_mut().flatten() {
             order.is_complete = false;
@@ -53,18 +56,19 @@ impl Claims {
     }
 }
 
-/// How the candidates of one claim were chosen: they are the first matches in this order.
+/// The sort order of one claim. The claim's candidates are the first matches in this order.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClaimOrder {
     /// The client's `sort`.
     pub sort: RawDocumentBuf,
-    /// No other document matched in the snapshot.
+    /// Whether the candidates include every document that matched in the snapshot.
     pub is_complete: bool,
-    /// The statement is stale, not finished, if no document matches any more.
+    /// If set and no document matches any more, the statement is stale: it must be planned again
+    /// instead of reporting no match.
     pub needs_match: bool,
 }
 
-/// The bytes by which a claim ranks a stored document. Natural order is `_id` order.
+/// The byte-comparable sort key of a stored document for a claim. Natural order is `_id` order.
 pub fn claim_sort_key(sort: &SortSpec, document: &RawDocument) -> Result<Vec<u8>, DocumentError> {
     let mut key = sort.key(document)?;
     if let Some(direction) = sort.natural()

@@ -3,8 +3,8 @@
 //! begins with its own length.
 //!
 //! A decoder of version n reads versions up to n. Fields are added at the end of a kind under a new
-//! version; numbers of kinds are never reused. Decoding checks lengths and frames, never panics,
-//! and allocates no more than the input has.
+//! version; kind numbers are never reused. Decoding checks lengths and framing, never panics, and
+//! bounds its allocations by the size of the input.
 //!
 //! The version also determines the [`document::Edition`] under which the command is applied, and
 //! the feature level that can read it: see `format`.
@@ -20,11 +20,11 @@ use crate::fields::{DecodeError, Input, Output};
 
 /// From this version on, a write may carry [`WriteTerms`].
 const VERSION_OF_TERMS: u8 = 2;
-/// From this version on, a write ends with its claims.
+/// From this version on, a write ends with its optional `Claims`.
 const VERSION_OF_CLAIMS: u8 = 6;
 /// The first version with [`Command::SetClock`].
 const VERSION_OF_CLOCK: u8 = 6;
-/// From this version on, an [`IndexChange`] ends with the changes of its uniqueness.
+/// From this version on, an [`IndexChange`] ends with `prepare_unique` and `unique`.
 pub(super) const VERSION_OF_UNIQUENESS: u8 = 6;
 
 mod kind {
@@ -59,18 +59,19 @@ mod kind {
 }
 
 impl Command {
-    /// The command's bytes under the newest rules.
+    /// Encodes the command for the newest feature level.
     pub fn encode(&self) -> Vec<u8> {
         self.encode_as(self.version_for(NEWEST.feature_level))
     }
 
-    /// The command's bytes in the oldest format that has the rules of `edition` and can hold it.
+    /// Encodes the command in the oldest format that has the rules of `edition` and can express the
+    /// command.
     #[cfg(test)]
     pub(crate) fn encode_in(&self, edition: document::Edition) -> Vec<u8> {
         self.encode_as(self.version_in(edition))
     }
 
-    /// The command's bytes; the first one is `version`.
+    /// Encodes the command in format `version`, which is written as the first byte.
     pub(super) fn encode_as(&self, version: u8) -> Vec<u8> {
         let mut output = Output::with_capacity(256);
         output.u8(version);
@@ -258,8 +259,8 @@ impl Command {
         }
     }
 
-    /// The planner's time in an encoded command, milliseconds since the epoch, without decoding the
-    /// rest; `None` for a command that carries none.
+    /// Reads the planning time (milliseconds since the epoch) from an encoded command without
+    /// decoding the rest; `None` if the command has no planning time.
     pub fn planned_ms(bytes: &[u8]) -> Option<i64> {
         let mut input = Input::new(bytes);
         let version = input.u8("version").ok()?;
@@ -295,15 +296,15 @@ impl Command {
     /// Clears [`super::Claims::may_pick_unnamed`] in an encoded command, so that it writes only
     /// documents in its [`crate::WriteSet`]. Required while a transaction may hold locks.
     pub fn restrict_to_named(bytes: &mut Arc<[u8]>) {
-        // The flag is the last byte of a write with claims; a write without them ends in 0.
+        // The flag is the last byte of a write with claims; a write without claims ends in 0.
         if let [VERSION_OF_CLAIMS..=u8::MAX, kind::WRITE, .., 1] = **bytes {
             let last = bytes.len() - 1;
             Arc::make_mut(bytes)[last] = 0;
         }
     }
 
-    /// Decodes the output of [`Command::encode`] of this or an earlier version. Documents are
-    /// framed, not validated.
+    /// Decodes the output of [`Command::encode`] of this or an earlier version. Only the framing of
+    /// BSON documents is checked, not their contents.
     pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
         let mut input = Input::new(bytes);
         let version = input.u8("version")?;
@@ -313,8 +314,9 @@ impl Command {
         let kind = input.u8("kind")?;
         let command = decode_kind(&mut input, kind, version)?;
         input.finish()?;
-        // Version 1 members rejected such a command, so replay must always reject it too. They did
-        // decode writes to users and roles, and rejected each statement.
+        // Older members rejected a command whose content needs a newer version than its version
+        // byte, so replay must reject it too. Writes to users and roles are exempt: those members
+        // decoded them, and then rejected each statement.
         if command.oldest_version() > version && !command.is_about_access() {
             return Err(DecodeError::NewerContent(version));
         }
@@ -475,7 +477,7 @@ fn encode_write(output: &mut Output, write: &WriteCommand, version: u8) {
         output.bool(write.terms.supplied);
         output.documents(&write.terms.collations);
     }
-    // `Command::restrict_to_named` relies on these coming last.
+    // `Command::restrict_to_named` relies on the claims being encoded last.
     if version >= VERSION_OF_CLAIMS {
         output.optional(write.terms.claims.as_ref(), claims::encode);
     }

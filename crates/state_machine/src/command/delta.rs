@@ -1,5 +1,6 @@
-//! A new version of a document, as the bytes that it shares with the old one and with the update's
-//! change event. It keeps a small change to a large document small in the log.
+//! Delta encoding of an updated document, so that a small change to a large document stays small in
+//! the log. A delta is a sequence of literals and of copies from two sources: the old document, and
+//! the diff in the update's change event.
 //!
 //! ```text
 //! literal:         0 · length u32 · bytes
@@ -7,7 +8,8 @@
 //! copy from diff:  2 · offset u32 · length u32
 //! ```
 //!
-//! Only this encoding is a format. [`Delta::between`] may change freely.
+//! Only this encoding is part of the log format. The matching algorithm in [`Delta::between`] may
+//! change freely.
 
 use crate::fields::{DecodeError, Input, Output};
 use crate::limits::DOCUMENT_BYTES_MAX;
@@ -16,19 +18,21 @@ const LITERAL: u8 = 0;
 const OLD: u8 = 1;
 const DIFF: u8 = 2;
 
-/// Shorter matches would not pay for their encoding.
+/// The length of a probe, and so the minimum match length. Shorter matches would save too little to
+/// be worth a copy instruction.
 const PROBE_BYTES: usize = 24;
-/// Up to this distance from a mismatch, probes are close together and need no search.
+/// Within this distance of a mismatch, probes are closely spaced and are only compared at the
+/// expected offsets. Further away, the sources are also searched for them.
 const NEAR_BYTES: usize = 64;
-/// Searches read the old document at most this many times, which keeps the cost linear.
+/// The search budget, as a multiple of the size of both sources. It keeps the cost linear.
 const SEARCH_PASSES_MAX: usize = 8;
 
-/// See the module's documentation.
+/// A delta-encoded document; see the module documentation for the encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Delta(pub(super) Vec<u8>);
 
 impl Delta {
-    /// Encodes `new`. `diff` is empty for a replacement.
+    /// Encodes `new` relative to `old` and `diff`. `diff` is empty for a replacement.
     pub(crate) fn between(old: &[u8], diff: &[u8], new: &[u8]) -> Delta {
         let mut matcher = Matcher {
             old,
@@ -56,7 +60,7 @@ impl Delta {
         Delta(output.bytes)
     }
 
-    /// The new version. Fails only for a delta that was not made from these sources.
+    /// Reconstructs the new document. Fails only if the delta was not made from these sources.
     pub(crate) fn apply(&self, old: &[u8], diff: &[u8]) -> Result<Vec<u8>, DecodeError> {
         const FIELD: &str = "delta";
         let mut input = Input::new(&self.0);
@@ -84,7 +88,7 @@ impl Delta {
         Ok(parts.concat())
     }
 
-    /// Its size in the log.
+    /// The delta's size in the log.
     pub(crate) fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -94,7 +98,7 @@ struct Matcher<'a> {
     old: &'a [u8],
     diff: &'a [u8],
     new: &'a [u8],
-    /// The offset in `old` less the offset in `new`, at the last match between them.
+    /// The offset in `old` minus the offset in `new`, at the last match between the two.
     shift: isize,
     /// The remaining search budget.
     search_bytes: usize,
@@ -137,10 +141,11 @@ impl Matcher<'_> {
         })
     }
 
-    /// A source and offset that have the bytes at `at`.
+    /// Finds the probe that starts at `new[at]`, and returns its source and its offset there.
     fn locate(&mut self, from: usize, at: usize) -> Option<(u8, usize)> {
         let probe = &self.new[at..at + PROBE_BYTES];
-        // Most updates leave the bytes in place, or move all that follow one field.
+        // Try the likely offsets first: most updates leave the bytes in place, or shift everything
+        // after one field.
         let from_end = self.old.len().cast_signed() - self.new.len().cast_signed();
         for shift in [self.shift, from_end] {
             if let Some(offset) = at.checked_add_signed(shift)
@@ -166,7 +171,8 @@ impl Matcher<'_> {
     }
 }
 
-/// Comparing slices is vectorized, so the loops below compare long ones first.
+/// The chunk sizes for comparisons. Slice comparison is vectorized, so the loops below start with
+/// the largest chunks.
 const STRIDES: [usize; 3] = [1024, 32, 1];
 
 fn common_prefix(left: &[u8], right: &[u8]) -> usize {

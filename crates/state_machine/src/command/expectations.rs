@@ -10,11 +10,11 @@ use super::Command;
 use crate::catalog::{Catalog, CollectionEntry, Namespace};
 use crate::error::CommandError;
 
-/// A collection without its identity and its documents. The default is that of a collection that
-/// an insert creates, and of one that does not exist.
+/// A collection's options and indexes, without its id or documents. The default value describes
+/// both an implicitly created collection and a missing one.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CollectionDefinition {
-    /// As `listCollections` shows them.
+    /// The collection options, as `listCollections` shows them.
     pub options: RawDocumentBuf,
     /// The specifications of all indexes but `_id_`, including those that are being built.
     pub indexes: Vec<RawDocumentBuf>,

@@ -2,7 +2,9 @@
 //! through this table, so no member receives a format that it cannot read.
 //!
 //! A cluster's *feature level* is the minimum of its members' levels: it determines the newest
-//! formats that all of them can read.
+//! formats that all of them can read. A format's *edition* is the set of rules under which its
+//! commands are applied; the rules of old editions are frozen, so that old log entries always
+//! replay the same way.
 
 use bson::RawDocument;
 use document::Edition;
@@ -13,16 +15,17 @@ use query_language::resources::outside_operation;
 use super::{Command, KnownCollection};
 use crate::catalog::option_versions;
 
-/// One version of [`Command::encode`]'s bytes.
+/// One version of the encoding that [`Command::encode`] produces.
 pub(super) struct Format {
     pub(super) version: u8,
-    /// The lowest feature level that can read it.
+    /// The lowest feature level that can read this format.
     pub(super) feature_level: u32,
     /// The rules under which its commands are applied.
     pub(super) edition: Edition,
 }
 
-/// From this level on, apply checks a command's expectations, and index builds have ids.
+/// From this level on, apply checks a command's preconditions (`expectations.rs`), and index builds
+/// have ids.
 pub const FEATURE_LEVEL_IDENTITIES: u32 = 9;
 /// From this level on, the log carries the results of writes instead of their statements.
 pub const FEATURE_LEVEL_RESULTS: u32 = FEATURE_LEVEL_IDENTITIES;
@@ -47,7 +50,7 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 4,
         edition: Edition::First,
     },
-    // The second edition. Features that it lacks need a later format.
+    // The second edition. A feature that the second edition lacks needs a later format.
     Format {
         version: 4,
         feature_level: 5,
@@ -65,7 +68,8 @@ pub(super) const FORMATS: &[Format] = &[
         feature_level: 7,
         edition: Edition::Third,
     },
-    // Results instead of statements; collections and index builds by id.
+    // The log carries results instead of statements, and identifies collections and index builds by
+    // id.
     Format {
         version: VERSION_OF_IDENTITIES,
         feature_level: FEATURE_LEVEL_IDENTITIES,
@@ -76,7 +80,7 @@ pub(super) const FORMATS: &[Format] = &[
 /// The newest format that this build reads and writes.
 pub(super) const NEWEST: &Format = &FORMATS[FORMATS.len() - 1];
 
-/// The feature level of members that read every command this build writes.
+/// The feature level that a member needs to read every command that this build writes.
 pub const COMMAND_FEATURE_LEVEL: u32 = NEWEST.feature_level;
 
 const _: () = {
@@ -104,7 +108,7 @@ pub struct FormatTooNew {
     pub present: u32,
 }
 
-/// The format of this version, or the newest before it.
+/// The newest format whose version is at most `version`.
 fn format(version: u8) -> &'static Format {
     let mut older = FORMATS.iter().rev();
     let found = older.find(|format| format.version <= version);
@@ -117,7 +121,8 @@ fn first_version_of(edition: Edition) -> u8 {
     FORMATS.iter().find(has_rules).unwrap_or(NEWEST).version
 }
 
-/// Whether the validator has syntax that earlier editions reject, so that it would fail every write.
+/// Whether the validator in `options` uses syntax that the third edition introduced. Under an
+/// earlier edition, such a validator would fail every write.
 fn has_validator_of_third_edition(options: &RawDocument) -> bool {
     options.get_document("validator").is_ok_and(|validator| {
         let parses_in =
@@ -127,8 +132,8 @@ fn has_validator_of_third_edition(options: &RawDocument) -> bool {
 }
 
 impl Command {
-    /// The command's bytes for a cluster of this feature level: under the newest rules that every
-    /// member knows.
+    /// Encodes the command for a cluster at `feature_level`, using the newest edition that every
+    /// member supports.
     pub fn encode_for(&self, feature_level: u32) -> Result<Vec<u8>, FormatTooNew> {
         let version = self.version_for(feature_level);
         let needed = format(version).feature_level;
@@ -141,22 +146,22 @@ impl Command {
         }
     }
 
-    /// The newest edition that every member of a cluster of this feature level knows.
+    /// The newest edition that every member of a cluster at `feature_level` supports.
     pub fn edition_for(feature_level: u32) -> Edition {
         let is_known = |format: &&Format| format.feature_level <= feature_level;
         let newest_known = FORMATS.iter().rfind(is_known);
         newest_known.map_or(Edition::First, |format| format.edition)
     }
 
-    /// The version in which this is written for a cluster of this feature level.
+    /// The format version in which this command is encoded for a cluster at `feature_level`.
     pub(super) fn version_for(&self, feature_level: u32) -> u8 {
         self.version_in(Command::edition_for(feature_level))
     }
 
-    /// The version in which this is written under the rules of `edition`: the oldest that has these
-    /// rules and can hold it.
+    /// The oldest format version that has the rules of `edition` and can express this command.
     pub(super) fn version_in(&self, edition: Edition) -> u8 {
-        // Apply evaluates statements only under frozen rules.
+        // Apply evaluates statements only under a frozen edition, and the third is the last of
+        // those.
         let edition = match self {
             Command::Write(_) => edition.min(Edition::Third),
             _ => edition,
@@ -166,8 +171,8 @@ impl Command {
             .max(first_version_of(edition))
     }
 
-    /// The oldest version whose readers know the command's collection options. An unknown option
-    /// takes the first version under whose rules apply rejects it.
+    /// The oldest version whose readers support the command's collection options. An unknown option
+    /// selects the first version in which apply rejects unknown options.
     fn version_of_options(&self, edition: Edition) -> u8 {
         let options = match self {
             Command::CreateCollection { options, .. } => vec![options],

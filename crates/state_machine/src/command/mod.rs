@@ -1,8 +1,11 @@
-//! The commands that the log carries. Each is complete: the leader has chosen the time and generated
-//! the ids.
+//! The commands that the Raft log carries. Applying one is deterministic, because the leader has
+//! already chosen its time and generated its ids.
 //!
 //! The planner produces a [`WriteCommand`], which holds statements. The leader evaluates it into
-//! [`WriteResults`]; only below feature level 9 does it go into the log as it is.
+//! [`WriteResults`]; only below feature level 9 is the `WriteCommand` itself logged.
+//!
+//! "Version" in these comments means the command format version. `format.rs` maps each version to a
+//! feature level and to an *edition*, the set of rules under which the command is applied.
 
 mod claims;
 mod codec;
@@ -50,28 +53,28 @@ pub struct SessionStamp {
 pub struct WriteCommand {
     /// The collection; created implicitly by the first insert.
     pub namespace: Namespace,
-    /// Set for retryable writes: each statement then happens at most once.
+    /// Set for retryable writes: each statement is then executed at most once.
     pub session: Option<SessionStamp>,
-    /// Stop at the first statement that fails or is stale.
+    /// Whether to stop at the first statement that fails or is stale (must be planned again).
     pub ordered: bool,
-    /// The planner's time, milliseconds since the epoch.
+    /// The time at which the command was planned, in milliseconds since the epoch.
     pub now_ms: i64,
     /// Options shared by all statements.
     pub terms: WriteTerms,
-    /// In order of execution; ids are unique within a session's transaction number.
+    /// The statements, in execution order. Their ids are unique within a session's `txnNumber`.
     pub statements: Vec<Statement>,
 }
 
 impl WriteCommand {
-    /// The context of the statements' filters, without the collection's collation and text index.
-    /// It suffices to extract the `_id`s that they list.
+    /// The evaluation context for the statements' filters. It lacks the collection's collation and
+    /// text index, which are not needed to extract the `_id`s that a filter lists.
     pub(crate) fn filter_context(&self) -> Context {
         Context::at(self.now_ms, 0)
             .without_random()
             .with_constants(&self.terms.variables)
     }
 
-    /// Roughly its size in the log.
+    /// The approximate size of the command in the log.
     pub fn approximate_bytes(&self) -> usize {
         const FRAMING_BYTES: usize = 32;
         let bytes = |statement: &Statement| match &statement.operation {
@@ -85,30 +88,34 @@ impl WriteCommand {
     }
 }
 
-/// Options shared by all statements of a write command; usually the default. (Version 2.)
+/// Options shared by all statements of a write command. Most commands use the defaults. (Since
+/// version 2.)
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WriteTerms {
     /// Skip document validation.
     pub bypass_validation: bool,
-    /// The values of the client's `let`, for filters and pipelines; empty for none.
+    /// The client's `let` variables, for filters and pipelines; empty if there are none.
     pub variables: RawDocumentBuf,
-    /// Values for the pipeline of one update each, in the order of the statements; empty when no
-    /// statement has any.
+    /// The constants of each statement's update pipeline, indexed by statement position; empty if
+    /// no statement has any.
     pub constants: Vec<RawDocumentBuf>,
-    /// The collation of each statement, in their order, empty where it names none; empty when no
-    /// statement does.
+    /// The collation of each statement, indexed by statement position, with an empty document for a
+    /// statement that specifies none. The vector is empty if no statement specifies one.
     pub collations: Vec<RawDocumentBuf>,
-    /// An upsert inserts the `new` document of its constants instead of deriving one from its
-    /// filter and pipeline.
+    /// If set, an upsert inserts the document `new` from its `constants` instead of deriving a
+    /// document from its filter and pipeline.
     pub supplied: bool,
-    /// Set if a statement changes the first match in a sort order. (Version 6.)
+    /// Set if a statement is a *claim*: it changes the first match in a sort order. (Since version
+    /// 6.)
     pub claims: Option<Claims>,
-    /// The whole command is rejected unless its collection has this id. Only its results carry this.
+    /// If set, the whole command is rejected unless its collection has this id. Logged only as part
+    /// of `WriteResults`.
     pub collection_id: Option<u32>,
     /// Seeds `$rand` on the leader; differs between requests. Not in the log.
     pub random_seed: u64,
-    /// The first candidates of the only statement, as its search has read them. They save the
-    /// leader a second read; apply rejects a change of one that is outdated. Not in the log.
+    /// For a command with a single statement: its first candidate documents, as the planner's
+    /// search read them. They save the leader a second read; if one is outdated, apply rejects the
+    /// change to it. Not in the log.
     pub searched: Vec<Slice>,
 }
 
@@ -118,7 +125,7 @@ impl WriteTerms {
         self.random_seed ^ (u64::from(statement_id.cast_unsigned()) << 32)
     }
 
-    /// Whether a format without terms can hold the write.
+    /// Whether the write can be encoded in version 1, which has no `WriteTerms`.
     fn fit_first_version(&self) -> bool {
         let WriteTerms {
             bypass_validation,
@@ -126,7 +133,7 @@ impl WriteTerms {
             constants,
             collations,
             supplied,
-            // Older formats omit them.
+            // Formats that lack these fields drop them, so they never require a newer version.
             claims: _,
             collection_id: _,
             random_seed: _,
@@ -160,14 +167,14 @@ pub enum Image {
     After,
 }
 
-/// Insert when nothing matches.
+/// The upsert option: insert a document if none matches.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Upsert {
-    /// The `_id` to use when neither filter nor update gives one.
+    /// The `_id` to use if neither the filter nor the update specifies one.
     pub generated_id: Option<Bson>,
 }
 
-/// A write of one statement.
+/// The insert, update or delete that one statement performs.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operation {
     /// Insert one document, whose first field is `_id`.
@@ -179,30 +186,30 @@ pub enum Operation {
     ///
     /// `candidates` are the `_id`s that matched when the write was planned, in the order in which
     /// to try them. When the filter names its `_id`s exactly (`{_id: x}`, `{_id: {$in: […]}}`) the
-    /// list may be empty: the filter's own ids are used, and nothing has to be read to plan.
+    /// list may be empty: the filter's own ids are used, so planning needs no reads.
     Update {
-        /// Checked again on every candidate.
+        /// The query filter, which is checked again on every candidate.
         filter: RawDocumentBuf,
         /// Modifiers or a replacement (a document), or a pipeline (an array).
         update: RawBson,
-        /// For the update's filtered positional operators.
+        /// The `arrayFilters` for the update's filtered positional operators.
         array_filters: Vec<RawDocumentBuf>,
-        /// `_id`s, see above.
+        /// The `_id`s of the documents that matched during planning.
         candidates: Vec<RawBson>,
-        /// All candidates that match; otherwise the first one.
+        /// Whether to update every matching candidate, or only the first.
         multi: bool,
-        /// Insert when nothing matches.
+        /// If set, a document is inserted when none matches.
         upsert: Option<Upsert>,
         /// The image to return.
         image: Image,
     },
-    /// Remove documents; `candidates` as for `Update`.
+    /// Delete documents. `candidates` has the same meaning as in `Update`.
     Delete {
-        /// Checked again on every candidate.
+        /// The query filter, which is checked again on every candidate.
         filter: RawDocumentBuf,
-        /// `_id`s, see `Update`.
+        /// The `_id`s of the documents that matched during planning.
         candidates: Vec<RawBson>,
-        /// All candidates that match; otherwise the first one.
+        /// Whether to delete every matching candidate, or only the first.
         multi: bool,
         /// The image to return; `After` returns none.
         image: Image,
@@ -212,46 +219,47 @@ pub enum Operation {
 /// Which indexes to drop.
 #[derive(Debug, Clone, PartialEq)]
 pub enum IndexSelection {
-    /// All but `_id_`.
+    /// All indexes except `_id_`.
     All,
     /// The indexes with these names.
     Names(Vec<String>),
-    /// The one with this key pattern.
+    /// The index with this key pattern.
     Key(RawDocumentBuf),
 }
 
-/// A change of one index.
+/// The `collMod` changes to one index. A field that is `None` stays unchanged.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct IndexChange {
-    /// Its name.
+    /// The index name.
     pub name: String,
-    /// Whether to hide it from the planner.
+    /// Whether to hide the index from the planner.
     pub hidden: Option<bool>,
-    /// Its new `expireAfterSeconds`.
+    /// The new `expireAfterSeconds`.
     pub expire_after_seconds: Option<i32>,
-    /// Whether it rejects new duplicates while it is not unique. (Version 6.)
+    /// The new `prepareUnique`, which makes a non-unique index reject new duplicates. (Since
+    /// version 6.)
     pub prepare_unique: Option<bool>,
-    /// Whether it is unique from now on; false is `forceNonUnique`. (Version 6.)
+    /// True makes the index unique; false is `forceNonUnique`. (Since version 6.)
     pub unique: Option<bool>,
 }
 
-/// Everything that can change the state.
+/// A replicated state change: the payload of one log entry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Command {
-    /// Statements on documents. (Up to version 6.)
+    /// Insert, update or delete statements. (Up to version 6.)
     Write(WriteCommand),
-    /// The changes of documents that the leader has computed from statements. (Version 7.)
+    /// The document changes that the leader has computed from statements. (Since version 7.)
     Results(WriteResults),
     /// Create a collection explicitly.
     CreateCollection {
-        /// Its name.
+        /// The collection to create.
         namespace: Namespace,
-        /// The options it is listed with.
+        /// The collection options, as `listCollections` shows them.
         options: RawDocumentBuf,
     },
-    /// Change a collection's options or an index's. (Version 2.)
+    /// Change the options of a collection or of one of its indexes. (Since version 2.)
     ModifyCollection {
-        /// Its name.
+        /// The collection to modify.
         namespace: Namespace,
         /// Options that replace those of the same name; null removes an option.
         changes: RawDocumentBuf,
@@ -260,24 +268,24 @@ pub enum Command {
     },
     /// Drop a collection; later `Reclaim` commands delete its data.
     DropCollection {
-        /// Its name.
+        /// The collection to drop.
         namespace: Namespace,
     },
     /// Drop every collection of a database.
     DropDatabase {
-        /// Its name.
+        /// The database name.
         database: String,
     },
-    /// Rename within one database.
+    /// Rename a collection within its database.
     RenameCollection {
         /// The current name.
         from: Namespace,
         /// The new name.
         to: Namespace,
-        /// Drop the collection that has the new name.
+        /// Whether to drop an existing collection that has the new name.
         drop_target: bool,
     },
-    /// Give a temporary collection its final name. (Version 7; older ones hold it as a
+    /// Give a temporary collection its final name. (Since version 7; older versions encode it as a
     /// `RenameCollection`.)
     PublishCollection {
         /// The temporary name.
@@ -286,38 +294,39 @@ pub enum Command {
         from_id: u32,
         /// The final name, in the same database.
         to: Namespace,
-        /// The definition that the collection of that name must have; it is dropped, and its search
-        /// indexes pass to the new one. With `None`, the name must be free.
+        /// The definition that the existing collection `to` must have. That collection is dropped,
+        /// and the published collection inherits its search indexes. With `None`, `to` must not
+        /// exist.
         replaces: Option<CollectionDefinition>,
     },
-    /// `CreateIndexes` as one build: its indexes become ready together, or are all dropped. It adds
-    /// nothing while another build has one of them. (Version 7; older ones hold it as a
-    /// `CreateIndexes`.)
+    /// Like `CreateIndexes`, but as one build: the indexes all become ready together, or are all
+    /// dropped. Creates no index if another build is already building one of them. (Since version
+    /// 7; older versions encode it as a `CreateIndexes`.)
     StartIndexBuild {
         /// The collection; created when missing.
         namespace: Namespace,
-        /// As the client wrote them.
+        /// The index specifications, as the client wrote them.
         specs: Vec<RawDocumentBuf>,
     },
-    /// Drop the indexes of a build, unless they are ready. (Version 7.)
+    /// Drop the indexes of a build, unless they are ready. (Since version 7.)
     AbortIndexBuild {
         /// Any index of the build.
         index_id: u32,
     },
-    /// Create indexes; on a collection with documents each starts as a build of its own.
+    /// Create indexes. On a non-empty collection, each index starts a separate build.
     CreateIndexes {
         /// The collection; created when missing.
         namespace: Namespace,
-        /// As the client wrote them.
+        /// The index specifications, as the client wrote them.
         specs: Vec<RawDocumentBuf>,
     },
-    /// Index the next documents of a building index. From the third edition on, the collection's
-    /// other builds that are at the same document advance with it.
+    /// Add the next chunk of documents to an index that is being built. From the third edition on,
+    /// the collection's other builds that are at the same scan position advance too.
     IndexBuildChunk {
         /// The index to build.
         index_id: u32,
-        /// Documents at most; capped by [`crate::limits::SORTED_BUILD_CHUNK_MAX`] or, in earlier
-        /// editions, [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
+        /// The maximum number of documents; capped by [`crate::limits::SORTED_BUILD_CHUNK_MAX`] or,
+        /// in earlier editions, [`crate::limits::INDEX_BUILD_CHUNK_MAX`].
         limit: u32,
     },
     /// Make the indexes of a build ready, if all of them are complete.
@@ -325,18 +334,20 @@ pub enum Command {
         /// Any index of the build.
         index_id: u32,
     },
-    /// Scan the next documents for the multikey indexes whose array paths are unknown. (Version 7.)
+    /// Scan the next chunk of documents to learn at which paths they have arrays, for the multikey
+    /// indexes that have not recorded those paths. (Since version 7.)
     ScanForArrays {
         /// The collection to scan.
         collection_id: u32,
     },
-    /// Delete the next expired documents of a time series or a clustered collection. (Version 7.)
+    /// Delete the next expired documents of a time series or a clustered collection. (Since version
+    /// 7.)
     ExpireMeasurements {
         /// The collection, whose current `expireAfterSeconds` applies.
         collection_id: u32,
         /// The leader's time, in milliseconds since the epoch.
         now_ms: i64,
-        /// The id part of the key at which to start.
+        /// The document key at which to start, without the collection's prefix.
         from: Vec<u8>,
     },
     /// Drop indexes.
@@ -346,11 +357,12 @@ pub enum Command {
         /// The indexes to drop.
         indexes: IndexSelection,
     },
-    /// Create, update or drop search index definitions. (Version 7.)
+    /// Create, update or drop search index definitions. (Since version 7.)
     ChangeSearchIndexes {
         /// The collection, which must exist.
         namespace: Namespace,
-        /// The leader's time, in milliseconds since the epoch. It only dates the definitions.
+        /// The leader's time, in milliseconds since the epoch. Used only to timestamp the
+        /// definitions.
         now_ms: i64,
         /// The change.
         change: SearchIndexChange,
@@ -366,22 +378,24 @@ pub enum Command {
     },
     /// Remove data of dropped collections and indexes.
     Reclaim {
-        /// Keys at most; from format 7 on, whole collections, indexes and journals.
+        /// The maximum number of keys to delete. From version 7 on, it counts whole collections,
+        /// indexes and write journals instead.
         limit: u32,
     },
-    /// Delete documents whose date in an index with `expireAfterSeconds` has passed.
+    /// Delete the documents that have expired according to a TTL index.
     ExpireDocuments {
         /// The TTL index.
         index_id: u32,
-        /// The time by which they have expired, milliseconds since the epoch.
+        /// The time against which expiry is checked, in milliseconds since the epoch.
         now_ms: i64,
-        /// Keys of index entries, without the prefix. Missing and unexpired entries are skipped.
+        /// The keys of the expired index entries, without the index's prefix. Missing and unexpired
+        /// entries are skipped.
         entries: Vec<Vec<u8>>,
     },
-    /// Commit all writes of a transaction. (Version 5.)
+    /// Commit all writes of a transaction. (Since version 5.)
     CommitTransaction(TransactionCommit),
     /// Reserve auto-increment values for a transaction's documents. They stay consumed even if the
-    /// transaction aborts. (Version 5.)
+    /// transaction aborts. (Since version 5.)
     DrawNumbers {
         /// The collection.
         namespace: Namespace,
@@ -390,14 +404,15 @@ pub enum Command {
         /// The number of values.
         count: u32,
     },
-    /// Advance the cluster time by more than an ordinary command may. (Version 6.)
+    /// Advance the cluster time by more than an ordinary command may. (Since version 6.)
     SetClock {
-        /// Milliseconds since the epoch, which a majority of the voters have confirmed.
+        /// The new time, in milliseconds since the epoch. A majority of the voters have confirmed
+        /// it.
         now_ms: i64,
     },
 }
 
-/// No index has this id.
+/// An index id that no TTL index can have.
 const NO_INDEX: u32 = 0;
 
 impl Command {
@@ -476,7 +491,8 @@ impl Command {
         }
     }
 
-    /// Whether this changes the collections of users and roles.
+    /// Whether the command targets a collection that stores users or roles. Always false for
+    /// `DropDatabase` and `CommitTransaction`.
     pub fn is_about_access(&self) -> bool {
         match self {
             Command::Write(write) => write.namespace.is_about_access(),
@@ -496,7 +512,7 @@ impl Command {
         }
     }
 
-    /// Whether this may change the collection of settings.
+    /// Whether the command may change `config.settings`.
     pub fn is_about_settings(&self) -> bool {
         match self {
             Command::Write(write) => write.namespace.is_about_settings(),
@@ -517,7 +533,7 @@ impl Command {
         }
     }
 
-    /// The oldest version that can hold this.
+    /// The oldest format version that can encode this command.
     fn oldest_version(&self) -> u8 {
         match self {
             Command::Results(_)
@@ -538,7 +554,8 @@ impl Command {
             }
             Command::ExpireDocuments { .. } | Command::ModifyCollection { .. } => 2,
             Command::CreateCollection { options, .. } if !options.is_empty() => 2,
-            // The first write creates such a collection only from the second edition on.
+            // A write can create the users or roles collection implicitly only from the second
+            // edition (version 4) on.
             Command::Write(write) if write.namespace.is_about_access() => 4,
             Command::Write(write) if !write.terms.fit_first_version() => 2,
             Command::CreateIndexes { specs, .. } | Command::StartIndexBuild { specs, .. } => {

@@ -84,7 +84,7 @@ pub(super) fn decode(input: &mut Input<'_>) -> Result<Operation, DecodeError> {
     })
 }
 
-/// A document is written as is; any other value is wrapped in one.
+/// A document is written as is; any other value, such as a pipeline, is wrapped in a document.
 fn encode_update(output: &mut Output, update: &RawBson) {
     match update {
         RawBson::Document(document) => {

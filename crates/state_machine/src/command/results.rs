@@ -1,9 +1,10 @@
 //! The log entry of a write outside a transaction: the changes that the leader has computed, and
 //! the reads that they depend on.
 //!
-//! The leader evaluates on a *prediction* of the state at the entry's position. Each step states
-//! its part of that prediction, and apply stops at the first that is wrong. So correctness does not
-//! depend on the leader's latches or pending state; a wrong prediction costs another attempt.
+//! The leader evaluates on a *prediction* of the state at the entry's position. Each step records
+//! what the leader read, and apply stops at the first step for which the actual state differs. So
+//! correctness does not depend on the leader's latches or its record of in-flight writes; a wrong
+//! prediction only costs another attempt.
 
 use bson::{RawBson, RawDocumentBuf};
 use query_language::update::Diff;
@@ -14,7 +15,7 @@ use super::{Delta, Image, SessionStamp};
 use crate::catalog::{CollectionEntry, IdKey, Namespace};
 use crate::fields::{DecodeError, Input, Output};
 
-/// The evaluated statements of one [`super::WriteCommand`], or of its first part.
+/// The evaluated statements of one [`super::WriteCommand`]: all of them, or a prefix.
 #[derive(Debug, Clone, PartialEq)]
 pub struct WriteResults {
     /// The leader's time, milliseconds since the epoch.
@@ -23,39 +24,41 @@ pub struct WriteResults {
     pub namespace: Namespace,
     /// See [`super::WriteTerms::collection_id`].
     pub collection_id: Option<u32>,
-    /// `Digest::of_definition` of the collection; `None` if there was none.
+    /// `Digest::of_definition` of the collection; `None` if the collection did not exist.
     pub definition: Option<Digest>,
-    /// Set for retryable writes: a statement that the session has recorded is skipped.
+    /// Set for retryable writes: a statement whose result the session has already recorded is not
+    /// executed again.
     pub session: Option<SessionStamp>,
     /// Stop at the first statement that fails.
     pub ordered: bool,
-    /// In order of execution.
+    /// The statements, in execution order.
     pub statements: Vec<EvaluatedStatement>,
 }
 
-/// One statement.
+/// The outcome of evaluating one statement on the leader.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EvaluatedStatement {
     /// The client's statement id.
     pub statement_id: i32,
-    /// What it read and wrote, in order.
+    /// The statement's reads and writes, in order.
     pub steps: Vec<WriteStep>,
-    /// Its result once all steps are performed.
+    /// The kind of result that the statement has once all steps are applied.
     pub ending: Ending,
 }
 
 /// The kind of a statement's result. Apply derives the counts and images from the steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ending {
-    /// Of an insert.
+    /// An insert completed.
     Inserted,
-    /// Of an update or upsert.
+    /// An update or upsert completed.
     Updated(Image),
-    /// Of a delete.
+    /// A delete completed.
     Deleted(Image),
-    /// It failed or is stale. The leader knows the reason, and reports it once the steps confirm it.
+    /// The statement failed, or is stale and must be planned again. The leader keeps the reason in
+    /// memory, and reports it once apply has verified the steps.
     Rejected,
-    /// Its later documents need another entry.
+    /// The statement's remaining documents need another log entry.
     Unfinished,
 }
 
@@ -66,14 +69,14 @@ pub enum WriteStep {
     Insert(RawDocumentBuf),
     /// A document that the statement read but did not match.
     Skip {
-        /// Its `_id`.
+        /// The document's `_id`.
         id: IdKey,
         /// The digest of its contents; `None` if it did not exist.
         digest: Option<Digest>,
     },
     /// A document that the statement matched.
     Match {
-        /// Its `_id`.
+        /// The document's `_id`.
         id: IdKey,
         /// The digest of its contents.
         digest: Digest,
@@ -82,16 +85,16 @@ pub enum WriteStep {
     },
     /// A lookup of an `_id` under the collection's collation.
     Equivalent {
-        /// The value in the filter.
+        /// The `_id` value in the filter.
         id: RawBson,
-        /// The stored `_id` of another spelling.
+        /// The stored `_id` that differs from `id` but equals it under the collation, if any.
         found: Option<IdKey>,
     },
     /// Advances the auto-increment counter.
     Sequence {
-        /// The next number before.
+        /// The counter's next value before this step.
         from: i64,
-        /// The next number afterwards.
+        /// The counter's next value after this step.
         to: i64,
     },
 }
@@ -101,23 +104,25 @@ pub enum WriteStep {
 pub enum MatchChange {
     /// The update changes nothing.
     Keep,
-    /// It gets a new version.
+    /// The document is updated or replaced.
     Update {
-        /// The new version.
+        /// The new version of the document, delta-encoded.
         delta: Delta,
-        /// Its change event; `None` for a replacement.
+        /// The diff for the change event; `None` for a replacement.
         diff: Option<Diff>,
     },
-    /// It is deleted.
+    /// The document is deleted.
     Delete,
 }
 
-/// A hash of something that evaluation has read. Part of the log format.
+/// A hash of a document or collection definition that the leader read during evaluation. The hash
+/// function is part of the log format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Digest(u64);
 
 impl Digest {
-    /// Of a document. The entry's time is the seed, so that no stored pair collides repeatedly.
+    /// The digest of a document. It is seeded with the entry's time, so that two documents that
+    /// collide once do not collide in every entry.
     pub(crate) fn of_document(document: &[u8], now_ms: i64) -> Digest {
         Digest(xxh3_64_with_seed(document, now_ms.cast_unsigned()))
     }
@@ -138,7 +143,7 @@ impl WriteResults {
 }
 
 impl WriteStep {
-    /// The document that it reads or writes.
+    /// The `_id` of the document that this step reads or writes.
     pub(crate) fn document(&self) -> Option<IdKey> {
         match self {
             WriteStep::Insert(document) => IdKey::of_document(document.as_bytes()),
@@ -147,7 +152,7 @@ impl WriteStep {
         }
     }
 
-    /// Whether it changes a document.
+    /// Whether this step changes a document.
     pub(crate) fn is_change(&self) -> bool {
         match self {
             WriteStep::Insert(_) => true,
@@ -176,7 +181,7 @@ mod ending {
 }
 
 pub(super) fn encode(output: &mut Output, results: &WriteResults) {
-    // First, for `Command::planned_ms`.
+    // The time comes first, so that `Command::planned_ms` can read it without decoding the rest.
     output.i64(results.now_ms);
     output.namespace(&results.namespace);
     output.optional(results.collection_id, Output::u32);

@@ -8,31 +8,31 @@ use crate::fields::{DecodeError, Input, Output};
 /// A search index to create.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewSearchIndex {
-    /// Unique among the collection's search indexes.
+    /// The index name, unique among the collection's search indexes.
     pub name: String,
-    /// Its type.
+    /// The index type.
     pub kind: SearchIndexKind,
-    /// Apply stores it without parsing it.
+    /// The index definition, which apply stores without parsing.
     pub definition: RawDocumentBuf,
 }
 
 /// A change to the search indexes of one collection.
 #[derive(Debug, Clone, PartialEq)]
 pub enum SearchIndexChange {
-    /// Create all of these indexes, or none. One that exists with the same type and definition is
-    /// left as it is.
+    /// Create all of these indexes, or none. An index that already exists with the same type and
+    /// definition is left unchanged.
     Create(Vec<NewSearchIndex>),
     /// Replace a definition.
     Update {
-        /// An id and not a name, because the leader has validated the definition for this index's
-        /// type.
+        /// The index to update. It is identified by id rather than by name, because the leader has
+        /// validated the definition for the type of this particular index.
         id: u32,
         /// The new definition.
         definition: RawDocumentBuf,
     },
     /// Drop an index.
     Drop {
-        /// Its id.
+        /// The id of the index.
         id: u32,
     },
 }

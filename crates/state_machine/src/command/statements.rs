@@ -8,14 +8,14 @@ use crate::fields::{DecodeError, Input, Output};
 /// How a commit produces change events.
 #[derive(Debug, Clone, PartialEq)]
 pub enum EventOrder {
-    /// One event for the net change of each document. Holds their positions, counted through all
-    /// collections. The only form before format 6.
+    /// One event for the net change of each document. Each number is a position in the document
+    /// changes of all collections, concatenated. The only form before command format 6.
     Documents(Vec<u32>),
-    /// One event for each write, after the position of its collection in the commit.
+    /// One event for each write, paired with the position of its collection in the commit.
     Statements(Vec<(u32, StatementEvent<DocumentVersion>)>),
 }
 
-/// What a statement did to one document or collection. `D` holds the document afterwards.
+/// What a statement did to one document or collection. `D` represents the resulting document.
 #[derive(Debug, Clone, PartialEq)]
 pub enum StatementEvent<D> {
     /// Created the collection.
@@ -35,23 +35,23 @@ pub enum StatementEvent<D> {
 pub struct UpdateEvent<D> {
     /// The document's `_id`.
     pub id: RawBson,
-    /// What the update wrote.
+    /// The fields that the update changed.
     pub diff: Diff,
-    /// The post-image, if the collection records images.
+    /// The post-image, if the collection has `changeStreamPreAndPostImages` enabled.
     pub after: Option<D>,
 }
 
-/// A document as a statement left it.
+/// The version of a document that one statement produced.
 #[derive(Debug, Clone, PartialEq)]
 pub enum DocumentVersion {
-    /// The one that is committed, by its position among the collection's changes.
+    /// The version that is committed, given by its position in `CollectionChanges::documents`.
     Final(u32),
-    /// One that a later statement changed or deleted.
+    /// An intermediate version, which a later statement changed or deleted.
     Superseded(RawDocumentBuf),
 }
 
 impl<D> StatementEvent<D> {
-    /// The same event with its document in another form.
+    /// A copy of this event with `convert` applied to its document.
     pub(crate) fn map<E>(&self, convert: impl FnOnce(&D) -> E) -> StatementEvent<E> {
         match self {
             StatementEvent::Create => StatementEvent::Create,
@@ -75,7 +75,7 @@ impl<D> StatementEvent<D> {
     }
 }
 
-/// From this command format on, the order begins with its form.
+/// From this command format on, an encoded `EventOrder` begins with a flag for its variant.
 pub(super) const VERSION_OF_STATEMENTS: u8 = 6;
 
 mod kind {

@@ -470,7 +470,8 @@ fn a_command_is_written_in_the_oldest_format_that_holds_it() {
     assert_eq!(Command::decode(&bytes), Err(DecodeError::NewerContent(1)));
 }
 
-/// The oldest command of each format that has any of its own, with the format.
+/// A sample command for several format versions, each paired with the oldest version that can
+/// encode it.
 fn one_of_each_format() -> Vec<(u8, Command)> {
     let index = |key: Document, options: Document| {
         let mut spec = doc! { "key": key, "name": "a" };
@@ -545,7 +546,7 @@ fn formats_stay_what_they_were() {
     assert_eq!(Command::Reclaim { limit: 1 }.encode()[0], 7);
 }
 
-/// Members compare these, so they must not change with the library that computes them.
+/// Digests are part of the log format, so an upgrade of the hash library must not change them.
 #[test]
 fn digests_stay_what_they_were() {
     let digest = |bytes: usize| format!("{:x?}", Digest::of_document(&vec![7; bytes], 1_000));

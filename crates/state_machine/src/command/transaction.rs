@@ -17,9 +17,9 @@ pub struct TransactionCommit {
     pub term: u64,
     /// The leader's time, milliseconds since the epoch.
     pub now_ms: i64,
-    /// Its changes, by collection.
+    /// The transaction's changes, grouped by collection.
     pub collections: Vec<CollectionChanges>,
-    /// Its change events, in the order in which the client wrote.
+    /// The transaction's change events, in the order of the client's writes.
     pub order: EventOrder,
 }
 
@@ -28,24 +28,25 @@ pub struct TransactionCommit {
 pub struct CollectionChanges {
     /// The collection.
     pub namespace: Namespace,
-    /// Its identity or, if the transaction created it, its definition.
+    /// The collection's id or, if the transaction created the collection, its definition.
     pub collection: KnownCollection,
-    /// One change per document, in key order. With record ids, inserts therefore come last and in
-    /// insertion order, and one may reuse the `_id` of a delete before it. For a new collection they
-    /// are in the order of their insert events in either layout.
+    /// One change per document, in storage key order. In a collection with record ids, inserts
+    /// therefore come last and in insertion order, and an insert may reuse the `_id` of an earlier
+    /// delete. For a new collection, clustered or not, the changes are in the order of their insert
+    /// events.
     pub documents: Vec<DocumentChange>,
 }
 
 /// The collection as the transaction has seen it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum KnownCollection {
-    /// It already existed, with this id.
+    /// The collection already existed, with this id.
     Present(u32),
-    /// The transaction has created it.
+    /// The transaction created the collection.
     Created {
-        /// The options it is listed with.
+        /// The collection options, as `listCollections` shows them.
         options: RawDocumentBuf,
-        /// Its indexes besides `_id_`.
+        /// The specifications of its indexes other than `_id_`.
         indexes: Vec<RawDocumentBuf>,
     },
 }
@@ -125,7 +126,7 @@ pub(super) fn decode(input: &mut Input<'_>, version: u8) -> Result<TransactionCo
     })
 }
 
-/// The leader's time, from the bytes of a whole commit.
+/// Reads the leader's time from an encoded commit, without decoding the rest.
 pub(super) fn decode_time(input: &mut Input<'_>) -> Result<i64, DecodeError> {
     input.bytes("lsid")?;
     input.i64("transaction number")?;

@@ -1,9 +1,9 @@
 //! The paths of a multikey index at which a document has had an array.
 //!
-//! A field with no array along its path has one value in each document, so the planner treats it as
-//! it does in any other index. The set only grows. It is recorded from feature level 9 on, for
-//! ordered and wildcard indexes; an index that became multikey earlier learns it from a scan
-//! (`apply/array_paths.rs`).
+//! A field with no array along its path has one value in each document, so the planner can treat it
+//! as if the index were not multikey. The set of paths only grows. It is recorded from feature
+//! level 9 on, for ordered and wildcard indexes; for an index that became multikey earlier, a
+//! collection scan fills it in (`apply/array_paths.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use document::{Edition, raw};
 
 use super::{CollectionEntry, IndexEntry, IndexKind};
 
-/// Each new path rewrites the catalog record, and a wildcard index can have any number of them.
+/// The limits on the recorded paths of one index. They are needed because each new path rewrites
+/// the catalog record, and a wildcard index can have any number of paths.
 const PATHS_MAX: usize = 256;
 const PATH_BYTES_MAX: usize = 16 << 10;
 
@@ -23,7 +24,8 @@ const PATH_BYTES_MAX: usize = 16 << 10;
 pub(crate) enum ArrayPaths {
     #[default]
     Unrecorded,
-    /// Those of the documents up to the key `last`, and of all that were written since the scan began.
+    /// A scan is in progress. `paths` covers the documents up to the key `last`, and all documents
+    /// written since the scan began.
     Scanning {
         paths: Arc<BTreeSet<String>>,
         last: Vec<u8>,
@@ -33,7 +35,7 @@ pub(crate) enum ArrayPaths {
     TooMany,
 }
 
-/// The array paths that a set of documents adds to one index's record.
+/// The array paths found in a set of documents that one index has not recorded yet.
 #[derive(Default)]
 pub(crate) struct NewArrays {
     sets_multikey: bool,
@@ -51,7 +53,7 @@ impl ArrayPaths {
 }
 
 impl NewArrays {
-    /// Adds a document that makes `index` multikey.
+    /// Collects the array paths of `document`, which must be one that makes `index` multikey.
     pub(crate) fn add(&mut self, index: &IndexEntry, document: &RawDocument) {
         self.sets_multikey |= !index.multikey;
         let recorded = index.array_paths.recorded();
@@ -85,9 +87,10 @@ fn fits(paths: usize, bytes: usize) -> bool {
     paths <= PATHS_MAX && bytes <= PATH_BYTES_MAX
 }
 
-/// Visits the prefixes of `path` that are arrays; `document` lies at the first `start` bytes of it.
-/// Members that are named by position are left out: their array is visited. Recursion is bounded by
-/// the nesting of the document.
+/// Visits each prefix of `path` whose value is an array. `document` is the embedded document that
+/// the first `start` bytes of `path` lead to. Numeric components are not followed into array
+/// elements, because the array itself is visited. Recursion is bounded by the nesting of the
+/// document.
 fn visit_along(document: &RawDocument, path: &str, start: usize, visit: &mut impl FnMut(&str)) {
     let (name, rest) = split_first(&path[start..]);
     let end = start + name.len();
@@ -107,15 +110,15 @@ fn visit_along(document: &RawDocument, path: &str, start: usize, visit: &mut imp
     }
 }
 
-/// `a`, `a.b` and `a.b.c` for `a.b.c`.
+/// The prefixes of a dotted path: `a.b.c` yields `a`, `a.b` and `a.b.c`.
 pub fn path_prefixes(path: &str) -> impl Iterator<Item = &str> {
     let parents = path.match_indices('.').map(|(end, _)| &path[..end]);
     parents.chain([path])
 }
 
 impl IndexEntry {
-    /// False only if no document in the index has an array at exactly this path, which is one of the
-    /// index's or a prefix of one.
+    /// Returns false only if no indexed document has an array at exactly `path`, which must be an
+    /// indexed path or a prefix of one.
     pub fn may_be_array(&self, path: &str) -> bool {
         match &self.array_paths {
             ArrayPaths::Complete(paths) => paths.contains(path),
@@ -128,19 +131,22 @@ impl IndexEntry {
         self.multikey && path_prefixes(path).any(|prefix| self.may_be_array(prefix))
     }
 
-    /// Whether [`IndexEntry::may_be_array`] is known to be as precise as in a new index.
+    /// Whether [`IndexEntry::may_be_array`] answers from complete information, rather than assuming
+    /// arrays at every path of a multikey index.
     pub fn knows_array_paths(&self) -> bool {
         !self.multikey || matches!(self.array_paths, ArrayPaths::Complete(_))
     }
 
-    /// Whether `document`, which makes the index multikey, has arrays that plans assume are absent.
+    /// Whether `document`, which makes the index multikey, has an array at a path where query plans
+    /// assume there is none.
     pub(crate) fn misses_arrays_of(&self, document: &RawDocument) -> bool {
         let mut new = NewArrays::default();
         new.add(self, document);
         self.knows_array_paths() && !new.is_empty()
     }
 
-    /// This index after an entry of `edition` has written documents with these arrays.
+    /// A copy of this index that is multikey and includes the paths in `new`. `edition` is that of
+    /// the log entry that wrote the arrays.
     pub(crate) fn with_arrays(&self, new: NewArrays, edition: Edition) -> IndexEntry {
         let mut changed = IndexEntry {
             multikey: true,
@@ -160,7 +166,8 @@ impl IndexEntry {
         changed
     }
 
-    /// The document key after which its scan for arrays continues; `None` if it needs no scan.
+    /// The document key after which this index's scan for arrays resumes; `None` if no scan is
+    /// needed.
     pub(crate) fn array_scan_position(&self) -> Option<&[u8]> {
         match &self.array_paths {
             ArrayPaths::Unrecorded if self.multikey && self.records_array_paths() => Some(&[]),
@@ -169,7 +176,8 @@ impl IndexEntry {
         }
     }
 
-    /// This index after its scan has reached `last`, or with `None` its end.
+    /// A copy of this index with its scan for arrays advanced to the key `last`, or completed if
+    /// `last` is `None`.
     pub(crate) fn scanned_for_arrays(&self, last: Option<Vec<u8>>) -> IndexEntry {
         let paths = match &self.array_paths {
             ArrayPaths::Unrecorded => Arc::default(),

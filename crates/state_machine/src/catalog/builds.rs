@@ -1,7 +1,7 @@
-//! Index builds: the indexes that become ready together or not at all.
+//! Index builds. A *build* is a group of indexes that become ready together or not at all.
 //!
-//! The indexes of one `StartIndexBuild` share a build id until they are ready. An index
-//! that an older command started is a build of its own.
+//! The indexes of one `StartIndexBuild` share a build id until they are ready. An index that the
+//! older `CreateIndexes` command started has no build id, and is built on its own.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use document::Edition;
 use super::{CollectionEntry, IndexEntry, IndexState, parse_index_spec};
 
 impl IndexEntry {
-    /// The id of its build; `None` once it is ready, or if it was started below feature level 9.
+    /// The id of the index's build; `None` once the index is ready, or if it was started below
+    /// feature level 9.
     pub fn build(&self) -> Option<u32> {
         self.build
     }
@@ -28,8 +29,9 @@ impl CollectionEntry {
         })
     }
 
-    /// The member of that build that is furthest behind, and the last document key that it has
-    /// indexed. `None` if every member has indexed all documents.
+    /// The index that is furthest behind in the build that `index` belongs to, and the last
+    /// document key that it has indexed. `None` if every index of the build has indexed all
+    /// documents.
     pub(crate) fn slowest_build_member<'c>(
         &'c self,
         index: &'c IndexEntry,
@@ -52,7 +54,8 @@ impl CollectionEntry {
 
     /// Whether the index that `spec` describes exists and is ready.
     pub fn has_ready_index(&self, spec: &RawDocument) -> bool {
-        // `_id_` is reported as 0 whatever its id, and is always ready.
+        // `existing_index_id` returns 0 for `_id_` whatever its real id, so the lookup may find
+        // nothing. `_id_` is always ready.
         let is_ready = |id| self.index_by_id(id).is_none_or(|index| index.is_ready());
         self.existing_index_id(spec).is_some_and(is_ready)
     }

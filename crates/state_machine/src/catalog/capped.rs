@@ -21,20 +21,21 @@ const VERSION: u8 = 1;
 
 /// The largest `size`: 1 PiB, as in MongoDB.
 const BYTES_MAX: i64 = 1 << 50;
-/// The largest `max`. MongoDB also lists it for "no limit".
+/// The largest `max`. MongoDB also reports this value to mean "no limit".
 const DOCUMENTS_MAX: i64 = i32::MAX as i64;
 
 /// The limits of a capped collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cap {
-    /// `size`: the BSON bytes of all documents together.
+    /// `size`: the maximum total BSON size of the documents.
     pub bytes: u64,
-    /// `max`: the number of documents.
+    /// `max`: the maximum number of documents.
     pub documents: Option<u64>,
 }
 
 impl Cap {
-    /// Validates a client's `size`, which it gave as `field`, and returns the stored form.
+    /// Validates a client's `size` option and returns its stored form. `field` names the option in
+    /// the error.
     pub fn size_option(field: &str, size: i64) -> Result<RawBson, DocumentError> {
         match size {
             ..1 => Err(out_of_range(field, ">= 1", size)),
@@ -52,7 +53,8 @@ impl Cap {
         }
     }
 
-    /// The change of options from `before` to `after`, with the field names of `collMod`.
+    /// Converts the options `after` to the field names of `collMod`, omitting the limits that are
+    /// unchanged from `before`.
     pub fn as_coll_mod(after: &RawDocument, before: &RawDocument) -> RawDocumentBuf {
         let mut fields = RawDocumentBuf::new();
         for (name, value) in after.iter().flatten() {
@@ -76,7 +78,7 @@ impl Cap {
         })
     }
 
-    /// Checks the complete options of a collection that is created.
+    /// Validates the capped options of a new collection, given all of its options.
     pub(crate) fn check_options(options: &RawDocument) -> Result<(), CommandError> {
         let has = |name| matches!(options.get(name), Ok(Some(_)));
         let message = match Cap::of_options(options) {
@@ -91,7 +93,8 @@ impl Cap {
         Err(CommandError::InvalidOptions { message })
     }
 
-    /// Checks that a `collMod` with these resulting `options` changes only the limits of a cap.
+    /// Rejects a `collMod` that changes a capped option, unless the collection is capped both
+    /// before and after. `options` are the options with `changes` applied.
     pub(crate) fn check_change(
         collection: &CollectionEntry,
         changes: &RawDocument,
@@ -104,21 +107,22 @@ impl Cap {
         Ok(())
     }
 
-    /// Whether the oldest of these documents must be evicted. The newest one always stays, even if
-    /// it alone exceeds the size.
+    /// Whether a collection of this size exceeds the cap, so that its oldest document must be
+    /// evicted. The newest document is always kept, even if it alone exceeds the size.
     pub fn is_exceeded_by(&self, documents: u64, bytes: u64) -> bool {
         documents > 1 && (bytes > self.bytes || self.documents.is_some_and(|max| documents > max))
     }
 }
 
-/// The extent and size of a capped collection's contents.
+/// The start position and size of a capped collection's contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CappedWindow {
-    /// No document has a lower record id. Scans start here, past the tombstones of evictions.
+    /// A lower bound on the documents' record ids. Scans start here, to skip the tombstones of
+    /// evicted documents.
     pub head: u64,
     /// The number of documents.
     pub documents: u64,
-    /// The bytes of their BSON.
+    /// The total BSON size of the documents.
     pub bytes: u64,
 }
 
@@ -161,7 +165,8 @@ impl CappedWindow {
 }
 
 impl CollectionEntry {
-    /// Its limits, if it is capped. Earlier editions stored the options without effect.
+    /// The collection's limits, if it is capped. Log entries before the third edition stored the
+    /// capped options on clustered collections, where they have no effect.
     pub fn cap(&self) -> Option<Cap> {
         self.rules.cap.filter(|_| self.layout != Layout::Clustered)
     }

@@ -15,13 +15,13 @@ impl Catalog {
     pub(crate) fn empty() -> Catalog {
         Catalog {
             next_collection_id: 1,
-            // 0 is `_id_` of every collection.
+            // Index id 0 is reserved for indexes without entries, such as a clustered `_id_`.
             next_index_id: 1,
             ..Catalog::default()
         }
     }
 
-    /// Inserts a collection, replacing the one with the same id, even if that had another name.
+    /// Inserts a collection, replacing any with the same id, even under another name.
     pub(crate) fn put(&mut self, collection: Arc<CollectionEntry>) {
         self.remove(collection.id);
         for id in collection.indexes.iter().flat_map(|it| it.unfinished_ids()) {
@@ -74,7 +74,7 @@ pub(crate) fn new_collection(
     digest.update(index.to_be_bytes());
     digest.update(term.to_be_bytes());
     let mut uuid: [u8; 16] = digest.finalize().into();
-    // Version 8 (vendor-defined content) and the variant of RFC 9562.
+    // Sets the UUID version to 8 (vendor-defined content) and the variant to that of RFC 9562.
     uuid[6] = (uuid[6] & 0x0f) | 0x80;
     uuid[8] = (uuid[8] & 0x3f) | 0x80;
     let id_index = IndexRequest::of_id().into_entry(0, IndexState::Ready);
@@ -117,8 +117,8 @@ impl CollectionEntry {
         changed
     }
 
-    /// This new collection with an `_id_` in its default collation, whose entries are kept under
-    /// `index_id`.
+    /// Gives this new collection an `_id_` index that has entries, stored under `index_id`, and
+    /// that uses the collection's default collation.
     pub(crate) fn with_id_entries(mut self, index_id: u32) -> CollectionEntry {
         let request = IndexRequest {
             collation: self.collation.clone(),
@@ -128,7 +128,7 @@ impl CollectionEntry {
         self
     }
 
-    /// This collection with other options.
+    /// A copy of this collection with its options replaced.
     pub(crate) fn with_options(&self, options: RawDocumentBuf) -> CollectionEntry {
         CollectionEntry {
             rules: Arc::new(Rules::of(&options)),

@@ -13,7 +13,8 @@ use super::{IndexEntry, IndexKind};
 
 /// With more changed fields than this, every index counts as affected.
 const FIELDS_MAX: usize = 32;
-/// Deeper changes are attributed to their ancestor, which bounds how often a byte is compared.
+/// A change nested deeper than this is attributed to its ancestor at this depth, which bounds how
+/// often a byte is compared.
 const DEPTH_MAX: usize = 4;
 
 /// The fields in which two documents differ. Arrays are compared as a whole.
@@ -37,7 +38,7 @@ impl ChangedFields {
         }
     }
 
-    /// False only if the two versions have the same keys in `index`.
+    /// Returns false only if both versions of the document have the same keys in `index`.
     pub(crate) fn affect(&self, index: &IndexEntry) -> bool {
         let fields = self.fields.as_ref();
         fields.is_none_or(|fields| fields.iter().any(|field| field.affects(index)))
@@ -76,9 +77,10 @@ fn any_condition(conditions: &RawDocument, test: &impl Fn(&str) -> bool) -> bool
     })
 }
 
-/// Pairs the elements in order and adds all that differ or stay unpaired. That is exact for fields
-/// that were set, removed or appended; a moved field counts as changed. `None` if the changes
-/// cannot be listed.
+/// Pairs the elements of both documents in order, and adds those that differ or have no partner to
+/// `changed`. This is exact for fields that were set, removed or appended; a moved field counts as
+/// changed. Returns `None` if the changes cannot be listed, in which case all fields count as
+/// changed.
 fn compare<'d>(
     old: &'d RawDocument,
     new: &'d RawDocument,
@@ -94,7 +96,7 @@ fn compare<'d>(
         if before.bytes == after.bytes {
             continue;
         }
-        // An empty document is a value of its own in a wildcard index.
+        // Do not descend into an empty document: a wildcard index stores it as a value.
         if let (RawBsonRef::Document(old), RawBsonRef::Document(new)) =
             (before.value(), after.value())
             && parents.len() < DEPTH_MAX
@@ -118,11 +120,12 @@ fn add(
     may_hold_text: bool,
     changed: &mut Vec<ChangedField>,
 ) -> Option<()> {
-    /// Bounds the copies of a long parent's name.
+    /// A limit on field names, because a parent's name is copied into each changed path below it.
     const NAME_BYTES_MAX: usize = 1024;
     let mut path = String::new();
     for name in parents.iter().chain([&name]) {
-        // Text and wildcard indexes leave a leading empty name out of their paths.
+        // Text and wildcard indexes omit a leading empty name from their paths, so a path with an
+        // empty name cannot be compared with theirs.
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return None;
         }

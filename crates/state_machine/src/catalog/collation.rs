@@ -1,4 +1,4 @@
-//! `collation` of collections and of indexes.
+//! The `collation` option of collections and indexes.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::collation::respelled;
@@ -12,12 +12,14 @@ use crate::fields::DecodeError;
 pub(super) const OPTION: &str = "collation";
 
 impl Catalog {
-    /// A client's collation for a command on `namespace`, [`respelled`] before it is used or logged.
+    /// Chooses which form of a client's collation a command on `namespace` uses and logs: as given,
+    /// or [`respelled`], that is, rewritten so that it sorts as in MongoDB.
     ///
-    /// The spelling used by the collection, the view or one of its indexes takes precedence, so
-    /// that queries use those indexes and a repeated `create` or `createIndexes` succeeds.
-    /// Otherwise the given spelling is kept if any collection or index uses it: joins require the
-    /// collation of the view that they read, and `$merge` that of an index in any database.
+    /// The form that the collection, the view or one of the indexes already uses takes precedence,
+    /// so that queries use those indexes and a repeated `create` or `createIndexes` succeeds.
+    /// Otherwise the given form is kept if any collection or index uses it, because a join must
+    /// match the collation of the view that it reads, and `$merge` must match that of an index in
+    /// any database.
     pub fn resolve_collation(
         &self,
         namespace: &Namespace,
@@ -26,7 +28,8 @@ impl Catalog {
         let Some(respelled) = respelled(&given) else {
             return given;
         };
-        // An error is reported later, and should quote the client's spelling.
+        // Leave an invalid collation unchanged, so that the later error quotes what the client
+        // sent.
         let Ok(as_given) = Collation::parse(&given) else {
             return given;
         };
@@ -86,7 +89,7 @@ pub(crate) fn of_options(options: &RawDocument) -> Option<Collation> {
     parse(options.get(OPTION).ok()??).ok()?
 }
 
-/// The collation of a stored index. An invalid one is an error, because the index cannot be
+/// The collation of a stored index. An invalid collation is an error, because the index cannot be
 /// maintained without it.
 pub(super) fn of_specification(spec: &RawDocument) -> Result<Option<Collation>, DecodeError> {
     const DAMAGED: DecodeError = DecodeError::Damaged("index collation");

@@ -1,19 +1,19 @@
-//! Counters of documents and bytes per collection: kept in memory, written beside the applied
-//! position when the memtable rotates, never part of a hash.
+//! Document and byte counters per collection. They are kept in memory, persisted together with the
+//! applied position when the memtable rotates, and excluded from the state checksum.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of a collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CollectionCounts {
-    /// Documents.
+    /// The number of documents.
     pub documents: u64,
-    /// Bytes of their BSON.
+    /// The total BSON size of the documents.
     pub bytes: u64,
 }
 
-/// Shared by all versions of a collection's entry. Changed only while the applied index is being
-/// published.
+/// The live counters, shared by all versions of a collection's catalog entry. They change only
+/// while the applied index is being published.
 #[derive(Debug, Default)]
 pub(crate) struct CountersCell {
     documents: AtomicU64,
@@ -42,7 +42,7 @@ impl CountersCell {
         }
     }
 
-    /// Called by the apply thread alone, under the publication lock.
+    /// Adds `change` to the counters. Only the apply thread calls this, under the publication lock.
     pub(crate) fn change(&self, change: CountsChange) {
         let counts = self.get();
         let documents = counts.documents.saturating_add_signed(change.documents);

@@ -6,7 +6,7 @@ use storage_engine::{Slice, StorageFault};
 
 use super::{Catalog, IdKey, Namespace};
 
-/// The layout of a collection whose options do not choose one.
+/// The layout of a new collection whose options do not specify one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum DefaultLayout {
     /// [`super::Layout::RecordId`].

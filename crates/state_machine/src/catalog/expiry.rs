@@ -43,7 +43,8 @@ fn no_number() -> CommandError {
     cannot_create(format!("TTL index '{OPTION}' option must be numeric"))
 }
 
-/// Rejects the option on `_id` and compound indexes. `specification` is quoted in the error.
+/// Rejects `expireAfterSeconds` on the `_id` index and on compound indexes. `specification` is
+/// quoted in the error.
 pub(super) fn check(
     fields: usize,
     is_id: bool,

@@ -1,7 +1,7 @@
 //! `2dsphere` and `2d` indexes: their specifications, and how a cell is written in a key.
 //!
-//! A location field holds cell ids (see the `geometry` crate) in place of its values. An index that
-//! is not multikey holds only the leaf cells of single points.
+//! In an index key, a location field is represented by cell ids (see the `geometry` crate) in place
+//! of its values. An index that is not multikey holds only the leaf cells of single points.
 
 use bson::raw::cstr;
 use bson::spec::BinarySubtype;
@@ -32,15 +32,15 @@ pub(super) const OPTIONS: &[&str] = &["bits", "min", "max", VERSION, COARSEST, F
 pub struct GeoIndex {
     space: Space,
     positions: Vec<usize>,
-    /// `2dsphereIndexVersion` 1: documents without a location have an entry too, and only points,
-    /// lines and polygons are allowed.
+    /// Whether `2dsphereIndexVersion` is 1. Documents without a location then have an entry too,
+    /// and only points, lines and polygons are allowed.
     pub(super) is_first_version: bool,
-    /// As `listIndexes` shows them.
+    /// The geospatial options, as `listIndexes` shows them.
     options: RawDocumentBuf,
 }
 
 impl GeoIndex {
-    /// `None` if `key` has no location field.
+    /// Parses a geospatial index; `None` if the key pattern `key` has no location field.
     pub(super) fn parse(
         key: &RawDocument,
         spec: &RawDocument,
@@ -79,7 +79,7 @@ impl GeoIndex {
         Ok(Some(index))
     }
 
-    /// The space that its cells subdivide: the sphere or a plane.
+    /// The space that the index's cells subdivide: the sphere or a plane.
     pub fn space(&self) -> Space {
         self.space
     }
@@ -92,7 +92,7 @@ impl GeoIndex {
         }
     }
 
-    /// Which fields of the index hold cells, ascending. Never empty.
+    /// The positions of the location fields in the key pattern, ascending. Never empty.
     pub fn positions(&self) -> &[usize] {
         &self.positions
     }
@@ -152,7 +152,8 @@ impl GeoIndex {
         self.is_first_version = version < 2.0;
         self.options
             .append(cstr!("2dsphereIndexVersion"), version as i32);
-        // The levels tune MongoDB's coverings and change no result.
+        // These levels only tune MongoDB's cell coverings and do not affect results, so they are
+        // validated and listed but not used.
         let (coarsest, finest) = (number(spec, COARSEST)?, number(spec, FINEST)?);
         let (code, message) = match (coarsest, finest) {
             (Some(..0.0), _) => (16747, "coarsestIndexedLevel must be >= 0"),
@@ -174,7 +175,7 @@ impl GeoIndex {
     }
 }
 
-/// The value that stands for the cell id `bits` in a key. It orders as the id does.
+/// The BSON value that represents the cell id `bits` in an index key. It sorts in cell id order.
 pub fn cell_value(bits: u64) -> RawBson {
     RawBson::Binary(Binary {
         subtype: BinarySubtype::Generic,
@@ -197,12 +198,13 @@ pub fn decode_cell(key: &[u8]) -> Option<CellId> {
     CellId::from_bits(u64::from_be_bytes(*bits))
 }
 
-/// [`PLANE`] or [`SPHERE`], if a specification asks for one.
+/// The geospatial index type that `spec` requests, if any: [`PLANE`] or [`SPHERE`].
 pub(super) fn kind_in(spec: &RawDocument) -> Option<&str> {
     kind_of(spec.get_document("key").ok()?)
 }
 
-/// The geospatial options that `spec` can have. Earlier editions have no such index.
+/// The geospatial options that are valid for the index type of `spec`. Fails for a geospatial index
+/// before the third edition, which introduced them.
 pub(super) fn options_of(
     spec: &RawDocument,
     edition: Edition,
@@ -217,7 +219,8 @@ pub(super) fn options_of(
     }
 }
 
-/// Whether this geospatial option belongs to another index type than `spec`; MongoDB drops it.
+/// Whether `name` is a geospatial option that does not apply to the index type of `spec`. MongoDB
+/// silently drops such options.
 pub(super) fn is_of_other_kind(name: &str, value: RawBsonRef<'_>, spec: &RawDocument) -> bool {
     let own = options_of(spec, Edition::LAST_FROZEN).unwrap_or_default();
     let is_mistyped = name == VERSION && Numeric::of(value).is_none();
@@ -238,7 +241,8 @@ pub(super) fn check_collation(
     }
 }
 
-/// Whether both are geospatial indexes of one type with the same location fields.
+/// Whether `index` and `kind` are geospatial indexes of the same type with the same location
+/// fields.
 pub(super) fn have_same_fields(index: &IndexEntry, kind: &IndexKind) -> bool {
     matches!((&index.kind, kind), (IndexKind::Geo(one), IndexKind::Geo(other))
         if one.name() == other.name() && one.positions == other.positions)

@@ -10,11 +10,12 @@ use geometry::{CellId, FlatPoint, Geometry, Grid};
 
 use super::geo::{GeoIndex, encode_cell};
 
-/// Error messages quote this much of an `_id`, a location or a fault.
+/// The maximum length of an `_id`, a location or a parse error that an error message quotes.
 const QUOTED_BYTES_MAX: usize = 400;
 
 impl GeoIndex {
-    /// Sorted keys, and whether they make the index multikey. Stops soon after a limit of `rules`.
+    /// The sorted keys of `document`, and whether they make the index multikey. Key generation
+    /// stops soon after it exceeds a limit of `rules`.
     pub(super) fn keys(
         &self,
         document: &RawDocument,
@@ -25,7 +26,8 @@ impl GeoIndex {
         for position in self.positions() {
             let cells = self.cells(document, &fields[*position].0)?;
             let is_shape = |cell: &CellId| cell.level() < self.space().level_max();
-            // Locations in one cell count too: each may satisfy another condition.
+            // Two locations make the index multikey even if they share a cell, because each may
+            // satisfy a different query condition.
             multikey |= cells.len() > 1 || cells.iter().any(is_shape);
             located.push(cells);
         }
@@ -100,7 +102,8 @@ fn is_absent(value: RawBsonRef<'_>) -> bool {
         || raw::as_container(value).is_some_and(RawDocument::is_empty)
 }
 
-/// Adds the cells of a pair, or of an array or object of pairs. Other values have none.
+/// Adds the cells of a coordinate pair, or of an array or object of pairs. Other values have no
+/// cells.
 fn add_plane_cells(
     grid: Grid,
     value: RawBsonRef<'_>,
@@ -156,7 +159,8 @@ fn encode_cells(mut cells: Vec<CellId>) -> Vec<Vec<u8>> {
     cells.into_iter().map(encode).collect()
 }
 
-/// Each key followed by each part, ascending. Ends with the key that passes a limit.
+/// The cross product of `keys` and `parts`, concatenated, in ascending order. Stops after the first
+/// key that exceeds a limit of `rules`.
 fn combine(keys: &[Vec<u8>], parts: &[Vec<u8>], rules: &KeyRules<'_>) -> Vec<Vec<u8>> {
     let (mut combined, mut bytes) = (Vec::new(), 0_usize);
     for key in keys {

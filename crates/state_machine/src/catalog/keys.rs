@@ -1,4 +1,7 @@
 //! Index key generation.
+//!
+//! Keys are persisted, so they are generated under a frozen *edition* (`document::Edition`): a
+//! version of the rules that never changes.
 
 use bson::{RawBsonRef, RawDocument};
 use document::collation::collated;
@@ -15,12 +18,13 @@ use crate::limits::{INDEX_BYTES_PER_DOCUMENT_MAX, INDEX_ENTRIES_PER_DOCUMENT_MAX
 type Keys = Result<(Vec<Vec<u8>>, bool), DocumentError>;
 
 impl IndexEntry {
-    /// The encoded keys of `document` in full, sorted and without duplicates, and whether it makes
-    /// the index multikey. Empty if the index excludes the document.
+    /// The encoded keys of `document`, not shortened, sorted and without duplicates, and whether
+    /// the document makes the index multikey. Empty if the index excludes the document.
     ///
-    /// For documents of any command format: the last frozen edition accepts all that the earlier
-    /// ones did, with the same keys. A change to the keys themselves needs a new index version. For
-    /// the one exception, see `stored_stemming`.
+    /// Valid whichever command format wrote the document: the last frozen edition accepts every
+    /// document that the earlier editions did, and generates the same keys. Changing the keys
+    /// requires a new index version. The only exception is the stemming mode; see
+    /// `stored_stemming`.
     pub fn keys(&self, document: &RawDocument) -> Keys {
         self.keys_with(document, self.stemming(document))
     }
@@ -45,9 +49,9 @@ impl IndexEntry {
         }
     }
 
-    /// The mode in which the stored `document` was indexed. Earlier formats stemmed every word,
-    /// whatever the cost, so the mode must be inferred from the entries. `id` is the document's key
-    /// without its prefix, and `get` reads an entry.
+    /// The stemming mode in which the stored `document` was indexed. Command formats before 7
+    /// stemmed every word, whatever the cost, so the mode must be inferred from the index entries.
+    /// `id` is the document's key without its prefix, and `get` reads an entry.
     pub(crate) fn stored_stemming(
         &self,
         document: &RawDocument,
@@ -55,7 +59,8 @@ impl IndexEntry {
         get: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,
     ) -> Result<Stemming, StorageFault> {
         let stemming = self.stemming(document);
-        // Only format 7 gives index builds an id, and this one may not have indexed the document yet.
+        // An unfinished build may not have indexed the document yet, so its entries prove nothing.
+        // If the build has an id, it was started by format 7 and uses that format's mode.
         if stemming == Stemming::AllWords || !self.is_ready() && self.build.is_some() {
             return Ok(stemming);
         }
@@ -69,9 +74,9 @@ impl IndexEntry {
         Ok(stemming)
     }
 
-    /// The keys by the rules of a frozen `edition`, in bounded memory: if they exceed `bytes_max`,
-    /// the result may be any subset that also exceeds it. Without a budget for long keys, the
-    /// first oversized key stops key generation.
+    /// Generates the keys under the rules of a frozen `edition`, in bounded memory: if they exceed
+    /// `bytes_max`, the result may be any subset that also exceeds it. If `long_keys` is `None`,
+    /// the first oversized key stops key generation.
     pub(crate) fn keys_within(
         &self,
         document: &RawDocument,
@@ -134,7 +139,8 @@ impl IndexEntry {
     /// document.
     fn keys_with_hash(&self, document: &RawDocument, hashed: usize, edition: Edition) -> Keys {
         let collation = self.collation.as_ref();
-        // The first key is enough: a document with several is rejected.
+        // A byte limit of 0 stops after the first key, which is enough: a document with several
+        // keys is rejected.
         let (plain, multikey) = index_keys_by(document, &self.fields, &self.rules(edition, 0))?;
         if multikey {
             return Err(DocumentError::location(

@@ -18,29 +18,31 @@ pub enum IndexKind {
     /// The field values, in sort order.
     #[default]
     Ordered,
-    /// A path and a value, for each value at each indexed path.
+    /// A wildcard index: each key holds a path and one value at that path.
     Wildcard(Wildcard),
-    /// A wildcard index as plans see it for one path. Not in the catalog.
+    /// The planner's view of a wildcard index, restricted to one path. Never stored in the catalog.
     WildcardPath {
         /// The dotted path.
         path: String,
-        /// The field that holds the path's name; the next one holds its values.
+        /// The position of the key field that holds the path; the next key field holds the value.
         position: usize,
-        /// Whether it includes the paths below, to find the documents that have anything there.
+        /// Whether the view includes subpaths, in order to find every document that has any value
+        /// at `path`.
         with_subpaths: bool,
     },
-    /// A compound wildcard index as plans see it for its leading regular fields, which all entries
-    /// of a document share. Not in the catalog.
+    /// The planner's view of a compound wildcard index, restricted to its leading regular fields,
+    /// which are the same in all entries of a document. Never stored in the catalog.
     WildcardPrefix {
-        /// The number of those fields.
+        /// The number of leading regular fields.
         position: usize,
     },
-    /// The terms of its text fields, between the values of the others.
+    /// A text index: each key holds one term, between the values of the prefix and suffix fields.
     Text(Arc<TextIndex>),
-    /// The cells of the locations in its `2d` or `2dsphere` fields, the values of the others.
+    /// A `2d` or `2dsphere` index: keys hold cell ids for the location fields, and plain values for
+    /// the other fields.
     Geo(Arc<GeoIndex>),
-    /// A hash of one field's value, and the values of the others. Supports equality, but not
-    /// arrays.
+    /// A hashed index: each key holds a hash of one field's value, and plain values for the other
+    /// fields. Supports equality matches, but not arrays.
     Hashed {
         /// The position of the hashed field.
         field: usize,
@@ -50,7 +52,7 @@ pub enum IndexKind {
 /// The key pattern value of a hashed field.
 pub(super) const HASHED: &str = "hashed";
 
-/// Whether a specification needs an index type that members at command format 2 reject.
+/// Whether a specification requests a text, hashed or wildcard index, which needs command format 3.
 pub(super) fn is_of_format_3(spec: &RawDocument) -> bool {
     if text::is_asked_for(spec) {
         return true;
@@ -69,7 +71,7 @@ pub(super) fn is_compound_wildcard(spec: &RawDocument) -> bool {
 }
 
 impl IndexKind {
-    /// The kind that a specification with this key pattern asks for.
+    /// The index type that `specification`, whose key pattern is `key`, requests.
     pub(super) fn parse(
         key: &RawDocument,
         specification: &RawDocument,
@@ -105,7 +107,8 @@ impl IndexKind {
         }
     }
 
-    /// This kind with the given stop words, if it uses any. They are not part of the specification.
+    /// Sets the stop word lists of a text index; other types are unchanged. The lists are not part
+    /// of the index specification.
     pub(super) fn with_stop_words(self, lists: StopWords) -> IndexKind {
         match self {
             IndexKind::Text(text) => IndexKind::Text(Arc::new(text.with_stop_words(lists))),
@@ -131,7 +134,8 @@ impl IndexKind {
         }
     }
 
-    /// Rejects options that this kind cannot have under the rules of `edition`.
+    /// Rejects `unique` or a TTL if this index type does not support it under `edition`, the rule
+    /// set of the log entry.
     pub(super) fn check_options(
         &self,
         unique: bool,

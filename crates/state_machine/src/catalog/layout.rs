@@ -1,7 +1,7 @@
 //! The order in which a collection stores its documents, and the lookup of one by its `_id`.
 //!
-//! Commands, locks and change events name a document by its [`IdKey`] in either layout. Indexes,
-//! scans and the write journal refer to the key under which it is stored.
+//! Commands, locks and change events identify a document by its [`IdKey`], whatever the layout.
+//! Indexes, scans and the write journal identify it by its storage key.
 
 use bson::{RawBsonRef, RawDocument};
 use storage_engine::{Slice, StorageFault};
@@ -12,20 +12,22 @@ use crate::keyspace;
 /// The format of a collection's document keys. Fixed when the collection is created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
-    /// The `_id`, so scans return `_id` order.
+    /// Documents are keyed by `_id`, so scans return them in `_id` order.
     Clustered,
-    /// A counter that apply assigns, so scans return insertion order.
+    /// Documents are keyed by a counter that apply assigns, so scans return them in insertion
+    /// order.
     RecordId {
-        /// The id of the index entries that map an [`IdKey`] to its record id. These are the
-        /// entries of `_id_`, unless that index has a collation.
+        /// The index id of the entries that map an [`IdKey`] to its record id. This is the id of
+        /// `_id_` itself, unless that index has a collation.
         id_map: u32,
     },
-    /// The meta value, the time and a record id: see [`super::time_series`]. There is no lookup by
-    /// `_id`; where a transaction needs an [`IdKey`], the id part of the key stands for it.
+    /// Documents are keyed by meta value, time and record id: see [`super::time_series`]. There is
+    /// no lookup by `_id`; where a transaction needs an [`IdKey`], it uses the storage key without
+    /// its prefix.
     TimeSeries,
 }
 
-/// An `_id` in its stored encoding. Equal values of different numeric types have the same one.
+/// An `_id` in its stored encoding. Equal values of different numeric types have the same encoding.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IdKey(Vec<u8>);
 
@@ -35,23 +37,23 @@ impl IdKey {
         IdKey(keyspace::id_part_of(id))
     }
 
-    /// Of a stored document; `None` if it has no `_id`.
+    /// Encodes the `_id` of a stored document; `None` if the document has no `_id`.
     pub fn of_document(document: &[u8]) -> Option<IdKey> {
         let document = RawDocument::from_bytes(document).ok()?;
         document::raw::field(document, "_id").map(IdKey::of)
     }
 
-    /// From the result of [`keyspace::id_part_of`].
+    /// Wraps the result of [`keyspace::id_part_of`].
     pub fn from_bytes(encoded: Vec<u8>) -> IdKey {
         IdKey(encoded)
     }
 
-    /// The encoding.
+    /// The encoded `_id`.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The encoding.
+    /// The encoded `_id`.
     pub fn into_bytes(self) -> Vec<u8> {
         self.0
     }
@@ -60,7 +62,7 @@ impl IdKey {
 /// A document with the key under which it is stored.
 #[derive(Debug, Clone)]
 pub struct StoredDocument {
-    /// A key of [`keyspace`].
+    /// The storage key, as defined in [`keyspace`].
     pub key: Vec<u8>,
     /// Raw BSON.
     pub bytes: Slice,
@@ -77,8 +79,8 @@ impl CollectionEntry {
         }
     }
 
-    /// The key of the document with this `_id`. A clustered collection reads nothing, and returns
-    /// a key whether or not the document exists.
+    /// The storage key of the document with this `_id`. For a clustered collection this needs no
+    /// read, and returns a key whether or not the document exists.
     pub fn locate(
         &self,
         id: &IdKey,
@@ -105,8 +107,8 @@ impl CollectionEntry {
         Ok(read(&key)?.map(|bytes| StoredDocument { key, bytes }))
     }
 
-    /// The `_id` of the document whose `_id` differs from `id`, but equals it in the collation of
-    /// `_id_`.
+    /// Finds a stored `_id` that differs from `id` but is equal to it under the collation of the
+    /// `_id_` index.
     pub(crate) fn equivalent_id(
         &self,
         id: RawBsonRef<'_>,
@@ -134,7 +136,8 @@ impl CollectionEntry {
         }
     }
 
-    /// The ids under which it has index entries, each once.
+    /// The distinct index ids under which the collection stores entries, including those of shadows
+    /// (`shadow.rs`) and of the map from `_id` to record id.
     pub(crate) fn index_ids(&self) -> impl Iterator<Item = u32> {
         let indexes = self.indexes.iter().filter(|index| !index.is_id());
         let separate_map = self.id_map().filter(|id| self.index_by_id(*id).is_none());
@@ -146,8 +149,8 @@ impl CollectionEntry {
 /// The record id that the next document of the collection gets. Record ids begin at 1, follow
 /// insertion order and are never reused.
 ///
-/// A transaction continues its snapshot's counter in its own view. Those ids are provisional: its
-/// commit inserts the documents again, in the same order.
+/// A transaction assigns ids in its private view, continuing from the counter in its snapshot.
+/// Those ids are provisional: the commit inserts the documents again, in the same order.
 pub(crate) fn next_record_id(
     collection_id: u32,
     read: impl Fn(&[u8]) -> Result<Option<Slice>, StorageFault>,

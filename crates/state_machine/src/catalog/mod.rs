@@ -3,9 +3,11 @@
 //! reader's catalog and data are always consistent.
 //!
 //! A database exists while it has a collection. Every collection has the index `_id_`. In a
-//! clustered collection that is the order of the documents themselves and has no entries of its own.
-//! It is a unique index with entries like any other in a collection with record ids, and in one
-//! that was created with a default collation in the third edition.
+//! clustered collection the documents themselves are stored in `_id` order, so `_id_` has no index
+//! entries. `_id_` is an ordinary unique index if the collection uses record ids, or was created
+//! with a default collation under the third edition or later.
+//!
+//! An *edition* (`document::Edition`) is the set of rules under which a log entry is applied.
 
 mod array_paths;
 mod attachment;
@@ -84,7 +86,8 @@ pub(crate) use spec::{IndexRequest, duplicate_key, format_of, parse_index_spec};
 pub enum IndexState {
     /// Complete, and maintained by every write.
     Ready,
-    /// Writes maintain it, but documents after `scanned` may be missing. Queries must not use it.
+    /// Writes maintain the index, but documents after `scanned` may be missing from it. Queries
+    /// must not use it.
     Building {
         /// The last document key that was indexed; `None` before the first chunk.
         scanned: Option<Vec<u8>>,
@@ -93,47 +96,52 @@ pub enum IndexState {
     },
 }
 
-/// One index.
+/// The catalog entry of one index.
 #[derive(Debug, Clone)]
 pub struct IndexEntry {
-    /// Never reused; 0 for an `_id_` that has no entries.
+    /// The index id, which is never reused; 0 for an index without entries, such as the `_id_` of a
+    /// clustered collection.
     pub id: u32,
-    /// Unique within the collection.
+    /// The index name, unique within the collection.
     pub name: String,
     /// The key pattern as given.
     pub key: RawDocumentBuf,
-    /// Its fields in order: dotted path and direction.
+    /// The dotted path and direction of each indexed field, in key order.
     pub fields: Vec<(Path, Direction)>,
     /// The index type.
     pub kind: IndexKind,
-    /// No two documents share a key. True for `_id_`.
+    /// Whether duplicate keys are rejected. True for `_id_`.
     pub unique: bool,
     /// Excludes documents that have none of the fields.
     pub sparse: bool,
     /// Only documents that match this filter are indexed.
     pub partial: Option<PartialFilter>,
-    /// The string order; `None` compares bytes.
+    /// The collation for strings; `None` compares bytes.
     pub collation: Option<Collation>,
-    /// Not to be chosen by the planner.
+    /// Whether the index is hidden from the planner.
     pub hidden: bool,
-    /// The TTL, counted from the date in its single field; never negative.
+    /// The TTL, counted from the date in the indexed field; never negative.
     pub expire_after_seconds: Option<i32>,
     /// Whether queries may use it.
     pub state: IndexState,
-    /// The id of the first index of its build, until that is ready.
+    /// The id of the build that this index belongs to, which is the id of the build's first index.
+    /// Cleared when the build finishes.
     pub(crate) build: Option<u32>,
-    /// The documents that its build has indexed since this member loaded the catalog. Not stored.
+    /// The number of documents that the build has indexed since this member loaded the catalog. Not
+    /// persisted.
     pub documents_indexed: u64,
-    /// Whether any document ever had an array along a field: one document may then have several
-    /// entries, and bounds need care. Never goes back to false.
+    /// Whether any document ever had an array along an indexed path. A document may then have
+    /// several entries, which restricts the index bounds that the planner can use. Never reset to
+    /// false.
     pub multikey: bool,
-    /// Where those arrays were; see [`IndexEntry::may_be_array`].
+    /// The paths at which documents have had arrays; see [`IndexEntry::may_be_array`].
     pub(crate) array_paths: ArrayPaths,
-    /// Its entries in the other layout, while its uniqueness is being changed.
+    /// A copy of the entries in the opposite (unique or non-unique) key layout, kept while the
+    /// index's uniqueness is being changed. See `shadow.rs`.
     pub(crate) shadow: Option<Shadow>,
     /// What `listIndexes` shows: `{v: 2, key, name, …}`.
     pub spec: RawDocumentBuf,
-    /// Member-local data of readers.
+    /// In-memory data that readers attach to the index, such as usage counters. Not replicated.
     pub attached: Attachment,
 }
 
@@ -150,53 +158,59 @@ impl IndexEntry {
         self.name == "_id_"
     }
 
-    /// Whether its build is complete. Does not consider `hidden`.
+    /// Whether the index has finished building. Does not consider `hidden`.
     pub fn is_ready(&self) -> bool {
         self.state == IndexState::Ready
     }
 }
 
-/// One collection.
+/// The catalog entry of one collection or view.
 #[derive(Debug, Clone)]
 pub struct CollectionEntry {
-    /// Never reused; part of its documents' keys.
+    /// The collection id, which is part of every document key. Never reused.
     pub id: u32,
     /// Its name.
     pub namespace: Namespace,
-    /// The id clients see; the same on every member.
+    /// The UUID that clients see; the same on every member.
     pub uuid: [u8; 16],
-    /// The options it was created with.
+    /// The collection options, as `listCollections` shows them.
     pub options: RawDocumentBuf,
     /// The parsed options.
     pub rules: Arc<Rules>,
     /// The default collation; `None` compares bytes.
     pub collation: Option<Collation>,
-    /// The order of its documents.
+    /// The key by which the documents are stored and ordered.
     pub layout: Layout,
-    /// `_id_` first, then in order of creation.
+    /// The indexes: `_id_` first, then in order of creation.
     pub indexes: Vec<Arc<IndexEntry>>,
-    /// In order of creation.
+    /// The search indexes, in order of creation.
     pub search_indexes: Vec<Arc<SearchIndexEntry>>,
-    /// Whether a claim has ever started its write journal.
+    /// Whether the collection has ever had a write journal. Sorted writes of command format 6 start
+    /// one; see `write_journal.rs`.
     pub(crate) has_write_journal: bool,
-    /// Whether an `_id` or index key was ever longer than earlier editions allow.
+    /// Whether an `_id` or index key ever exceeded `KEY_BYTES_MAX`. Editions before the third
+    /// reject such keys.
     pub has_long_keys: bool,
     pub(crate) counters: Arc<CountersCell>,
-    /// Member-local data of readers about its current indexes; reset when one of them changes.
+    /// In-memory data that readers derive from the current indexes, such as cached plans. Not
+    /// replicated, and reset when an index changes.
     pub attached: Attachment,
-    /// Operator settings for it on this member. Unlike `attached`, they survive index changes.
+    /// This member's in-memory settings for the collection, such as index filters. Unlike
+    /// `attached`, they survive index changes.
     pub local_settings: Attachment,
 }
 
 impl CollectionEntry {
-    /// An estimate from the live counters, so it must not affect the result of a command.
+    /// The average document size. It is estimated from the in-memory counters, so it must not
+    /// affect the result of a command.
     pub fn average_document_bytes(&self) -> usize {
         let counts = self.counters.get();
         (counts.bytes / counts.documents.max(1)) as usize
     }
 
-    /// Whether an entry of `edition` may write long keys. Once the collection has one, or record
-    /// ids, no member that would reject them can hold it, and entries of earlier editions may too.
+    /// Whether a log entry of `edition` may write keys longer than `KEY_BYTES_MAX`. Editions before
+    /// the third may do so only if the collection already has a long key or is not clustered:
+    /// releases that would reject long keys cannot load such a collection.
     pub(crate) fn takes_long_keys(&self, edition: Edition) -> bool {
         edition >= Edition::Third || self.has_long_keys || self.layout != Layout::Clustered
     }
@@ -222,13 +236,14 @@ impl CollectionEntry {
 pub struct Catalog {
     collections: BTreeMap<Namespace, Arc<CollectionEntry>>,
     names: BTreeMap<u32, Namespace>,
-    /// Building indexes and shadows, and their collections.
+    /// Maps the id of each unfinished index or shadow (`shadow.rs`) to its collection's id.
     building: BTreeMap<u32, u32>,
     /// Collections with an index whose array paths have not been scanned yet.
     unscanned: BTreeSet<u32>,
     pub(crate) next_collection_id: u32,
     pub(crate) next_index_id: u32,
-    /// Records the names that a strict transaction looks up, whether they exist or not.
+    /// If set, records every name that a strict (serializable) transaction looks up, whether or not
+    /// the collection exists.
     pub(crate) looked_up: Option<Arc<Mutex<BTreeSet<Namespace>>>>,
 }
 
@@ -284,7 +299,7 @@ impl Catalog {
         self.unscanned.first().copied()
     }
 
-    /// Indexes and shadows that are being built: index id and collection.
+    /// The id and collection of each index or shadow (`shadow.rs`) that is being built.
     pub fn building_indexes(&self) -> impl Iterator<Item = (u32, &Arc<CollectionEntry>)> {
         self.building
             .iter()

@@ -11,7 +11,8 @@ pub fn validate_namespace(namespace: &Namespace) -> Result<(), CommandError> {
     validate_namespace_in(namespace, Edition::CURRENT)
 }
 
-/// [`validate_namespace`] under the rules of `edition`.
+/// [`validate_namespace`] under the rules of `edition`, so that an old log entry replays as it was
+/// first applied.
 pub(crate) fn validate_namespace_in(
     namespace: &Namespace,
     edition: Edition,

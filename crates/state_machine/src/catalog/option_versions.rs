@@ -1,23 +1,24 @@
 //! The collection options that this build knows, and the formats that introduced them.
 //!
-//! A member that ignored an option would create a different collection than the others. So apply
-//! rejects an option without a row here, and the row keeps the option away from older builds: its
-//! command format is proposed only once every member reads it, and its record version stops an
-//! older build from loading the collection.
+//! A member that ignored an option would diverge from the other members. So apply rejects any
+//! option that is not listed in `OPTIONS`, and the listed versions protect older builds: the
+//! option's command format is proposed only once every member can read it, and its catalog record
+//! version stops an older build from loading the collection.
 
 use bson::{RawBsonRef, RawDocument};
 
 use super::OWN_OPTIONS;
 use crate::error::CommandError;
 
-/// The oldest formats whose readers understand an option.
+/// The oldest command format and catalog record version whose readers understand an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct OptionVersions {
     pub(crate) command: u8,
     pub(crate) record: u8,
 }
 
-/// Released before options were versioned. A new option needs new versions of both formats.
+/// The versions of the options that were released before options were versioned. A new option needs
+/// a new command format and a new record version.
 const ORIGINAL: OptionVersions = OptionVersions {
     command: 2,
     record: 1,

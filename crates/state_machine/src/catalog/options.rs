@@ -16,14 +16,14 @@ pub const OWN_OPTIONS: &str = "cstore";
 pub enum ValidationLevel {
     /// No writes.
     Off,
-    /// Inserts, and updates of documents that satisfied it before.
+    /// Inserts, and updates of documents that were valid before the update.
     Moderate,
     /// All inserts and updates.
     #[default]
     Strict,
 }
 
-/// A collection's id and its validator, kept for the statements of one entry.
+/// A collection's id and its parsed validator, cached across the statements of one log entry.
 pub(crate) type ParsedValidator = (u32, Filter);
 
 /// A collection's document validator.
@@ -38,16 +38,19 @@ pub struct Validator {
 }
 
 impl Validator {
-    /// Checks a new validator for a cluster that evaluates writes in `edition`. Apply stores a
-    /// validator without parsing it, so this runs before the proposal.
+    /// Validates a new validator for a cluster that evaluates writes under `edition`, a version of
+    /// the query language. Apply stores a validator without parsing it, so this must run before the
+    /// command is proposed.
     pub fn check(filter: &RawDocument, edition: Edition) -> Result<(), DocumentError> {
-        // Syntax of the third edition selects its command format, which an older cluster rejects.
+        // Always allow the syntax of the third edition. Such a validator selects that edition's
+        // command format, which an older cluster rejects when the command is encoded.
         let context = Context::checking()
             .in_edition(edition.max(Edition::Third))
             .without_random();
         let parse = || Filter::parse_in(filter, &context);
         let parsed = if edition == Edition::Third {
-            // Apply parses it within these limits for each entry that writes to the collection.
+            // In this edition, apply parses the validator within these work limits for each log
+            // entry that writes to the collection.
             work::metered(work::Limits::for_input(0), parse).0??
         } else {
             parse()?
@@ -59,7 +62,7 @@ impl Validator {
 /// A view definition.
 #[derive(Debug, Clone)]
 pub struct View {
-    /// The collection or view it reads, in the same database.
+    /// The source collection or view, in the same database.
     pub on: String,
     /// The aggregation pipeline applied to the source.
     pub pipeline: RawArrayBuf,
@@ -79,16 +82,16 @@ pub struct Sequence {
 /// The fields that hold a document's creation time and last update time.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Timestamps {
-    /// Set by the insert, kept by updates.
+    /// The field for the creation time: set on insert, and preserved by updates.
     pub created: Option<String>,
-    /// Set by the insert and by every update that changes something.
+    /// The field for the update time: set on insert, and by every update that changes the document.
     pub updated: Option<String>,
 }
 
 /// A collection's parsed options.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    /// `None` if there is no validator or its level is `off`.
+    /// The validator; `None` if there is none or its level is `off`.
     pub validator: Option<Validator>,
     /// Set when this is a view: it has no documents of its own.
     pub view: Option<View>,

@@ -4,8 +4,9 @@
 //! `$gt $gte $lt $lte`, `$type`, `$in`, `$geoWithin`, `$geoIntersects`, `$and` and `$or`. All of
 //! them depend only on the document, so every member keeps the same entries.
 //!
-//! The filter is part of the index's format: it is always evaluated in [`Edition::LAST_FROZEN`], and
-//! gives the same answer on a client's thread as in apply.
+//! The filter determines which entries are stored, so its meaning must never change. It is always
+//! evaluated in [`Edition::LAST_FROZEN`], a fixed version of the query language, and gives the same
+//! answer on a client's thread as in apply.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError, Edition, raw};
@@ -23,7 +24,7 @@ pub(super) const OPTION: &str = "partialFilterExpression";
 /// The maximum nesting depth of conditions.
 const NESTING_MAX: usize = 10;
 
-/// Allowed since the third edition.
+/// The geospatial operators, which are allowed from the third edition on.
 const GEOSPATIAL: [&str; 3] = ["$geoIntersects", "$geoWithin", "$within"];
 
 /// The filter of a partial index.
@@ -85,7 +86,8 @@ impl PartialFilter {
         &self.document
     }
 
-    /// Whether it validates geometries, which can cost much more than reading them.
+    /// Whether the filter has a geospatial condition. Evaluating one validates the document's
+    /// geometries, which can cost much more than reading them.
     pub(crate) fn is_geospatial(&self) -> bool {
         self.is_geospatial
     }
@@ -116,7 +118,8 @@ fn frozen_filter(
     outside_operation(|| uninterrupted(|| Filter::parse_in(conditions, &context)))
 }
 
-/// Whether a partial filter has a geospatial condition. Requests bound the depth of the recursion.
+/// Whether a partial filter has a geospatial condition. The nesting limit of requests bounds the
+/// recursion.
 pub(super) fn is_geospatial(conditions: &RawDocument) -> bool {
     raw::elements(conditions).any(|element| match (element.name, element.value()) {
         ("$and" | "$or", RawBsonRef::Array(clauses)) => raw::members(clauses)
@@ -161,7 +164,8 @@ fn check_conditions(
     Ok(())
 }
 
-/// `operators` may also be a literal document in an equality match.
+/// Rejects unsupported operators in the condition on one field. `operators` may also be a literal
+/// document in an equality match.
 fn check_operators(
     operators: &RawDocument,
     whole: &RawDocument,

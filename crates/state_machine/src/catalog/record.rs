@@ -1,5 +1,5 @@
-//! The catalog in the engine: one record per collection, one for the next ids. First byte: format
-//! version.
+//! The persistent form of the catalog: one record per collection, and one record for the next
+//! collection and index ids. The first byte of each record is its format version.
 
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -18,33 +18,36 @@ use crate::fields::{DecodeError, Input, Output};
 use crate::keyspace;
 
 const VERSION: u8 = 1;
-/// A collection with a partial or collated index, which version 1 readers would maintain
-/// incorrectly. Only the version byte differs; it makes them stop.
+/// Used for a collection with a partial or collated index, which version 1 readers would maintain
+/// incorrectly. The encoding is unchanged; the new version byte only makes those readers reject the
+/// record.
 const VERSION_OF_PARTIAL_INDEXES: u8 = 2;
-/// Likewise for readers that support only ordered indexes.
+/// Used for a collection with a hashed, wildcard or text index. The encoding is unchanged.
 const VERSION_OF_KINDS: u8 = 3;
-/// Likewise for readers that support neither unique text indexes nor indexes on DBRef fields.
+/// Used for a collection with a unique text index or an index on a DBRef field. The encoding is
+/// unchanged.
 const VERSION_OF_SECOND_EDITION: u8 = 4;
-/// Ends with a flag: whether the collection has a write journal.
+/// Appends a flag to the record: whether the collection has a write journal (`write_journal.rs`).
 const VERSION_OF_WRITE_JOURNALS: u8 = 5;
-/// A collection with long keys, a collated `_id_` or MongoDB's English stop words. Each index ends
-/// with a byte for its stop words, and the record with a flag for long keys.
+/// Used for a collection with keys longer than `KEY_BYTES_MAX`, a collated `_id_` or MongoDB's
+/// English stop words. Appends a byte for the stop word lists to each index, and the
+/// `has_long_keys` flag to the record.
 const VERSION_OF_LONG_KEYS: u8 = 6;
-/// Ends with the layout: 0 for clustered, 1 for record ids and then the id of the `_id` map, or 2
-/// for a time series.
+/// Appends the layout to the record: 0 for clustered, 1 for record ids (followed by the index id of
+/// the `_id` map), or 2 for a time series.
 const VERSION_OF_LAYOUTS: u8 = 7;
-/// A collection with an index that has a build id, array paths, or MongoDB's stop words for all
-/// languages, with text options on an index of another type, with expiry by `_id`, or with search
-/// indexes.
+/// Used for a collection with search indexes or a TTL on `_id`, or with an index that has a build
+/// id, recorded array paths, MongoDB's stop words for all languages, or text options although it is
+/// not a text index.
 const VERSION_OF_BUILDS: u8 = 8;
 
-/// Tags an index's shadow, which precedes its state.
+/// Introduces an index's optional `Shadow`, which is encoded before the index state.
 const SHADOW_TAG: u8 = 2;
-/// Tags an index's build id, which precedes the shadow.
+/// Introduces an index's optional build id, which is encoded before the shadow.
 const BUILD_TAG: u8 = 3;
-/// Tags an index's array paths, which precede the build id.
+/// Introduces an index's optional array paths, which are encoded before the build id.
 const ARRAY_PATHS_TAG: u8 = 4;
-/// Tags the search indexes, which follow the layout.
+/// Introduces the optional search indexes, which are encoded after the layout.
 const SEARCH_INDEXES_TAG: u8 = 5;
 
 /// The fault for corrupt data in the local engine.
@@ -131,7 +134,7 @@ fn decode_layout(input: &mut Input<'_>) -> Result<Layout, DecodeError> {
 }
 
 impl Catalog {
-    /// Whether a collection's record needs feature level 9.
+    /// Whether the record of any collection needs feature level 9.
     pub fn needs_feature_level_9(&self) -> bool {
         self.collections()
             .any(|collection| version_of(collection) >= VERSION_OF_BUILDS)
@@ -141,7 +144,8 @@ impl Catalog {
 /// The oldest version whose readers maintain `collection` correctly.
 fn version_of(collection: &CollectionEntry) -> u8 {
     let indexes = collection.indexes.iter().map(|index| version_for(index));
-    // Only entries before the third edition can store an unknown option, and it has no effect.
+    // Skip unknown options. Only log entries before the third edition (command format 6) could
+    // store them, and they have no effect.
     let options = option_versions(&collection.options)
         .flatten()
         .map(|known| known.record);
@@ -196,7 +200,8 @@ fn version_for(index: &IndexEntry) -> u8 {
     }
 }
 
-/// Indexes of other kinds are stored like text indexes with the oldest lists.
+/// The stop word lists of a text index. For other index types, the record stores the oldest lists
+/// as a placeholder.
 fn stop_words(index: &IndexEntry) -> StopWords {
     match &index.kind {
         IndexKind::Text(text) => text.rules().stop_words(),
@@ -419,8 +424,8 @@ fn decode_next_ids(bytes: &[u8]) -> Result<(u32, u32), DecodeError> {
     Ok(ids)
 }
 
-/// Reads the catalog as of a version. Counters are those last written, see
-/// [`crate::StateMachine::before_rotate`].
+/// Reads the catalog as of the log index `as_of`. The counters have their last persisted values;
+/// see [`crate::StateMachine::before_rotate`].
 pub(crate) fn load(engine: &dyn Engine, as_of: u64) -> Result<Catalog, StorageFault> {
     const ACTION: &str = "reading the catalog";
     let mut catalog = Catalog::empty();

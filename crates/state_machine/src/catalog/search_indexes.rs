@@ -56,15 +56,15 @@ impl SearchIndexKind {
 /// on one collection.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SearchIndexEntry {
-    /// From the same sequence as the ids of other indexes; never reused.
+    /// The index id, from the same sequence as the ids of regular indexes; never reused.
     pub id: u32,
-    /// Unique among the collection's search indexes.
+    /// The index name, unique among the collection's search indexes.
     pub name: String,
-    /// Never changes.
+    /// The index type, which never changes.
     pub kind: SearchIndexKind,
-    /// As the client wrote it.
+    /// The definition, as the client wrote it.
     pub definition: RawDocumentBuf,
-    /// 0 at first; each update adds 1.
+    /// The version of the definition: 0 at creation, and incremented by each update.
     pub version: u32,
     /// The leader's time when this version was requested, in milliseconds since the epoch.
     pub defined_ms: i64,

@@ -5,10 +5,11 @@
 //! copy the entries in key order, and writes maintain the part that has been copied. To change the
 //! layout, the index takes over the shadow's id, which costs the same for an index of any size.
 //!
-//! The shadow of a unique index exists only during `forceNonUnique`. That of a non-unique index
-//! stays for as long as `prepareUnique` is set: it answers "does a document have this key?" with a
-//! point lookup, where a scan of the index would walk the tombstones of all former holders. Keys
-//! that several documents share have these entries, and without them it is a unique index:
+//! The shadow of a unique index exists only during `forceNonUnique`. The shadow of a non-unique
+//! index is kept while `prepareUnique` is set: it answers "does a document have this key?" with a
+//! point lookup, whereas a scan of the index would step over the tombstones of all documents that
+//! once had the key. This shadow is laid out as a unique index, except that *shared keys*, which
+//! several documents have, use the following entries:
 //!
 //! | key after the shadow's prefix | value |
 //! |---|---|
@@ -26,17 +27,18 @@ use crate::{CommandError, keyspace};
 
 pub(super) const PREPARE: &str = "prepareUnique";
 
-/// The entries of an index in the other layout.
+/// A copy of an index's entries in the opposite (unique or non-unique) layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shadow {
-    /// Taken from the index ids.
+    /// The id under which the copy is stored, from the same sequence as index ids.
     pub(crate) id: u32,
     pub(crate) state: ShadowState,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ShadowState {
-    /// Has the entries of the index up to and including the key `last`, which is empty at first.
+    /// The index's entries have been copied up to and including the key `last`, which is initially
+    /// empty.
     Copying {
         last: Vec<u8>,
     },
@@ -44,7 +46,7 @@ pub(crate) enum ShadowState {
 }
 
 impl Shadow {
-    /// A shadow without entries, which is complete if its index has none either.
+    /// An empty shadow. `is_complete` may be true only if the index is empty too.
     pub(crate) fn new(id: u32, is_complete: bool) -> Shadow {
         let state = if is_complete {
             ShadowState::Complete
@@ -62,25 +64,27 @@ impl Shadow {
         }
     }
 
-    /// The key of a unique entry. `fields` are in their stored form.
+    /// The shadow's key for `fields` in the unique layout. `fields` must be in their stored form.
     pub(crate) fn key(&self, fields: &[u8]) -> Vec<u8> {
         [&keyspace::index_prefix(self.id)[..], fields].concat()
     }
 
-    /// The key of the [`Holders`] of `fields`. No encoded fields are a prefix of others.
+    /// The key of the [`Holders`] of `fields`. It cannot collide with another key, because the
+    /// encoding of fields is prefix-free.
     pub(crate) fn holders_key(&self, fields: &[u8]) -> Vec<u8> {
         [&keyspace::index_prefix(self.id)[..], fields, &[0]].concat()
     }
 
-    /// The key of the number of shared keys, which is absent if there are none.
+    /// The key that stores the number of shared keys. It is absent if that number is 0.
     pub(crate) fn shared_count_key(&self) -> Vec<u8> {
         self.key(&[])
     }
 }
 
-/// The documents that have one key, in constant space: their number (u64 BE), then the XOR of their
-/// id parts, each preceded by its length (u16 BE), without trailing zeros. When one document is
-/// left, the XOR is its id part.
+/// The set of documents that have the same index key, in constant space: their count (u64 BE), then
+/// the XOR of their id parts (their storage keys without the prefix). Each id part is preceded by
+/// its length (u16 BE), and the XOR is stored without trailing zeros. When only one document is
+/// left, the XOR yields its id part.
 #[derive(Debug, Default)]
 pub(crate) struct Holders {
     count: u64,
@@ -114,8 +118,8 @@ impl Holders {
         self.count > 1
     }
 
-    /// The value of the key's unique entry: the only id part, or empty for several. `None` if no
-    /// document has the key.
+    /// The value of the key's entry in the unique layout: the document's id part if there is
+    /// exactly one document, and empty if there are several. `None` if no document has the key.
     pub(crate) fn entry_value(&self) -> Option<Vec<u8>> {
         match self.count {
             0 => None,
@@ -152,8 +156,8 @@ impl IndexKind {
         self.check_shadow()
     }
 
-    /// Rejects kinds whose keys are not the values of a document; those of a text index even differ
-    /// between the layouts.
+    /// Rejects the index types that cannot have a shadow, because their keys are not plain document
+    /// values. The keys of a text index even differ between the two layouts.
     pub(crate) fn check_shadow(&self) -> Result<(), CommandError> {
         match self {
             IndexKind::Ordered | IndexKind::Hashed { .. } | IndexKind::Wildcard(_) => Ok(()),
@@ -170,7 +174,8 @@ impl IndexEntry {
         self.spec.get_bool(PREPARE).unwrap_or(false)
     }
 
-    /// Whether this non-unique index may become unique, provided that it has no duplicates.
+    /// Checks that this non-unique index may be converted to a unique one. Does not check for
+    /// duplicates.
     pub fn check_unique_conversion(&self) -> Result<(), CommandError> {
         if self.enforcing_shadow().is_none() {
             let message =
@@ -182,7 +187,7 @@ impl IndexEntry {
         self.kind.check_options(true, false, Edition::Third)
     }
 
-    /// The shadow by which `prepareUnique` rejects new duplicates.
+    /// The shadow, if it is complete. `prepareUnique` uses it to reject new duplicates.
     pub(crate) fn enforcing_shadow(&self) -> Option<&Shadow> {
         let shadow = self.shadow.as_ref()?;
         (shadow.state == ShadowState::Complete).then_some(shadow)
@@ -193,7 +198,8 @@ impl IndexEntry {
         self.shadow.as_ref().map(|shadow| shadow.id)
     }
 
-    /// The ids that need `IndexBuildChunk`s, in order: the index's own and its shadow's.
+    /// The ids that still need `IndexBuildChunk` commands: first the index's own, then its
+    /// shadow's.
     pub(crate) fn unfinished_ids(&self) -> impl Iterator<Item = u32> + use<> {
         let own = (!self.is_ready()).then_some(self.id);
         let shadow = self.shadow_id();
@@ -201,7 +207,7 @@ impl IndexEntry {
             .chain(shadow.filter(|_| self.enforcing_shadow().is_none()))
     }
 
-    /// This index with `prepareUnique` and its shadow, or without both.
+    /// Sets `prepareUnique` and the shadow, or clears both if `shadow` is `None`.
     pub(crate) fn with_prepare_unique(self, shadow: Option<Shadow>) -> IndexEntry {
         IndexEntry {
             spec: with_flag(&self.spec, cstr!("prepareUnique"), shadow.is_some()),
@@ -210,7 +216,7 @@ impl IndexEntry {
         }
     }
 
-    /// This index in the other layout, whose entries are those of the shadow `shadow_id`.
+    /// Toggles `unique`, and adopts the entries of the shadow `shadow_id` as the index's own.
     pub(crate) fn into_other_layout(self, shadow_id: u32) -> IndexEntry {
         let index = self.with_prepare_unique(None);
         IndexEntry {
@@ -222,7 +228,7 @@ impl IndexEntry {
     }
 }
 
-/// `spec` with `option: true` or without the option.
+/// A copy of `spec` with `option: true` if `is_set`, and otherwise without the option set.
 fn with_flag(spec: &RawDocumentBuf, option: &CStr, is_set: bool) -> RawDocumentBuf {
     if spec.get_bool(option.as_str()).unwrap_or(false) == is_set {
         return spec.clone();

@@ -1,4 +1,7 @@
 //! Index specifications: parsing, unsupported options, and conflicts with existing indexes.
+//!
+//! An *edition* (`document::Edition`) is the set of rules under which a log entry is applied, so a
+//! specification is parsed by the rules of the entry that carries it.
 
 use std::cmp::Ordering;
 
@@ -28,11 +31,11 @@ const UNSUPPORTED: &[&str] = &[
     "clustered",
 ];
 
-/// Options introduced by format 2 of `CreateIndexes`. Older members rejected a format 1 command
-/// with one of them, so replay must always reject it too.
+/// The options that command format 2 introduced. Older members rejected a format 1 `CreateIndexes`
+/// with one of them, so replay must always reject such a command too.
 const OF_FORMAT_2: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTION];
 
-/// The oldest command format whose members accept `spec`.
+/// The oldest command format that supports `spec`.
 pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     let filter = spec.get_document(partial::OPTION);
     if filter.is_ok_and(partial::is_geospatial) {
@@ -40,7 +43,8 @@ pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     }
     let mut names = spec.iter().flatten().map(|(name, _)| name);
     if geo::kind_in(spec).is_some()
-        // Older members rejected language options here, whatever the key.
+        // A specification with text options is handled below: older members rejected those options
+        // whatever the key pattern, so it does not need format 6.
         || (kind::is_compound_wildcard(spec) && !text::is_asked_for(spec))
         || matches!(spec.get(shadow::PREPARE), Ok(Some(_)))
     {
@@ -61,7 +65,7 @@ pub(crate) struct IndexRequest {
     pub(crate) key: RawDocumentBuf,
     pub(crate) fields: Vec<(Path, Direction)>,
     pub(crate) kind: IndexKind,
-    /// As given.
+    /// The `wildcardProjection` option, as the client gave it.
     pub(crate) wildcard_projection: Option<RawDocumentBuf>,
     pub(crate) unique: bool,
     pub(crate) prepare_unique: bool,
@@ -75,7 +79,8 @@ pub(crate) struct IndexRequest {
     /// If false, the index inherits the collection's default collation.
     pub(crate) collation_given: bool,
     pub(crate) hidden: bool,
-    /// Only echoed by `listIndexes`: no build blocks writes.
+    /// The `background` option. It is only echoed by `listIndexes`, because index builds never
+    /// block writes.
     pub(crate) background: Option<bool>,
     /// The TTL, counted from the field's date.
     pub(crate) expire_after_seconds: Option<i32>,
@@ -101,12 +106,13 @@ pub(super) fn is_known_option(name: &str) -> bool {
         || name == wildcard::PROJECTION
 }
 
-/// Reads one element of `createIndexes`' `indexes`, under the rules of `edition`.
+/// Parses one element of the `indexes` array of `createIndexes`, under the rules of `edition`.
 pub(crate) fn parse_index_spec(
     spec: &RawDocument,
     edition: Edition,
 ) -> Result<IndexRequest, CommandError> {
-    // A transaction evaluates its commands without encoding them.
+    // Encoding a command normally checks the feature level, but a transaction evaluates its
+    // commands without encoding them, so the check is repeated here.
     if edition < Edition::Third && format_of(spec) >= 6 {
         return Err(CommandError::NotSupported {
             what: format!("below feature level 7, the index {}", describe(spec)),
@@ -359,13 +365,14 @@ impl IndexRequest {
         }
     }
 
-    /// Whether this asks for `_id_`, under whatever name.
+    /// Whether this requests the `_id` index, under whatever name.
     pub(crate) fn is_id(&self) -> bool {
         self.kind.is_ordered()
             && matches!(&self.fields[..], [(path, Direction::Ascending)] if path.as_str() == "_id")
     }
 
-    /// In a time series, an index on `_id` is a secondary one.
+    /// Whether this requests the primary key of `collection`. In a time series, an index on `_id`
+    /// is a secondary index.
     fn is_primary_key_of(&self, collection: &CollectionEntry) -> bool {
         self.is_id() && collection.time_series().is_none()
     }

@@ -1,5 +1,5 @@
 //! Validates `createIndexes` specifications before they are proposed. Apply validates them again,
-//! by the rules of the command's edition; checks that are newer than those rules belong here.
+//! but by the frozen rules of the command's format, so any newer check belongs here.
 
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::number::Numeric;
@@ -61,7 +61,8 @@ fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// The options whose type apply checks less strictly, or with another error code.
+/// Checks the types of those options that apply checks less strictly, or with a different error
+/// code.
 fn check_types(spec: &RawDocument) -> Result<(), DocumentError> {
     for element in spec {
         let (name, value) = element?;
@@ -149,7 +150,8 @@ fn check_name(request: &IndexRequest, spec: &RawDocument) -> Result<(), CommandE
     Err(DocumentError::bad_value(message).into())
 }
 
-/// The server chooses the index version, but a requested one must be valid.
+/// Validates the option `v`. The server chooses the index version itself, but rejects an invalid
+/// request.
 fn check_version(spec: &RawDocument) -> Result<(), CommandError> {
     let version = match spec.get("v").map_err(DocumentError::from)? {
         None => return Ok(()),

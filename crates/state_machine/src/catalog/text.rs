@@ -25,7 +25,7 @@ use crate::limits::KEY_BYTES_MAX;
 pub(super) const TEXT: &str = "text";
 /// The key pattern field that replaces the text fields.
 const TERMS: &str = "_fts";
-/// Follows `_fts` in MongoDB's key pattern; not a field of the entries here.
+/// The field that follows `_fts` in MongoDB's key pattern. Our index entries do not contain it.
 const TERMS_WEIGHT: &str = "_ftsx";
 /// The wildcard for all fields, in a key pattern or in `weights`.
 const EVERY_FIELD: &str = "$**";
@@ -36,9 +36,10 @@ pub(super) const OPTIONS: &[&str] = &[
     "language_override",
     "textIndexVersion",
 ];
-/// Weights must be greater than 0 and less than this.
+/// The exclusive upper bound of a weight. Weights must also be greater than 0.
 const WEIGHT_END: f64 = 1e9;
-/// The options that an index of another type may have too. They are listed, and have no effect.
+/// The text options that other index types accept too. `listIndexes` shows them there, but they
+/// have no effect.
 const LANGUAGE_OPTIONS: [&str; 2] = ["default_language", "language_override"];
 
 /// A parsed text index.
@@ -55,14 +56,15 @@ pub struct TextIndex {
 
 impl PartialEq for TextIndex {
     fn eq(&self, other: &Self) -> bool {
-        // As in MongoDB, a request for another version finds the existing index.
+        // Ignore `textIndexVersion`: as in MongoDB, a request that differs only in the version
+        // matches the existing index.
         let is_compared = |(name, _): &(&bson::raw::CStr, _)| name.as_str() != "textIndexVersion";
         let [own, others] = [self, other].map(|it| it.options.iter().flatten().filter(is_compared));
         self.key == other.key && own.eq(others)
     }
 }
 
-/// Whether a specification asks for a text index, or has an option of one.
+/// Whether a specification has a text field or any text index option.
 pub(super) fn is_asked_for(spec: &RawDocument) -> bool {
     has_text_field(spec.get_document("key").ok())
         || spec
@@ -71,7 +73,8 @@ pub(super) fn is_asked_for(spec: &RawDocument) -> bool {
             .any(|(name, _)| OPTIONS.contains(&name.as_str()))
 }
 
-/// Rejects what only the fourth edition accepts: version 2, and text options on another type.
+/// Before the fourth edition (command format 7), rejects `textIndexVersion` 2, and text options on
+/// an index of another type.
 pub(super) fn check_edition(
     kind: &IndexKind,
     spec: &RawDocument,
@@ -94,7 +97,7 @@ pub(super) fn check_edition(
     Err(CommandError::NotSupported { what })
 }
 
-/// The language options in the specification of an index of another type.
+/// The language options in the specification of a non-text index; empty for a text index.
 pub(super) fn unused_options(kind: &IndexKind, spec: &RawDocument) -> RawDocumentBuf {
     let mut options = RawDocumentBuf::new();
     for (name, value) in spec.iter().flatten() {
@@ -110,8 +113,9 @@ pub(super) fn has_text_field(key: Option<&RawDocument>) -> bool {
     fields.any(|(_, kind)| kind == RawBsonRef::String(TEXT))
 }
 
-/// Maps a text field of a key pattern to its path in the entries: `Some(None)` if it has no field
-/// of its own there, and `None` for a regular field.
+/// Maps a field of a key pattern to its path in the index entries. The first text field maps to
+/// `_fts`. Returns `Some(None)` for further text fields and `_ftsx`, which have no field in the
+/// entries, and `None` for a regular field.
 pub(super) fn stands_for(
     name: &str,
     kind: RawBsonRef<'_>,
@@ -204,9 +208,9 @@ impl TextIndex {
         &self.options
     }
 
-    /// The keys of a document, sorted, and whether there are several. In a unique index the score
-    /// of a term belongs to its key, as in MongoDB: documents may share a term if they have it with
-    /// different scores.
+    /// The sorted keys of a document, and whether there are several. In a unique index a term's
+    /// score is part of its key, as in MongoDB, so two documents may contain the same term if its
+    /// scores differ.
     pub(super) fn keys(
         &self,
         index: &IndexEntry,
@@ -223,7 +227,8 @@ impl TextIndex {
         let behind = rest.get(1..).unwrap_or_default();
         let before = encoded(document, before)?;
         let behind = encoded(document, behind)?;
-        // The prefix and suffix alone make every key too long.
+        // The prefix and suffix alone make every key too long, so one oversized key is enough for
+        // the caller to reject the document.
         if long_keys.is_none() && before.len() + behind.len() > KEY_BYTES_MAX {
             return Ok((vec![[before, behind].concat()], true));
         }
@@ -275,7 +280,7 @@ fn encoded(document: &RawDocument, fields: &[(Path, Direction)]) -> Result<Vec<u
 
 /// A parsed key pattern.
 struct Fields {
-    /// The text fields; empty if the pattern is already in its stored form.
+    /// The names of the text fields; empty if the pattern is already in its stored form.
     named: Vec<String>,
     /// The stored form of the pattern.
     key: RawDocumentBuf,
@@ -330,7 +335,8 @@ impl Fields {
     }
 }
 
-/// The weight of every text field: of those in the key and of those that only the option names.
+/// The weight of every text field, whether it appears in the key pattern (`named`) or only in the
+/// `weights` option.
 fn weights(
     named: Vec<String>,
     specification: &RawDocument,
@@ -436,7 +442,8 @@ fn name_of(name: &str) -> Result<CString, CommandError> {
         .map_err(|_| cannot_create("the name of a text field contains a null character"))
 }
 
-/// A collection has at most one text index, because `$text` does not name one.
+/// Rejects a second text index. A collection has at most one, because `$text` cannot specify which
+/// index to use.
 pub(super) fn check_only_one(
     request: &IndexRequest,
     collection: &CollectionEntry,
@@ -475,7 +482,7 @@ impl CollectionEntry {
         })
     }
 
-    /// The rules of that text index, if there is one.
+    /// The term extraction rules of the index that `text_index` returns, if there is one.
     pub fn text_rules(&self) -> Option<Arc<TextRules>> {
         let (_, text) = self.text_index()?;
         Some(Arc::clone(text.rules()))

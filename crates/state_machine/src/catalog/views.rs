@@ -57,8 +57,9 @@ impl Catalog {
         walk.follow(view)
     }
 
-    /// For planning: rejects a view that would form a cycle, or make any view exceed the depth
-    /// limit. Apply checks only the view's sources, not the views that depend on it.
+    /// The check before a view is proposed: rejects a view that would form a cycle, or make any
+    /// view exceed the depth limit. Apply checks only the view's sources, not the views that depend
+    /// on it.
     pub fn check_views_with(&self, namespace: &Namespace, view: &View) -> Result<(), CommandError> {
         self.check_view(namespace, view)?;
         let mut read_by: BTreeMap<String, Vec<&str>> = BTreeMap::new();

@@ -2,12 +2,13 @@
 //! of those paths has an index. An entry's key is the path, then the value. Array elements are
 //! indexed under the path of the array.
 //!
-//! Missing fields and non-empty embedded documents have no entry, so only conditions that match
-//! neither can use the index.
+//! Missing fields and non-empty embedded documents have no entry, so a condition that could match
+//! either of them cannot use the index.
 //!
-//! In a compound index, the values of the regular fields surround the path and its value. They
-//! cannot be arrays. If regular fields come first, a document without any wildcard value has one
-//! entry with `MinKey` as path and value, so that those fields alone find every document.
+//! In a compound index, the values of the regular fields come before and after the path and its
+//! value. Regular fields cannot be arrays. If regular fields come first, a document without any
+//! wildcard value has one entry with `MinKey` as path and value, so that a query on those fields
+//! alone finds every document.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::limits::KEY_BYTES_MAX;
 /// The set of paths that a wildcard index covers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Wildcard {
-    /// Only paths below this one; all when empty.
+    /// The path before `.$**`. Only paths at or below it are indexed; empty for all paths.
     prefix: String,
     /// The paths of `wildcardProjection`, and whether they are included rather than excluded.
     projection: Option<(BTreeSet<String>, bool)>,
@@ -41,7 +42,7 @@ pub struct Wildcard {
 pub(super) const PROJECTION: &str = "wildcardProjection";
 /// The maximum nesting depth of a projection.
 const PROJECTION_NESTING_MAX: usize = 100;
-/// The name under which plans show the path.
+/// The name of the key field that holds the path, as query plans show it.
 const PATH_FIELD: &str = "$_path";
 
 /// Whether a key pattern field is a wildcard term.
@@ -108,7 +109,8 @@ impl Wildcard {
         Ok(Some(wildcard))
     }
 
-    /// Rejects regular fields that are not ordered, or that the wildcard term indexes too.
+    /// Rejects a compound wildcard index whose regular fields have a special index type, or overlap
+    /// with the paths that the wildcard term covers.
     fn check_compound(
         &self,
         key: &RawDocument,
@@ -126,7 +128,8 @@ impl Wildcard {
         }
         let names = key.iter().flatten().map(|(name, _)| name.as_str());
         for name in names.filter(|name| !is_wildcard(name)) {
-            // `_id` is left out by default, but MongoDB wants that to be explicit here.
+            // `_id` is excluded by default, but MongoDB requires an explicit exclusion if it is a
+            // regular field.
             let is_implicit_id = lies_at(name, "_id")
                 && matches!(self.projection, Some((_, false)))
                 && projection.is_some_and(|it| matches!(it.get("_id"), Ok(None)));
@@ -190,7 +193,8 @@ impl Wildcard {
         match &self.projection {
             None => true,
             Some((paths, includes)) => {
-                // Takes the shorter search: the projection, or the prefixes of the path.
+                // Iterate over whichever is likely shorter: the projection's paths, or the prefixes
+                // of `path`.
                 let named = if paths.len() <= path.len() {
                     paths.iter().any(|named| lies_at(path, named))
                 } else {
@@ -207,12 +211,13 @@ impl Wildcard {
         self.has(path) && !matches!(&self.projection, Some((paths, false)) if is_excluded(paths))
     }
 
-    /// Visits the paths of the arrays in `document` that hold a value of the index.
+    /// Visits the path of each array in `document` that contains an indexed value.
     pub(super) fn visit_arrays(&self, document: &RawDocument, visit: &mut dyn FnMut(&str)) {
         self.visit_arrays_below(document, &mut String::new(), visit);
     }
 
-    /// Follows [`KeyCollector`], and returns whether `document` has a value of the index.
+    /// Traverses `document` in the same way as [`KeyCollector`], and returns whether it contains an
+    /// indexed value.
     fn visit_arrays_below(
         &self,
         document: &RawDocument,
@@ -256,8 +261,8 @@ impl Wildcard {
         }
     }
 
-    /// The encoded keys of a document, sorted and without duplicates, and whether it has an array
-    /// among its values.
+    /// The encoded keys of a document, sorted and without duplicates, and whether any indexed value
+    /// lies in an array.
     pub(super) fn keys(
         &self,
         index: &IndexEntry,
@@ -321,7 +326,7 @@ pub(super) fn overlap(a: &str, b: &str) -> bool {
     lies_at(a, b) || lies_at(b, a)
 }
 
-/// Whether `path` is `above` or below it.
+/// Whether `path` equals `above` or is a subpath of it.
 fn lies_at(path: &str, above: &str) -> bool {
     path.strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -382,19 +387,20 @@ struct KeyCollector<'w> {
     before: Vec<u8>,
     after: Vec<u8>,
     keys: KeySet,
-    /// Values indexed so far, including duplicates.
+    /// The number of values indexed so far, including duplicates.
     values: usize,
     multikey: bool,
     /// The path of the current value.
     path: String,
     long_keys: Option<&'w LongKeyBudget>,
-    /// A long key that exceeds the budget. It stops key generation, because every value below a
-    /// long field name repeats that name in its key.
+    /// The first oversized key that exceeded the `long_keys` budget. It stops key generation,
+    /// because every value below a long field name would repeat that name in its key.
     too_long: Option<Vec<u8>>,
 }
 
 impl KeyCollector<'_> {
-    /// Recursion is bounded by the nesting of the document.
+    /// Collects the keys of all fields of `document`. Recursion is bounded by the nesting of the
+    /// document.
     fn fields(&mut self, document: &RawDocument) {
         for (name, value) in document.iter().flatten() {
             if self.too_long.is_some() || self.keys.is_full() {
@@ -461,23 +467,27 @@ impl KeyCollector<'_> {
 }
 
 impl IndexEntry {
-    /// A view of a wildcard index for one `path`: the constant path name and the path's value
-    /// replace the wildcard term. `None` for another kind of index, or if the path is not indexed.
+    /// The planner's view of a wildcard index for one `path`: the wildcard term is replaced by two
+    /// key fields, the constant path and its value. `None` for another index type, or if the path
+    /// is not indexed.
     pub fn over_path(&self, path: &str) -> Option<Arc<IndexEntry>> {
         self.over(path, false)
     }
 
-    /// Like `over_path`, including subpaths, so that it has every document with a value at `path`.
+    /// Like `over_path`, but including subpaths, so that the view contains every document with a
+    /// value at `path`.
     pub fn over_subtree(&self, path: &str) -> Option<Arc<IndexEntry>> {
         self.over(path, true)
     }
 
-    /// Whether this wildcard index shows that no document has an array above `path`.
+    /// Whether this wildcard index proves that no document has an array at any proper prefix of
+    /// `path`.
     pub fn has_no_arrays_above(&self, path: &str) -> bool {
         let Some((parent, _)) = path.rsplit_once('.') else {
             return true;
         };
-        // An array without a value of the index is not recorded.
+        // An array is recorded only if it contains an indexed value, so the index must cover
+        // everything under the top-level field.
         let root = document::path::split_first(path).0;
         matches!(&self.kind, IndexKind::Wildcard(wildcard) if wildcard.has_subtree(root))
             && !self.may_hold_arrays(parent)
@@ -491,7 +501,8 @@ impl IndexEntry {
         if !wildcard.has(path) || Path::parse(path).has_positions() {
             return None;
         }
-        // Entries leave a leading empty name out of their paths.
+        // Index entries omit a leading empty field name from their paths, so such a path cannot be
+        // looked up.
         if document::path::split_first(path).0.is_empty()
             || with_subpaths && !wildcard.has_subtree(path)
         {
@@ -532,7 +543,7 @@ impl IndexEntry {
         Some(Arc::new(IndexEntry {
             key,
             fields,
-            // Regular fields hold no arrays.
+            // A view without a path has only regular fields, which cannot be arrays.
             multikey: self.multikey && path.is_some(),
             array_paths: path.map_or_else(Default::default, |_| self.array_paths.clone()),
             kind,

@@ -14,13 +14,14 @@ use crate::catalog::{
 use crate::error::CommandError;
 
 impl CollectionEntry {
-    /// Its options as a time series collection, if it is one.
+    /// The time series options, if this is a time series collection.
     pub fn time_series(&self) -> Option<&TimeSeries> {
         self.rules.time_series.as_ref()
     }
 
-    /// This new collection in the time series layout: without `_id_`, and with MongoDB's automatic
-    /// index if it has a meta field and both field names are valid in a key pattern.
+    /// Converts this new collection to the time series layout, which has no `_id_` index. Adds
+    /// MongoDB's automatic index on the meta and time fields, if there is a meta field and both
+    /// names are valid in a key pattern.
     pub(crate) fn into_time_series(mut self) -> CollectionEntry {
         let index = self.time_series().and_then(|series| {
             let (meta, time) = (series.meta_field.as_ref()?, &series.time_field);
@@ -28,7 +29,8 @@ impl CollectionEntry {
             key.i32(meta, 1);
             key.i32(time, 1);
             let spec = rawdoc! { "key": key.finish(), "name": format!("{meta}_1_{time}_1") };
-            // The catalog parses the key pattern again when it is loaded.
+            // Omit an index that does not parse: loading the catalog parses the key pattern again,
+            // and would fail.
             let request = parse_index_spec(&spec, Edition::Third).ok();
             let mut request = request.filter(|request| request.kind.is_ordered())?;
             request.collation = self.collation.clone();
@@ -39,8 +41,8 @@ impl CollectionEntry {
         self
     }
 
-    /// Fails if these options would change the time or meta field, or add a rule that time series
-    /// writes do not apply.
+    /// Fails if `options` would change the time or meta field, or enable a feature that time series
+    /// writes do not support, such as a validator.
     pub(crate) fn check_time_series(&self, options: &RawDocumentBuf) -> Result<(), CommandError> {
         let fields = |series: &TimeSeries| (series.time_field.clone(), series.meta_field.clone());
         let rules = Rules::of(options);
@@ -61,7 +63,7 @@ impl CollectionEntry {
 
 impl IndexEntry {
     /// Whether this is the automatic index of a time series collection. It has no entries, because
-    /// the measurements themselves are in its order.
+    /// the measurements are already stored in that index's order.
     pub fn is_series_order(&self) -> bool {
         self.is_id() && !self.is_primary_key()
     }
@@ -73,7 +75,8 @@ impl Catalog {
         self.collection(namespace)?.time_series()
     }
 
-    /// MongoDB implements a time series collection as a view, and rejects some operations on both.
+    /// Whether `namespace` is a view or a time series. MongoDB implements a time series collection
+    /// as a view, so it rejects some operations on both.
     pub fn is_view_or_time_series(&self, namespace: &Namespace) -> bool {
         self.is_view(namespace) || self.time_series(namespace).is_some()
     }

@@ -15,8 +15,9 @@ use sha2::{Digest, Sha256};
 
 use crate::limits::KEY_BYTES_MAX;
 
-/// A longer series is cut to this length and followed by the SHA-256 of the whole. Every entry of a
-/// secondary index repeats it.
+/// An encoded meta value that is longer than this is truncated to this length and followed by the
+/// SHA-256 of the whole value. The limit matters because every secondary index entry repeats the
+/// series.
 pub const SERIES_BYTES_MAX: usize = 256;
 
 const _: () = assert!(SERIES_BYTES_MAX + 32 + 16 <= KEY_BYTES_MAX);
@@ -24,27 +25,29 @@ const _: () = assert!(SERIES_BYTES_MAX + 32 + 16 <= KEY_BYTES_MAX);
 /// The parts of a measurement's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MeasurementKey<'a> {
-    /// The same for all measurements with equal meta values.
+    /// The encoded meta value, which is the same for all measurements of a series.
     pub series: &'a [u8],
-    /// Milliseconds since the epoch.
+    /// The measurement's time, in milliseconds since the epoch.
     pub time_ms: i64,
-    /// Orders measurements of the same time by insertion.
+    /// Orders measurements with the same time by insertion.
     pub record_id: u64,
 }
 
-/// How write commands and their replies name a measurement, in place of an `_id`.
+/// Identifies a measurement in write commands and their replies, in place of an `_id`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Candidate<'a> {
     /// The measurement with this key.
     At(MeasurementKey<'a>),
-    /// In a reply: the measurement with this record id has been deleted or moved since the search.
+    /// In a reply: the measurement with this record id has been deleted or moved since the
+    /// planner's search.
     Vanished(u64),
-    /// The search found nothing. A command without any candidate has not searched.
+    /// The planner's search found nothing. An empty candidate list, in contrast, means that the
+    /// planner has not searched.
     NoMatch,
 }
 
 impl<'a> MeasurementKey<'a> {
-    /// Parses the id part of a document's key.
+    /// Parses a document's storage key without its collection prefix.
     pub fn parse(id_part: &'a [u8]) -> Option<Self> {
         let (rest, record_id) = id_part.split_last_chunk()?;
         let (series, time) = rest.split_last_chunk()?;
@@ -55,7 +58,7 @@ impl<'a> MeasurementKey<'a> {
         })
     }
 
-    /// The id part of the document's key.
+    /// Encodes the document's storage key without its collection prefix.
     pub fn encode(&self) -> Vec<u8> {
         let time = (self.time_ms ^ i64::MIN).to_be_bytes();
         [self.series, &time, &self.record_id.to_be_bytes()].concat()
@@ -63,7 +66,8 @@ impl<'a> MeasurementKey<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    /// Any other value was planned for an ordinary collection of the same name, and names nothing.
+    /// The inverse of `encode`. Any other value is an `_id` that was planned for an ordinary
+    /// collection of the same name, and parses as `NoMatch`.
     pub fn parse(value: RawBsonRef<'a>) -> Self {
         match value {
             RawBsonRef::Binary(key) => {
@@ -74,7 +78,7 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Its form in a command or reply.
+    /// The BSON value that represents this candidate in a command or reply.
     pub fn encode(&self) -> RawBson {
         match self {
             Candidate::At(key) => RawBson::Binary(Binary {
@@ -87,7 +91,7 @@ impl<'a> Candidate<'a> {
     }
 }
 
-/// The series of a meta value.
+/// Encodes a meta value as the series part of a key.
 pub(super) fn series(meta: RawBsonRef<'_>) -> Vec<u8> {
     let encoded = key_encoding::id_key(meta);
     if encoded.len() <= SERIES_BYTES_MAX {

@@ -17,7 +17,7 @@ use crate::keyspace;
 
 pub use key::{Candidate, MeasurementKey, SERIES_BYTES_MAX};
 
-/// MongoDB keeps the buckets of a time series under this prefix and its name.
+/// The prefix that MongoDB adds to a time series' name to form the name of its buckets collection.
 pub const BUCKETS_PREFIX: &str = "system.buckets.";
 
 /// The options of a time series collection that affect its contents.
@@ -27,7 +27,7 @@ pub struct TimeSeries {
     pub time_field: String,
     /// The top-level field that identifies a measurement's series.
     pub meta_field: Option<String>,
-    /// Measurements are deleted this long after their time.
+    /// The TTL of a measurement, counted from its time field.
     pub expire_after_seconds: Option<i64>,
 }
 
@@ -70,7 +70,8 @@ impl TimeSeries {
         Ok(key.encode())
     }
 
-    /// Whether `key` fits `measurement`, and has a record id that no later insert will get.
+    /// Whether `key` is a valid key for `measurement`, with a record id below `next`, the next id
+    /// to be assigned.
     pub(crate) fn is_stored_at(&self, measurement: &RawDocument, key: &[u8], next: u64) -> bool {
         let stored = keyspace::id_part(key);
         MeasurementKey::parse(stored).is_some_and(|MeasurementKey { record_id, .. }| {
@@ -81,8 +82,9 @@ impl TimeSeries {
         })
     }
 
-    /// An inserted document as MongoDB returns it: the time first, then the meta value with its
-    /// fields sorted by name, so that their order does not split a series.
+    /// Reorders the fields of an inserted document as MongoDB returns them: the time first, then
+    /// the meta value. The meta value's fields are sorted by name, so that a different field order
+    /// does not create a separate series.
     pub(crate) fn normalize(&self, document: &RawDocument) -> RawDocumentBuf {
         let mut stored = DocumentWriter::with_capacity(document.as_bytes().len());
         if let Some(time) = raw::field(document, &self.time_field) {
@@ -101,7 +103,8 @@ impl TimeSeries {
     }
 }
 
-/// The recursion is bounded by the nesting limit of stored documents.
+/// Copies `element`, sorting the fields of its embedded documents by name. The recursion is bounded
+/// by the nesting limit of stored documents.
 fn copy_sorted(element: &raw::Element<'_>, output: &mut DocumentWriter) {
     let Some(container) = raw::as_container(element.value()) else {
         return output.copy(element);

@@ -1,4 +1,5 @@
-//! The updates and indexes that MongoDB 8.0 rejects on a time series collection, with its errors.
+//! Rejects the updates and indexes that MongoDB 8.0 rejects on a time series collection, with the
+//! same errors.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::path::index_keys_in;
@@ -9,8 +10,8 @@ use crate::catalog::{IndexEntry, IndexRequest};
 use crate::error::CommandError;
 
 impl TimeSeries {
-    /// An update must change all measurements of the series that it selects, and only their meta
-    /// value. `filter` has been parsed, so its nesting is bounded.
+    /// Rejects an update unless it has `multi`, selects by the meta field only, and changes only
+    /// the meta field. `filter` has already been parsed, so its nesting is bounded.
     pub fn check_update(
         &self,
         filter: &RawDocument,
@@ -51,8 +52,8 @@ impl TimeSeries {
         Ok(())
     }
 
-    /// Rejects the kinds and options of indexes that a time series cannot have. `collation` is
-    /// that of the collection.
+    /// Rejects the index types and options that a time series does not support. `collation` is the
+    /// collection's default.
     pub(crate) fn check_index(
         &self,
         index: &IndexRequest,
@@ -93,7 +94,7 @@ impl TimeSeries {
         Ok(())
     }
 
-    /// Only the meta value may hold arrays along an indexed path.
+    /// Rejects a measurement that has an array along an indexed path outside the meta field.
     pub(crate) fn check_arrays(
         &self,
         index: &IndexEntry,

@@ -1,5 +1,5 @@
-//! Records the arrays of written documents, and scans a collection for those of indexes that became
-//! multikey below feature level 9 (see `catalog/array_paths.rs`).
+//! Records the paths at which written documents have arrays. For indexes that became multikey below
+//! feature level 9, a collection scan finds those paths (see `catalog/array_paths.rs`).
 
 use bson::RawDocument;
 
@@ -7,7 +7,7 @@ use super::overlay::Overlay;
 use super::{OrFault, Stop};
 use crate::catalog::{IndexEntry, NewArrays};
 
-/// One step of a scan reads at most this much, because writes wait for it.
+/// The limits of one `ScanForArrays` command, which blocks other writes while it is applied.
 const STEP_DOCUMENTS_MAX: usize = 4_000;
 const STEP_BYTES_MAX: usize = 2 << 20;
 
@@ -15,7 +15,8 @@ pub(super) fn record(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u3
     if new.is_empty() {
         return;
     }
-    // Looked up again: the caller's entry may predate an earlier change by this command.
+    // Look the collection up again: the caller's copy may predate an earlier change by this
+    // command.
     let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
         return;
     };
@@ -27,7 +28,8 @@ pub(super) fn record(overlay: &mut Overlay<'_>, collection_id: u32, index_id: u3
     }
 }
 
-/// Examines the next documents for the indexes whose scan is furthest behind.
+/// Scans the next chunk of documents for arrays, on behalf of the indexes whose scan is furthest
+/// behind.
 pub(super) fn scan(overlay: &mut Overlay<'_>, collection_id: u32) -> Result<(), Stop> {
     let Some(collection) = overlay.catalog().collection_by_id(collection_id).cloned() else {
         return Ok(());

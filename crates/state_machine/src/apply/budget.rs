@@ -1,9 +1,9 @@
-//! The work that one log entry may do while all other writes wait.
+//! Limits the work of applying one log entry, because all other writes wait for it.
 //!
-//! An entry that has spent its budget stops after the current document, and its proposer continues in
-//! another entry. The evaluation of a single document has limits of its own ([`document::work`]).
-//! Work is counted, never timed, so every member stops at the same document; changing what is counted
-//! needs a new [`Edition`].
+//! An entry that has spent its budget stops after the current document, and its proposer continues
+//! in another entry. The evaluation of a single document has limits of its own
+//! ([`document::work`]). Work is counted, never timed, so every member stops at the same document.
+//! Changing what is counted therefore needs a new [`Edition`] of the apply rules.
 
 use std::cell::Cell;
 
@@ -12,18 +12,19 @@ use document::{DocumentError, Edition};
 
 use crate::limits::{COMMAND_DOCUMENT_BYTES_MAX, ENTRY_BYTES_MAX};
 
-/// Steps of all evaluations together, in addition to those granted per input byte. Leaves the last
-/// document its full limits for parsing, filter, update and validator. Only a statement that cannot
-/// stop between its candidates gets this far.
+/// The hard limit on the evaluation steps of one entry, in addition to the steps granted per input
+/// byte. It is high enough to leave the last document its full limits for parsing, filter, update
+/// and validator. Only a statement that cannot be suspended between its candidate documents reaches
+/// it.
 const ENTRY_STEPS_MAX: u64 = 5 * BASE_STEPS;
 
 pub(super) struct Budget {
     edition: Edition,
-    /// Old and new versions of the documents that were written.
+    /// The total size of the old and new versions of the written documents.
     written_bytes: usize,
-    /// Index entries that were added or removed.
+    /// The total size of the index entries that were added or removed.
     index_bytes: usize,
-    /// Input of filters, updates and validators.
+    /// The total input size of filters, updates and validators.
     evaluated_bytes: Cell<usize>,
     steps: Cell<u64>,
 }
@@ -84,8 +85,8 @@ impl Budget {
         }
     }
 
-    /// Whether the last document has taken the entry far beyond its budget, so that work which
-    /// another entry can do must be left to it.
+    /// Whether the current document has taken the entry far beyond its budget, so that any work
+    /// that can be deferred must be left to another entry.
     pub(super) fn is_overdrawn(&self) -> bool {
         self.index_bytes.max(self.evaluated_bytes.get()) >= 2 * ENTRY_BYTES_MAX
             || self.steps.get() >= 2 * BASE_STEPS

@@ -1,4 +1,5 @@
-//! The stored window of a capped collection: its size and its oldest document.
+//! Maintains the `CappedWindow` of a capped collection: its size and the position of its oldest
+//! document.
 
 use std::ops::Bound;
 
@@ -9,7 +10,7 @@ use super::{OrFault, Stop};
 use crate::catalog::{CappedWindow, CollectionEntry, damaged};
 use crate::keyspace;
 
-/// Counts a document that was inserted or replaced.
+/// Updates the window for an inserted or replaced document.
 pub(super) fn count_write(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -25,7 +26,8 @@ pub(super) fn count_write(
     Ok(())
 }
 
-/// Counts the removal of the document at `key`, and advances the head where that is free.
+/// Updates the window for the removal of the document at `key`, and advances the head if that needs
+/// no scan.
 pub(super) fn count_removal(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -47,8 +49,8 @@ pub(super) fn count_removal(
     Ok(())
 }
 
-/// The oldest document, which is at the head unless a client has deleted that one. The head then
-/// moves over the gap, so its tombstones are passed only once.
+/// Returns the oldest document. It is normally at the head; if a client has deleted that document,
+/// the head is moved past the gap, so that the gap's tombstones are scanned only once.
 pub(super) fn oldest(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,

@@ -1,8 +1,8 @@
 //! Upper bounds on the keys of collections and indexes that receive bulk inserts. New `_id`s usually
 //! ascend, and a key above the bound needs no lookup to show that it is free.
 //!
-//! A cache of this member: it never changes an outcome, and only saves reads. It must see every
-//! batch that apply writes.
+//! This is a member-local cache: it only saves reads, and never changes an outcome. It must see
+//! every batch that apply writes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,22 +13,25 @@ use storage_engine::{Batch, Engine, Slice, StorageFault};
 use super::write_buffer::prefix_of;
 use crate::keyspace::{self, DOCUMENTS, INDEX_ENTRIES, PREFIX_BYTES};
 
-/// Lookups of one log entry that must find nothing before a bound is worth a seek.
+/// The number of lookups in one log entry that must miss before a seek for the upper bound is
+/// worthwhile.
 const MISSES_MIN: usize = 128;
-/// Bounds of dropped collections are not removed; the cache is cleared at this size.
+/// The cache is cleared when it reaches this size, because the bounds of dropped collections are
+/// not removed otherwise.
 const BOUNDS_MAX: usize = 4096;
 
-/// See the module's documentation.
+/// The cached upper bounds; see the module documentation.
 #[derive(Default)]
 pub(crate) struct KeyCeilings {
-    /// For a key prefix, a number that no [`head`] of its stored keys exceeds.
+    /// For each key prefix, an upper bound on the [`head`] of its stored keys.
     bounds: RefCell<BTreeMap<u64, u128>>,
-    /// Lookups of the current entry that found nothing and had no bound.
+    /// The number of lookups in the current log entry that missed under a prefix without a bound.
     misses: Cell<usize>,
 }
 
 impl KeyCeilings {
-    /// The value of `key` as of the last version written.
+    /// Reads `key`, skipping the engine if the key is above its bound. `as_of` must be the last
+    /// version written.
     pub(super) fn get(
         &self,
         engine: &dyn Engine,
@@ -53,7 +56,8 @@ impl KeyCeilings {
         Ok(value)
     }
 
-    /// Ends a log entry: raises the bounds over its batch, which is in key order.
+    /// Raises the bounds to cover `batch`, which is in key order. Must be called after each log
+    /// entry.
     pub(super) fn cover(&mut self, batch: &Batch) {
         self.misses.set(0);
         let bounds = self.bounds.get_mut();
@@ -83,7 +87,8 @@ impl KeyCeilings {
     }
 }
 
-/// Long enough for an ObjectId, a number or a date.
+/// The first 16 bytes after the key's prefix, as a number. That is enough to distinguish ObjectIds,
+/// numbers and dates.
 fn head(key: &[u8]) -> u128 {
     keyspace::head(keyspace::id_part(key))
 }
@@ -129,7 +134,8 @@ mod tests {
         for number in 0..MISSES_MIN as u64 {
             ceilings.get(&engine, &put(number).0, 0).expect("no fault");
         }
-        // Only a lookup that reaches the engine can find the keys that the cache has not seen.
+        // Write keys without updating the cache, so that only a lookup that reaches the engine
+        // finds them.
         engine.write(1, &Vec::from_iter((0..1_000).map(put)));
         ceilings.cover(&[put(9)]);
         let found = |number: &u64| ceilings.get(&engine, &put(*number).0, 1).expect("no fault");

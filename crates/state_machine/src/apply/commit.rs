@@ -1,9 +1,10 @@
 //! Applies a transaction's commit atomically: all of its writes at one log index, or none.
 //!
 //! The leader locks the documents that a transaction has written until this entry has its position
-//! in the log. Conflicts that it cannot see are detected here, identically on every member: new
-//! indexes, unique keys, concurrently inserted or expired documents, and created or dropped
-//! collections. All are reported as write conflicts, because a retry of the transaction sees them.
+//! in the log. Conflicts that the leader cannot see are detected here, identically on every member:
+//! new indexes, unique keys, concurrently inserted or expired documents, and created or dropped
+//! collections. All are reported as write conflicts, because a retry of the transaction will see
+//! the conflicting change.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,8 +27,8 @@ use crate::command::{
 use crate::error::CommandError;
 use crate::reply::Reply;
 
-/// Bytes of old documents that stay in memory between the passes of a commit. The others are read
-/// again: the size of an entry does not bound the size of the documents that it deletes.
+/// The maximum total size of the old documents that stay in memory between the passes of a commit;
+/// the rest are read again. The limit is needed because a small entry can delete large documents.
 const CACHED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn run(
@@ -60,14 +61,14 @@ struct Written {
     new: Option<RawDocumentBuf>,
 }
 
-/// A document before the commit.
+/// The version of a document before the commit.
 struct Old {
     key: Vec<u8>,
     cached: Option<Slice>,
 }
 
 impl Written {
-    /// Valid until the commit writes to the document's key.
+    /// Reads the old document. Must be called before the commit writes to the document's key.
     fn read_old(&self, overlay: &Overlay<'_>) -> Result<Option<Slice>, Stop> {
         match &self.old {
             None => Ok(None),
@@ -77,13 +78,13 @@ impl Written {
     }
 }
 
-/// A collection, and where its changes are in [`Loader::documents`].
+/// A collection, and the range of its changes in [`Loader::documents`].
 type Loaded = (Arc<CollectionEntry>, Range<usize>);
 
-/// Finds or creates each collection when it is first needed, so that its `create` event has the
-/// position of the statement.
+/// Finds or creates each collection when it is first needed, so that its `create` event appears at
+/// the position of the statement that created it.
 struct Loader {
-    /// `None` once loaded.
+    /// The commit's changes for each collection; an element becomes `None` once it is loaded.
     collections: Vec<Option<CollectionChanges>>,
     loaded: Vec<Option<Loaded>>,
     documents: Vec<Written>,
@@ -91,11 +92,13 @@ struct Loader {
 }
 
 impl Loader {
-    /// `None` if the commit has no collection at `position`.
+    /// Loads the collection at `position` on first use. `None` if the commit has no collection
+    /// there.
     fn load(&mut self, overlay: &mut Overlay<'_>, position: usize) -> Result<Option<Loaded>, Stop> {
         if let Some(changes) = self.collections.get_mut(position).and_then(Option::take) {
             let collection = find(overlay, &changes.namespace, changes.collection)?;
-            // A statement that restarted on a newer snapshot may have missed the rejection.
+            // Transactions cannot write to capped collections, but a statement that restarted on a
+            // newer snapshot may have bypassed that check.
             if collection.cap().is_some() && !changes.documents.is_empty() {
                 return Err(conflict(&collection.namespace));
             }
@@ -160,7 +163,7 @@ fn write(
     for (collection, key, document) in put_in {
         let document = document.into_bytes();
         let done = match key {
-            // An updated document keeps its position.
+            // An updated document keeps its storage key, and so its position in natural order.
             Some(_) => documents::insert_at(overlay, &collection, key, document),
             None => documents::insert(overlay, &collection, document),
         };
@@ -197,7 +200,7 @@ fn look_up(
     }
     let old = old.map(|StoredDocument { key, bytes }| {
         *old_bytes += bytes.len();
-        // Copied, because a slice keeps its whole block in memory.
+        // Copy the bytes, because the original slice keeps its whole storage block in memory.
         let cached = (*old_bytes <= CACHED_BYTES_MAX).then(|| Slice::from(&bytes[..]));
         Old { key, cached }
     });
@@ -272,7 +275,8 @@ fn find(
     match (known, found) {
         (KnownCollection::Present(id), Some(found)) if found.id == id => Ok(found),
         (KnownCollection::Present(_), _) => Err(conflict(namespace)),
-        // Two clients may both be the first to write to a collection.
+        // Another client created the collection concurrently. That is a conflict only if the
+        // options differ or the transaction also created indexes.
         (KnownCollection::Created { options, indexes }, Some(found)) => {
             match found.options == options && indexes.is_empty() {
                 true => Ok(found),

@@ -1,5 +1,6 @@
-//! Records the change events of a commit that lists its statements. Runs before the commit writes,
-//! so the stored documents are the first pre-images.
+//! Records the change events of a commit that carries one event per write
+//! (`EventOrder::Statements`). This runs before the commit writes anything, so the stored version
+//! of a document is the pre-image of its first event.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +12,17 @@ use super::{OrFault, Stop, documents};
 use crate::catalog::{CollectionEntry, IdKey};
 use crate::command::{DocumentVersion, StatementEvent};
 
-/// The state between the events of one commit.
+/// The state that is carried from one event of a commit to the next.
 #[derive(Default)]
 pub(super) struct EventRecorder {
-    /// For collections that record images: each document after its latest event.
+    /// The version of each document after its latest event. Kept only for collections that record
+    /// pre-images and post-images.
     latest: BTreeMap<(u32, IdKey), Option<RawDocumentBuf>>,
 }
 
 impl EventRecorder {
-    /// `committed` returns the collection's new document at a position.
+    /// Records one event. `committed` returns the final document at a given position among the
+    /// collection's changes.
     pub(super) fn record<'d>(
         &mut self,
         overlay: &mut Overlay<'_>,
@@ -34,7 +37,8 @@ impl EventRecorder {
                 .ok_or_else(|| DocumentError::bad_value("an event names no committed document")),
         };
         match event {
-            // Recorded when the commit creates the collection, which it does at this position.
+            // The `create` event is recorded when the commit creates the collection, which the
+            // caller has just done.
             StatementEvent::Create => {}
             StatementEvent::Insert(version) => {
                 let after = resolve(version)?;
@@ -65,7 +69,8 @@ impl EventRecorder {
         Ok(())
     }
 
-    /// Notes a document's new version and returns its pre-image, if the collection records images.
+    /// Remembers a document's new version and returns its pre-image, if the collection records
+    /// pre-images.
     fn advance(
         &mut self,
         overlay: &Overlay<'_>,

@@ -74,7 +74,8 @@ fn put_new(
     Ok(collection)
 }
 
-/// Whether a new collection keeps insertion order. Users, roles and settings are listed by name.
+/// Whether a new collection uses record ids, and so keeps insertion order. Users, roles and
+/// settings are clustered instead, so that they are listed by name.
 fn gets_record_ids(overlay: &Overlay<'_>, collection: &CollectionEntry) -> Result<bool, Stop> {
     if Cap::of_options(&collection.options).is_some() {
         return Ok(true);
@@ -114,7 +115,7 @@ pub(super) fn create_collection(
     Ok(CatalogReply::Created)
 }
 
-/// Rejects unknown options. Earlier editions stored and ignored them.
+/// Rejects unknown options. Editions before the third stored and ignored them.
 fn check_options(overlay: &Overlay<'_>, options: &RawDocument) -> Result<(), CommandError> {
     if overlay.edition < Edition::Third {
         return Ok(());
@@ -200,7 +201,7 @@ fn merged(
     Ok(merged)
 }
 
-/// The rest of a `collMod` that names an index.
+/// Applies the index change of a `collMod`, after its collection options have been applied.
 fn change_index(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -258,7 +259,8 @@ fn change_index(
     let needs_shadow = change.prepare_unique == Some(true) && !index.unique
         || change.unique == Some(false) && index.unique;
     let building = changed.unfinished_ids().next().filter(|_| needs_shadow);
-    // A change that waits for its shadow has its event when it takes effect.
+    // A uniqueness change that must first build a shadow (`catalog/shadow.rs`) emits its change
+    // event later, when it takes effect.
     if building.is_none() || changes_options || changed.spec != index.spec {
         overlay
             .changes
@@ -338,7 +340,7 @@ pub(super) fn rename_collection(
     Ok(CatalogReply::Renamed)
 }
 
-/// A rename that keeps the search indexes of the collection that it replaces.
+/// Renames a collection. It inherits the search indexes of the collection that it replaces.
 pub(super) fn publish_collection(
     overlay: &mut Overlay<'_>,
     from: &Namespace,
@@ -390,7 +392,8 @@ pub(super) fn create_indexes(
             }
         };
         if let Some(index) = collection.index_by_id(id) {
-            // A shadow that the specification does not ask for belongs to a `collMod`.
+            // Report an unfinished shadow (`catalog/shadow.rs`) only if the index has
+            // `prepareUnique`; any other shadow is being built by a `collMod`.
             let is_asked_for = |unfinished: &u32| *unfinished == id || index.prepares_unique();
             building.extend(index.unfinished_ids().filter(is_asked_for));
         }
@@ -460,7 +463,8 @@ pub(super) fn drop_indexes(
     let indexes_before = collection.indexes.len() as u32;
     let mut gone = Vec::new();
     for id in selected(&collection, selection)? {
-        // No event has announced the indexes of an unfinished build.
+        // An index of an unfinished build has had no `createIndexes` event, so it gets no
+        // `dropIndexes` event either.
         let index = collection.index_by_id(id).filter(|it| it.build.is_none());
         gone.extend(index.map(|index| index.spec.clone()));
         collection = drop_index(overlay, &collection, id);

@@ -1,5 +1,8 @@
 //! Inserts, replaces or removes one document with all its index entries. Nothing is written unless
 //! every check passes.
+//!
+//! Some checks depend on the *edition* (`document::Edition`), the set of rules under which the log
+//! entry is applied.
 
 use std::sync::Arc;
 
@@ -20,11 +23,12 @@ use crate::error::CommandError;
 use crate::keyspace;
 use crate::limits::{DOCUMENT_BYTES_MAX, ENTRY_OUTPUT_BYTES_MAX, KEY_BYTES_MAX};
 
-/// Charged for each eviction besides its bytes, so that an entry evicts an excess of at most about
-/// 100,000 small documents. Part of the rules of apply.
+/// The fixed cost that each eviction adds to the entry's work budget, besides the document's size.
+/// It limits one entry to evicting about 100,000 small documents. Changing it would change the
+/// results of apply.
 const EVICTION_CHARGE_BYTES: usize = 256;
 
-/// The stored form of an `_id`.
+/// The stored form of an `_id`. Fails if the `_id` is too long to be stored.
 pub(super) fn id_key(
     collection: &CollectionEntry,
     id: RawBsonRef<'_>,
@@ -51,7 +55,8 @@ pub(crate) fn id_of(document: &RawDocument) -> Result<RawBsonRef<'_>, DocumentEr
     if let Some(id) = document::raw::field(document, "_id") {
         return Ok(id);
     }
-    // The `bson` crate distinguishes a corrupt document from one without the field.
+    // Repeat the lookup with the `bson` crate, which distinguishes a corrupt document from one
+    // without `_id`.
     document
         .get("_id")?
         .ok_or_else(|| DocumentError::bad_value("a document to be stored has no _id"))
@@ -157,9 +162,10 @@ pub(super) fn store(
 
 /// Evicts the oldest documents of a capped collection after an insert of `inserted_bytes`.
 ///
-/// An insert evicts as far as the entry's budget allows, and beyond that in proportion to its own
-/// size. That leaves an excess only after `collMod`, growing updates, or a large document that
-/// displaces very many small ones. The next inserts continue to evict it.
+/// Eviction continues until the collection fits or the entry's work budget is spent, but does not
+/// stop for the budget before it has offset the insert's own size. So the collection stays over its
+/// cap only after a `collMod`, updates that grow documents, or a large document that displaces very
+/// many small ones. Later inserts evict the remaining excess.
 fn evict(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -178,7 +184,8 @@ fn evict(
         let (key, stored) = capped::oldest(overlay, collection, window)?;
         let document = RawDocument::from_bytes(&stored).map_err(DocumentError::from)?;
         match remove(overlay, collection, &key, document) {
-            // The entry's output is at its limit. The insert has happened, and must not fail.
+            // The entry has reached its output limit (`check_output`). Stop evicting, because the
+            // insert has already happened and must not fail.
             Err(Stop::Refused(_)) => return Ok(()),
             removed => removed?,
         }
@@ -219,8 +226,9 @@ pub(crate) fn check_size(document: &RawDocument) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// Bounds a transaction's commit, which cannot be split. Its size was checked before it was proposed,
-/// but an index or pre-images may have been added since.
+/// Fails once the entry has produced too many bytes of index entries and change events. This bounds
+/// a transaction's commit, which cannot be split. The commit's size was checked before it was
+/// proposed, but an index or pre-images may have been added since.
 pub(super) fn check_output(overlay: &Overlay<'_>) -> Result<(), DocumentError> {
     let bytes = overlay.budget.index_bytes() + overlay.changes.bytes();
     if overlay.edition >= Edition::Third && bytes > ENTRY_OUTPUT_BYTES_MAX {
@@ -247,9 +255,10 @@ fn change_entries(
     let mut edits: Vec<Edit> = Vec::new();
     let mut new_arrays = Vec::new();
     let takes_long_keys = collection.takes_long_keys(overlay.edition);
-    // Earlier editions count the prefix of a document's key towards the limit.
+    // Compare the whole key: editions before the third count its prefix towards the limit.
     let mut has_long_keys = key.len() > KEY_BYTES_MAX;
-    // The callers maintain the `_id` map, which an update never changes.
+    // Skip the map from `_id` to record id: the callers maintain it, and an update never changes
+    // it.
     let is_derived =
         |index: &&Arc<IndexEntry>| !index.is_id() && Some(index.id) != collection.id_map();
     let derived = collection.indexes.iter().filter(is_derived);
@@ -271,7 +280,7 @@ fn change_entries(
             new_arrays.extend((!arrays.is_empty()).then_some((index.id, arrays)));
         }
         has_long_keys |= added.iter().any(|key| keyspace::is_long(key));
-        // A key that is too long was never written.
+        // Where long keys are not allowed, they were never written, so there is nothing to delete.
         let gone =
             difference(&removed, &added).filter(|key| takes_long_keys || !keyspace::is_long(key));
         for fields in gone {
@@ -299,8 +308,9 @@ fn change_entries(
     Ok(())
 }
 
-/// `None` for entries of earlier editions: generating the keys of an unchanged field can fail
-/// there, for a document that another edition or an index build has accepted.
+/// The fields that an update changes; `None`, meaning all fields, before the third edition. Those
+/// editions must generate the keys of every index, because that can fail even for an unchanged
+/// field, if another edition or an index build accepted the document.
 fn changed_fields(
     overlay: &Overlay<'_>,
     old: &RawDocument,
@@ -309,7 +319,8 @@ fn changed_fields(
     (overlay.edition >= Edition::Third).then(|| ChangedFields::between(old, new))
 }
 
-/// Whether a write has to generate keys for `index`. A build may not have seen the document yet.
+/// Whether a write has to generate keys for `index`. Always true during a build, which may not have
+/// indexed the document yet.
 fn is_affected(index: &IndexEntry, changed: Option<&ChangedFields>) -> bool {
     !index.is_ready() || changed.is_none_or(|changed| changed.affect(index))
 }
@@ -340,7 +351,8 @@ fn write_edits(overlay: &mut Overlay<'_>, edits: impl IntoIterator<Item = Edit>)
     }
 }
 
-/// The entry of one key of a document, after checking its length and that no other document has it.
+/// Builds the index entry for one key of a document. Fails if the key is too long or would violate
+/// uniqueness.
 pub(super) fn entry_for(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
@@ -367,8 +379,9 @@ pub(super) fn entry_for(
     Ok((entry, Some(value)))
 }
 
-/// While a unique index is being built, an entry may belong to a document other than the one that
-/// is written. That entry must stay, so that the build still detects any duplicate of it.
+/// Whether `entry` belongs to the document `id`, and so may be deleted. While a unique index is
+/// being built, the entry may belong to another document with the same key. It must then stay, so
+/// that the build still detects any duplicate of that key.
 fn owns_entry(
     overlay: &Overlay<'_>,
     index: &IndexEntry,
@@ -394,7 +407,7 @@ pub(super) fn set_long_keys(overlay: &mut Overlay<'_>, collection_id: u32) {
     }
 }
 
-/// Members of the sorted `left` that are not in the sorted `right`.
+/// The keys of `left` that are not in `right`. Both must be sorted.
 fn difference<'k>(left: &'k [Vec<u8>], right: &[Vec<u8>]) -> impl Iterator<Item = &'k Vec<u8>> {
     let mut right = right.iter().peekable();
     left.iter().filter(move |key| {
@@ -428,7 +441,8 @@ fn collision(
         })
         .ok();
         if matches!(index.kind, IndexKind::Geo(_)) {
-            // Its keys hold cells, so no tuple of values encodes to one.
+            // Geospatial keys hold cell ids, so the search above found nothing. Report the field
+            // values instead.
             let value = |path: &&Path| path.get(document).unwrap_or(RawBsonRef::Null);
             colliding = paths.iter().map(value).collect();
         }

@@ -31,7 +31,7 @@ pub(super) fn run(
         return Ok(Reply::DocumentsExpired { deleted });
     };
     for entry in entries {
-        // The leader finds the remaining entries again.
+        // The leader's next TTL scan will find the remaining entries again.
         if overlay.budget.stops_documents() {
             break;
         }
@@ -40,8 +40,8 @@ pub(super) fn run(
         if !expired.contain(&key) {
             continue;
         }
-        // The document was changed or deleted since, possibly through an earlier entry of this
-        // command.
+        // A missing index entry means that the document has since been changed or deleted, possibly
+        // earlier in this loop.
         let Some(value) = overlay.get(&key).or_fault()? else {
             continue;
         };
@@ -58,7 +58,8 @@ pub(super) fn run(
     Ok(Reply::DocumentsExpired { deleted })
 }
 
-/// Deletes the ranges of expired measurements that start at `from`, as far as one entry may.
+/// Deletes expired measurements, starting at the key `from`, until the log entry's work budget is
+/// spent.
 pub(super) fn measurements(
     overlay: &mut Overlay<'_>,
     collection_id: u32,

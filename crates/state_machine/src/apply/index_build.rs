@@ -4,9 +4,9 @@
 //! A build fails on a duplicate key or a document that cannot be indexed: all of its indexes are
 //! dropped, and that command's reply carries the error.
 //!
-//! From the third edition on, `sorted_build` performs the steps. The scan in this file, for one
-//! index and one document at a time, applies entries of earlier editions and finds the reason for a
-//! failure.
+//! From the third edition (command format 6) on, `sorted_build` indexes the chunks. The scan in
+//! this file handles one index and one document at a time. It is used for log entries of earlier
+//! editions, and to find the exact error after `sorted_build` has failed.
 
 use std::sync::Arc;
 
@@ -30,7 +30,8 @@ pub(super) fn start(
     specs: &[RawDocumentBuf],
 ) -> Result<CatalogReply, Stop> {
     if let Some(collection) = overlay.collection(namespace) {
-        // A request that shared an index with another build could not fail as a whole.
+        // Start nothing if another build is already building one of these indexes: two builds that
+        // shared an index could not each fail as a whole.
         let existing = specs
             .iter()
             .filter_map(|it| collection.existing_index_id(it));
@@ -74,7 +75,8 @@ pub(super) fn chunk(overlay: &mut Overlay<'_>, index_id: u32, limit: u32) -> Res
     if index.is_ready() {
         return Ok(progress(IndexBuildProgress::Ready));
     }
-    // An index that hit an error in a shared pass has not advanced, so this step reports the error.
+    // Advance the index that is furthest behind. An index that hit an error in a pass shared with
+    // other indexes did not advance, so this step finds and reports its error.
     let Some((slowest, scanned)) = collection.slowest_build_member(&index) else {
         return Ok(progress(IndexBuildProgress::Complete));
     };
@@ -123,7 +125,7 @@ fn progress(progress: IndexBuildProgress) -> Reply {
     Reply::Catalog(CatalogReply::IndexBuild(progress))
 }
 
-/// The index that has this id, or whose shadow has it.
+/// The index with this id, or the index whose shadow (`catalog/shadow.rs`) has this id.
 fn find(
     overlay: &Overlay<'_>,
     index_id: u32,
@@ -159,7 +161,8 @@ fn step(
     {
         return Ok(done);
     } else {
-        // With a spent budget, the scan would never reach the error.
+        // The sorted pass failed, so `scan` repeats the chunk to find the error. Reset the work
+        // budget, or the scan would stop before it reaches the error.
         overlay.budget = Budget::new(overlay.edition);
     }
     let chunk = scan(overlay, collection, index, scanned, limit)?;
@@ -172,7 +175,7 @@ fn change_indexes(
     index_ids: &[u32],
     change: impl Fn(&mut IndexEntry),
 ) -> Result<Arc<CollectionEntry>, Stop> {
-    // Looked up again: a scan may have set flags.
+    // Look the collection up again: the scan may have set flags such as `multikey`.
     let (collection, _) = find(overlay, index_ids[0])?;
     let mut changed = CollectionEntry::clone(&collection);
     for index in &collection.indexes {

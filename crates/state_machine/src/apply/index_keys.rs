@@ -1,10 +1,12 @@
-//! The index keys of a document that is written, within the limits of the entry's edition.
+//! Generates the index keys of a written document, within the size and work limits of the log
+//! entry's *edition* (`document::Edition`), the set of rules under which the entry is applied.
 //!
-//! Every index entry repeats the document's `_id` and often a long path or value, so the entries can
-//! be hundreds of times larger than the document. Key generation stops soon after a limit is passed.
+//! Every index entry repeats the document's `_id` and often a long path or value, so the entries
+//! can be hundreds of times larger than the document. Key generation stops soon after a limit is
+//! exceeded.
 //!
-//! A stored document can be over the limits, for example because an earlier edition wrote it. It can
-//! be deleted, and updated in any way that does not take it further over them.
+//! A stored document can exceed the limits, for example because an earlier edition wrote it. Such a
+//! document can still be deleted, and updated in any way that does not increase the excess.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,26 +26,29 @@ use crate::limits::{
     KEY_BYTES_MAX,
 };
 
-/// Up to this product of its bytes and the document's, a partial filter is far below the work limit.
+/// A partial filter is evaluated without counting its work if its size times the document's size is
+/// at most this, because it is then far below the work limit.
 const UNMETERED_PRODUCT_MAX: u64 = 16 * work::BASE_STEPS;
-/// A partial filter counts as one more reading of the document for each part of this size.
+/// The entry's work budget is charged one pass over the document for each part of this size in a
+/// partial filter.
 const PARTIAL_FILTER_PART_BYTES: usize = 128;
 
 /// Sorted keys, and whether they make the index multikey.
 type Keys = (Vec<Vec<u8>>, bool);
 
-/// Generates the keys of one document, index by index, against one limit for all of them.
+/// Generates the keys of one document, index by index, and enforces one size limit on their total.
 pub(super) struct NewKeys<'d> {
     document: &'d RawDocument,
     collection: &'d CollectionEntry,
     key: &'d [u8],
     bytes: usize,
-    /// The bytes of the previous version's entries; computed only once the limit is exceeded.
+    /// The size of the index entries of the document's previous version; computed only once the
+    /// limit is exceeded.
     previous_bytes: Option<usize>,
 }
 
 impl<'d> NewKeys<'d> {
-    /// For `document`, which is stored at `key`.
+    /// Starts key generation for `document`, whose storage key is `key`.
     pub(super) fn of(
         collection: &'d CollectionEntry,
         document: &'d RawDocument,
@@ -100,7 +105,8 @@ impl<'d> NewKeys<'d> {
             let previous_bytes = self.previous_entry_bytes(overlay)?;
             self.previous_bytes = Some(previous_bytes);
             if previous_bytes >= bytes {
-                // The keys may be incomplete.
+                // The previous version raises the limit. Generate the keys again, because the lower
+                // limit may have cut them short.
                 drop(keys);
                 return self.for_write(overlay, index);
             }
@@ -150,8 +156,8 @@ impl<'d> NewKeys<'d> {
         Ok(keys)
     }
 
-    /// Counts the keys in `others` towards the limit. They are only worth generating if the keys so
-    /// far take more than one index's equal share of it.
+    /// Counts the document's keys in the indexes `others` towards the size limit. To save work,
+    /// they are generated only if the keys so far exceed one index's equal share of the limit.
     pub(super) fn check_total<'i>(
         &mut self,
         overlay: &Overlay<'_>,
@@ -171,7 +177,8 @@ impl<'d> NewKeys<'d> {
         let bytes = document.as_bytes().len();
         let partial = index.partial.as_ref();
         charge_partial_filter(overlay, index, document);
-        // Small filters and documents are not worth a second evaluation.
+        // The work is measured by an extra evaluation, so skip that for small filters and
+        // documents.
         if let Some(partial) = partial
             && (partial.is_geospatial()
                 || partial.document().as_bytes().len() as u64 * bytes as u64
@@ -185,7 +192,7 @@ impl<'d> NewKeys<'d> {
             return Ok(());
         };
         if overlay.edition >= Edition::Fourth {
-            // These editions leave overlong words unstemmed.
+            // From the fourth edition on, overlong words are not stemmed, so the cost is bounded.
             return Ok(());
         }
         let cost_of = |document: &RawDocument| {
@@ -212,7 +219,8 @@ impl<'d> NewKeys<'d> {
         ).into())
     }
 
-    /// The document before this log entry, because a commit may update it by a delete and an insert.
+    /// The document as it was before this log entry. The overlay's own writes are ignored, because
+    /// a commit may update a document by deleting and reinserting it.
     fn previous(&self, overlay: &Overlay<'_>) -> Result<Option<Slice>, Stop> {
         let key = Bound::Included(self.key);
         let entry = overlay
@@ -242,8 +250,8 @@ impl<'d> NewKeys<'d> {
     }
 }
 
-/// The keys that the stored `document` may have in `index`. One that is older than a building index
-/// may be impossible to index, and then has none.
+/// The keys that the stored `document` may have in `index`. A document that predates an unfinished
+/// build may be impossible to index, and then has no keys.
 pub(super) fn stored(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
@@ -273,7 +281,8 @@ pub(super) fn stored(
         if entry_bytes(&keys, id.len()) <= bytes_max {
             return Ok(keys);
         }
-        // Only an earlier edition can have indexed it, and then with all of its keys.
+        // The keys exceed the limit, so only an earlier edition can have indexed the document. It
+        // would have written all of the keys, so checking the first is enough.
         let entry = keyspace::index_entry_key(index.id, index.unique, &keys[0], id);
         if overlay.get(&entry).or_fault()?.is_none() {
             return Ok(Vec::new());
@@ -282,8 +291,9 @@ pub(super) fn stored(
     Ok(keys_within(usize::MAX))
 }
 
-/// [`IndexEntry::keys_within`] with long keys where the entry may write them. Their stored form
-/// hides their size, so generating them is charged here.
+/// Calls [`IndexEntry::keys_within`], allowing keys longer than `KEY_BYTES_MAX` if the log entry
+/// may write them. Such keys are stored shortened, so their full size is charged to the work budget
+/// here.
 fn generate(
     overlay: &Overlay<'_>,
     collection: &CollectionEntry,
@@ -299,7 +309,8 @@ fn generate(
         .then_some(&budget);
     let generate = || index.keys_within(document, edition, stemming, bytes_max, long_keys);
     let keys = if matches!(index.kind, IndexKind::Geo(_)) {
-        // One limit for all shapes of the document: twice what validating one of them may take.
+        // All shapes of the document share one work limit: twice the limit for validating a single
+        // shape.
         let mut limits = work::Limits::for_input(document.as_bytes().len());
         limits.steps *= 2;
         let (keys, steps) = work::metered(limits, generate);
@@ -317,7 +328,8 @@ fn generate(
     keys
 }
 
-/// Ends the entry sooner if `index` has a large partial filter. Never fails the document.
+/// Charges the work budget for a large partial filter of `index`, so that the log entry ends
+/// sooner. Never rejects the document.
 fn charge_partial_filter(overlay: &Overlay<'_>, index: &IndexEntry, document: &RawDocument) {
     if let Some(partial) = &index.partial {
         let parts = partial.document().as_bytes().len() / PARTIAL_FILTER_PART_BYTES;

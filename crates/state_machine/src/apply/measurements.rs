@@ -1,4 +1,4 @@
-//! Stores the measurements of a time series collection, whose keys follow from their contents.
+//! Stores the measurements of a time series collection, whose keys are derived from their contents.
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
@@ -36,7 +36,8 @@ pub(super) fn replace(
     let parts = MeasurementKey::parse(keyspace::id_part(key));
     let parts = parts.ok_or_else(|| DocumentError::bad_value("invalid key of a measurement"))?;
     let id_part = series.id_part(&new, parts.record_id)?;
-    // An update from 1 to 1.0, for example, keeps the key.
+    // The key stays the same if the meta value has the same encoding, for example after an update
+    // from 1 to 1.0.
     if id_part == keyspace::id_part(key) {
         return documents::store(overlay, collection, key, Some(old), new);
     }

@@ -3,6 +3,9 @@
 //! by the command's contents and limits, never by the size of a collection.
 //!
 //! Every command, however malformed, yields a reply; only local storage can fail.
+//!
+//! A command is applied under the *edition* (`document::Edition`) of its format. An edition is a
+//! fixed set of rules, so old log entries always replay the same way.
 
 mod array_paths;
 mod budget;
@@ -57,12 +60,13 @@ use overlay::{AppliedEntries, Overlay};
 pub(crate) struct Effect {
     pub(crate) reply: Reply,
     pub(crate) validation_warning: Option<ValidationWarning>,
-    /// In key order, each key once.
+    /// The keys to write or delete, in key order and without duplicates.
     pub(crate) batch: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(crate) catalog: Option<Catalog>,
     pub(crate) counts: BTreeMap<u32, CountsChange>,
     pub(crate) reclaim_pending: Option<bool>,
-    /// Spaces to delete whole. No command reads or writes them after their drop.
+    /// The key ranges of dropped collections, indexes and write journals, each to be deleted as a
+    /// whole. No command accesses them after their drop.
     pub(crate) reclaimed: Vec<DroppedSpace>,
     pub(crate) changes: ChangeRecord,
 }
@@ -119,7 +123,7 @@ pub(crate) fn run(
     Ok(effect)
 }
 
-/// Like `run`, on top of any base.
+/// Like `run`, but reads from any `Base`, such as a transaction's view.
 pub(crate) fn run_on(
     base: &dyn Base,
     catalog: &Arc<Catalog>,
@@ -203,7 +207,7 @@ fn evaluate(
             after,
             limit,
         } => return sessions::expire(overlay, sessions, last_used_before_ms, &after, limit),
-        // The state machine advances the clock for every entry.
+        // Nothing to do here: the state machine advances the cluster time for every entry.
         Command::SetClock { .. } => return Ok(Reply::ClockSet),
         Command::ScanForArrays { collection_id } => {
             return array_paths::scan(overlay, collection_id).map(|()| Reply::ArraysScanned);

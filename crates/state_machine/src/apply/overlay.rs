@@ -21,7 +21,7 @@ use crate::keyspace::{self, DroppedSpace};
 use crate::reader::EntryScan;
 use crate::reply::Reply;
 
-/// The state that a command reads, and on top of which it writes.
+/// The state that a command reads, and on top of which its writes are buffered.
 pub(crate) trait Base {
     /// The value at a key.
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, StorageFault>;
@@ -29,7 +29,7 @@ pub(crate) trait Base {
     /// Keys and values between two keys.
     fn range(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> EntryScan;
 
-    /// Whether this is a transaction's view, which other clients' writes do not reach.
+    /// Whether this is a transaction's view, which does not see other clients' writes.
     fn is_isolated(&self) -> bool {
         true
     }
@@ -56,7 +56,7 @@ impl Base for AppliedEntries<'_> {
     }
 }
 
-/// An entry that a commit has added to an index with `prepareUnique`.
+/// An index entry that a commit has added to an index with `prepareUnique`.
 pub(super) struct AddedEntry {
     pub(super) collection_id: u32,
     pub(super) key: Vec<u8>,
@@ -67,7 +67,7 @@ pub(super) struct Overlay<'a> {
     below: &'a dyn Base,
     /// Log index and term of the command.
     pub(super) position: (u64, u64),
-    /// The rules under which the command was written.
+    /// The set of rules under which the command is applied, determined by its format version.
     pub(super) edition: Edition,
     base: Arc<Catalog>,
     changed: Option<Catalog>,
@@ -79,11 +79,12 @@ pub(super) struct Overlay<'a> {
     /// See [`Effect::reclaimed`].
     pub(super) reclaimed: Vec<DroppedSpace>,
     pub(super) budget: Budget,
-    /// The entry's change events.
+    /// The log entry's change events.
     pub(super) changes: ChangeRecord,
     pub(super) validator: Option<ParsedValidator>,
     pub(super) validation_warning: Option<ValidationWarning>,
-    /// Set during a commit, which checks `prepareUnique` after its last write.
+    /// The added index entries that must be checked against `prepareUnique`. Set only during a
+    /// commit, which defers that check until after its last write.
     pub(super) added_by_commit: Option<Vec<AddedEntry>>,
 }
 
@@ -142,7 +143,8 @@ impl<'a> Overlay<'a> {
         self.below.range(from, to)
     }
 
-    /// The documents that a scan has not reached yet, without this command's own writes.
+    /// The documents after the key `scanned`, or all of them for `None`, without this command's own
+    /// writes.
     pub(super) fn documents_after(
         &self,
         collection: &CollectionEntry,
@@ -281,7 +283,7 @@ impl<'a> Overlay<'a> {
         for index_id in collection.index_ids() {
             self.mark_dropped(DroppedSpace::Index(index_id));
         }
-        // Marks the counters as changed, so that they are deleted with the next rotation.
+        // Marks the counters as changed, so that the next memtable rotation deletes their record.
         self.count(collection.id, 0, 0);
     }
 

@@ -1,7 +1,8 @@
 //! Deletes the data of dropped collections and indexes, in bounded commands.
 //!
-//! From command format 7 on, each space is one prefix deletion. The checksum covers it through the
-//! removal of the key that names the space. Earlier formats delete key by key.
+//! A drop leaves a marker key that names the *space*, the key prefix of the dropped data. From
+//! command format 7 on, each space is removed by one prefix deletion, which the state checksum
+//! covers only through the deletion of the marker key. Earlier formats delete key by key.
 
 use std::ops::Bound;
 
@@ -50,8 +51,8 @@ pub(super) fn run(overlay: &mut Overlay<'_>, limit: u32) -> Result<Reply, Stop> 
     Ok(Reply::Reclaimed { more: false })
 }
 
-/// Deletes the keys after `resume`, so that no command scans the tombstones of earlier ones.
-/// Returns the last key deleted if more remain; `None` once the space is empty.
+/// Deletes up to `left` keys of `space`. Starts after `resume`, to skip the tombstones that earlier
+/// commands left. Returns the last key deleted if more remain; `None` once the space is empty.
 fn reclaim_space(
     overlay: &mut Overlay<'_>,
     space: DroppedSpace,

@@ -1,9 +1,10 @@
 //! Applies the results of a write: checks each step's precondition, then changes the document and
 //! its index entries. Evaluates no filter, update or validator.
 //!
-//! A failed precondition ends the entry. The steps before it remain in effect, and the leader
-//! evaluates the rest again. A small batch of statements is instead discarded as a whole, so that a
-//! misprediction does not expose half of it.
+//! A precondition fails if the state differs from the one that the leader predicted when it
+//! evaluated the write. That ends the entry: the earlier steps remain in effect, and the leader
+//! evaluates the rest again. A small batch of statements is instead discarded as a whole, so that
+//! readers do not see it half applied.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ use crate::command::{Digest, Ending, Image, MatchChange, WriteResults, WriteStep
 use crate::error::CommandError;
 use crate::reply::{ResultsReply, StatementProgress, StatementResult};
 
-/// A larger entry keeps its progress, or contention could make it start again forever.
+/// The maximum number of steps of an entry that is discarded as a whole after a misprediction. A
+/// larger entry keeps its progress, because contention could otherwise restart it forever.
 const ATOMIC_STEPS_MAX: usize = 100;
 
 pub(super) fn run(
@@ -37,7 +39,9 @@ pub(super) fn run(
         None => None,
     };
     let mut steps_left: usize = entry.statements.iter().map(|it| it.steps.len()).sum();
-    // After a statement that did not run as predicted, the next evaluation would be the same.
+    // Whether a misprediction may discard the whole entry. Cleared once a statement fails or is
+    // answered from the session's record, because the leader's next evaluation would repeat the
+    // same wrong prediction.
     let mut may_discard = steps_left <= ATOMIC_STEPS_MAX && entry.statements.len() > 1;
     reply.results.reserve(entry.statements.len());
     for statement in entry.statements {
@@ -71,7 +75,9 @@ pub(super) fn run(
                 break;
             }
             Err(Stop::Refused(error)) => {
-                // Duplicates are routine, and the leader predicts no version for a plain insert.
+                // A rejected insert counts as a performed step. Duplicate keys are routine, and the
+                // leader predicts no document version for a plain insert, so its predictions still
+                // hold.
                 steps_left =
                     steps_left.saturating_sub(usize::from(statement.ending == Ending::Inserted));
                 StatementResult::Failed(error)
@@ -108,14 +114,16 @@ struct Execution<'e> {
 }
 
 impl Execution<'_> {
-    /// `None` if the statement needs another entry.
+    /// Performs the steps and returns the statement's result; `None` if the statement must continue
+    /// in another log entry.
     fn run(
         &mut self,
         overlay: &mut Overlay<'_>,
         steps: Vec<WriteStep>,
     ) -> Result<Option<StatementResult>, Stop> {
         for step in steps {
-            // Only a statement on many documents has steps after a match.
+            // Only a `multi` statement has steps after its first match, so no other statement is
+            // suspended for the budget.
             let is_spent = self.progress.matched > 0 && overlay.budget.stops_documents();
             if is_spent || !self.perform(overlay, step)? {
                 return Ok(None);
@@ -139,7 +147,7 @@ impl Execution<'_> {
         })
     }
 
-    /// Returns false if the state differs from the leader's prediction.
+    /// Performs one step. Returns false if the state differs from the leader's prediction.
     fn perform(&mut self, overlay: &mut Overlay<'_>, step: WriteStep) -> Result<bool, Stop> {
         match step {
             WriteStep::Insert(document) => self.insert(overlay, document).map(|()| true),
@@ -177,8 +185,10 @@ impl Execution<'_> {
         }
     }
 
-    /// Discards the entry if an earlier one caused the difference. If this one may have, as by a
-    /// capped collection's eviction, only its progress lets the next evaluation differ.
+    /// Handles a document that differs from the leader's prediction. If an earlier log entry caused
+    /// the difference, this entry may be discarded. If this entry may have caused it, for example
+    /// by an eviction from a capped collection, its progress is kept; otherwise the next evaluation
+    /// would fail in the same way.
     fn mispredicted(&self, overlay: &Overlay<'_>, id: &IdKey) -> Result<bool, Stop> {
         let collection = self
             .collection

@@ -1,5 +1,6 @@
-//! Changes to search index definitions. They emit no change event, and keep the collection's
-//! attachments, because no query plan depends on them.
+//! Applies changes to search index definitions. They emit no change event, and keep the
+//! collection's cached plans (`CollectionEntry::attached`), because no query plan depends on search
+//! indexes.
 
 use std::sync::Arc;
 
@@ -53,8 +54,8 @@ pub(super) fn change(
     Ok(CatalogReply::SearchIndexesChanged { ids })
 }
 
-/// Gives the collection `namespace` the search indexes of the collection that it has replaced. They
-/// get new ids, because they cover other documents.
+/// Copies the search indexes of `replaced` to the collection `namespace`, which has replaced it.
+/// The copies get new ids, because they cover different documents.
 pub(super) fn inherit(
     overlay: &mut Overlay<'_>,
     namespace: &Namespace,
@@ -74,7 +75,7 @@ pub(super) fn inherit(
 }
 
 impl SearchIndexChange {
-    /// Fails if the change exceeds a limit, whatever the collection holds.
+    /// Checks the limits that do not depend on the collection's existing search indexes.
     pub fn check_limits(&self) -> Result<(), CommandError> {
         match self {
             SearchIndexChange::Create(indexes) => {
@@ -90,7 +91,7 @@ impl SearchIndexChange {
     }
 }
 
-/// Returns the id of the new index, or of the identical one that exists.
+/// Returns the id of the new index, or of an identical existing index.
 fn create(
     overlay: &mut Overlay<'_>,
     collection: &mut CollectionEntry,

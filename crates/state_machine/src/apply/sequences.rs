@@ -10,7 +10,7 @@ use crate::fields::{Input, Output};
 use crate::keyspace;
 use crate::reply::Reply;
 
-/// [`Sequence::number`] with the stored counter.
+/// Calls [`Sequence::number`] with the stored counter, and stores the counter again if it advanced.
 pub(super) fn numbered(
     overlay: &mut Overlay<'_>,
     collection_id: u32,
@@ -61,7 +61,7 @@ pub(super) fn draw_numbers(
     Ok(Reply::NumbersDrawn { first: Some(first) })
 }
 
-/// Encodes the record at a sequence's key.
+/// Encodes a sequence's record, which holds its next value.
 pub(crate) fn encode_next(next: i64) -> Vec<u8> {
     let mut record = Output::default();
     record.u8(SEQUENCE_VERSION);

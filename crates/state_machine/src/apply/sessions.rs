@@ -1,10 +1,11 @@
 //! Exactly-once semantics for retryable writes: the per-statement results of each session's latest
 //! write, as replicated state.
 //!
-//! A record holds one transaction number. Results of consecutive statements that are equal and
-//! carry no data are kept as one run, so a bulk insert of any size is a few bytes; results that
-//! outgrow the record move to detail records. Failed and stale statements are not recorded: a retry
-//! executes them again.
+//! A session's record holds the results for one `txnNumber`. They are run-length encoded: equal
+//! results of consecutive statements form one *run*, unless they carry an upserted id or a
+//! document, so a bulk insert of any size takes a few bytes. Results that outgrow the record move
+//! to overflow records, called *detail records*. Statements that failed or must be planned again
+//! are not recorded: a retry executes them again.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,7 +24,8 @@ use crate::reader::{ReadableState, Snapshot};
 use crate::reply::{Reply, StatementResult};
 
 const VERSION: u8 = 1;
-/// A detail key holds the length of the lsid in one byte.
+/// The maximum length of a session id, because the key of a detail record stores that length in one
+/// byte.
 const LSID_BYTES_MAX: usize = u8::MAX as usize;
 /// The memory overhead of a cached record, in addition to its encoded size.
 const CACHE_ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -43,11 +45,11 @@ struct Record {
     last_used_ms: i64,
     /// Lowest and highest statement id of each detail record.
     details: Vec<(i32, i32)>,
-    /// Ascending by statement id, disjoint.
+    /// The results, ascending by statement id and disjoint.
     runs: Vec<Run>,
 }
 
-/// A session while one command executes under it.
+/// A session's state while one of its commands is being applied.
 pub(super) struct Session {
     lsid: Vec<u8>,
     record: Record,
@@ -56,7 +58,8 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Starts or continues the transaction number of `stamp`.
+    /// Loads the session, and starts or continues the `txnNumber` of `stamp`. Fails if that number
+    /// is older than the session's latest.
     pub(super) fn begin(
         overlay: &mut Overlay<'_>,
         cache: &mut SessionCache,
@@ -201,8 +204,8 @@ impl Session {
 }
 
 impl Snapshot {
-    /// The newest transaction number of a session (as clients give it: 16 bytes), and whether it is
-    /// that of a committed transaction.
+    /// The newest `txnNumber` of the session `lsid` (16 bytes, as the client gave it), and whether
+    /// that number belongs to a committed transaction.
     pub fn latest_transaction(&self, lsid: &[u8]) -> Result<Option<(i64, bool)>, StorageFault> {
         let Some(bytes) = self.get_key(&keyspace::session_key(lsid))? else {
             return Ok(None);
@@ -237,7 +240,7 @@ pub fn is_statement_recorded(
     Ok(find(&record.runs, statement_id).is_some())
 }
 
-/// Results without data of their own can share a run.
+/// Whether `result` carries neither an upserted id nor a document, so that it can share a run.
 fn is_plain(result: &StatementResult) -> bool {
     match result {
         StatementResult::Inserted => true,

@@ -1,5 +1,6 @@
-//! Keeps the shadow of an index (see `catalog/shadow.rs`) in step with its entries, with a constant
-//! number of point lookups for each.
+//! Keeps the *shadow* of an index, a copy of its entries in the opposite (unique or non-unique)
+//! layout, in sync with the index; see `catalog/shadow.rs`. Each changed entry costs a constant
+//! number of point lookups.
 
 use std::ops::Bound;
 
@@ -24,9 +25,9 @@ pub(super) fn is_taken(
     }
 }
 
-/// The collection in which the commit has created a duplicate in spite of `prepareUnique`. Only the
-/// final state counts: documents may have swapped keys, and one that shares a key from before
-/// `prepareUnique` may have been removed and inserted again.
+/// The collection, if any, in which the commit has created a duplicate that `prepareUnique`
+/// forbids. Only the final state counts: documents may have swapped keys, and a duplicate that
+/// predates `prepareUnique` may have been removed and inserted again.
 pub(super) fn new_duplicate(overlay: &mut Overlay<'_>) -> Result<Option<Namespace>, Stop> {
     for added in overlay.added_by_commit.take().unwrap_or_default() {
         let holder = overlay.get(&added.shadow_key).or_fault()?;
@@ -43,7 +44,8 @@ pub(super) fn new_duplicate(overlay: &mut Overlay<'_>) -> Result<Option<Namespac
     Ok(None)
 }
 
-/// Mirrors in the shadows the `edits` to the index entries of the document with id part `id`.
+/// Mirrors `edits`, the changes to one document's index entries, in the shadows. `id` is the
+/// document's storage key without its prefix.
 pub(super) fn follow(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -123,7 +125,7 @@ pub(super) fn write(
     Ok(())
 }
 
-/// The number of keys that several documents have.
+/// The number of keys that more than one document has.
 pub(super) fn shared_keys(overlay: &Overlay<'_>, shadow: &Shadow) -> Result<u64, Stop> {
     let Some(stored) = overlay.get(&shadow.shared_count_key()).or_fault()? else {
         return Ok(0);

@@ -1,10 +1,10 @@
-//! One step of an index build from the third edition on: a single pass over the next documents for
+//! One step of an index build from command format 6 on: a single pass over the next documents for
 //! all indexes of the collection whose builds are at the same position. Each index receives its
 //! entries as one sorted run.
 //!
 //! This pass never fails a build. An index that hits a duplicate key or a document that it cannot
-//! index does not advance, and its own step reports the error (`index_build`). So an error fails
-//! only the build of that index, whichever builds shared the pass.
+//! index does not advance; `index_build` reports the error when it processes a step for that index.
+//! So an error fails only the build of that index, whichever builds shared the pass.
 
 use std::ops::Bound;
 
@@ -17,11 +17,11 @@ use crate::catalog::{CollectionEntry, IndexEntry, NewArrays};
 use crate::keyspace;
 use crate::limits::INDEX_BUILD_CHUNK_MAX;
 
-/// A step ends after this many entries for each document of its limit, so that its duration does
-/// not grow with the number of indexes or the length of arrays.
+/// A step generates at most about this many index entries per document of its `limit`, so that its
+/// duration does not grow with the number of indexes or the length of arrays.
 const ENTRIES_PER_DOCUMENT: usize = 4;
 
-/// A chunk ends early once it has read this much.
+/// A chunk ends early once it has read this many bytes of documents.
 pub(super) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The progress made by one chunk.
@@ -31,8 +31,9 @@ pub(super) struct BuiltChunk {
     pub(super) documents: u32,
 }
 
-/// Indexes up to `limit` documents in `index` and its companions, and returns the ids of those that
-/// have advanced. `None`, with nothing written, if the build of `index` fails in this step.
+/// Adds up to `limit` documents to `index` and to the other indexes whose builds are at the same
+/// position. Returns the progress and the ids of the indexes that advanced. If `index` itself hits
+/// an error, writes nothing and returns `None`.
 pub(super) fn step(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -65,7 +66,8 @@ pub(super) fn step(
     Ok(Some((chunk, advanced)))
 }
 
-/// Adds the keys of the next documents to `runs`, and removes the runs that cannot hold one.
+/// Adds the keys of the next documents to `runs`. Removes the run of any index that cannot index
+/// one of those documents.
 fn collect(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -89,8 +91,8 @@ fn collect(
         };
         let mut place = 0;
         while let Some(run) = runs.get_mut(place) {
-            // One document may be at the limit in every index; the rest continue in their own
-            // steps.
+            // One document may reach the key size limit in every index. Once the work budget is far
+            // exceeded, drop the remaining runs; those indexes advance in later steps.
             if place > 0 && overlay.budget.is_overdrawn() {
                 runs.truncate(place);
                 break;
@@ -124,7 +126,8 @@ fn collect(
 /// The entries that one step adds to one index.
 struct Run<'i> {
     index: &'i IndexEntry,
-    /// The stored fields and the id part of each entry, one after the other.
+    /// The concatenated entries: for each, the stored form of its fields, then its document's
+    /// storage key without the prefix.
     bytes: Vec<u8>,
     entries: Vec<Entry>,
     arrays: NewArrays,
@@ -134,7 +137,7 @@ struct Run<'i> {
 /// The position of an entry in [`Run::bytes`].
 #[derive(Clone, Copy)]
 struct Entry {
-    /// Its first bytes, which decide most comparisons.
+    /// The entry's first 16 bytes, which decide most comparisons.
     head: u128,
     start: usize,
     fields_bytes: u32,
@@ -188,7 +191,8 @@ impl<'i> Run<'i> {
         });
     }
 
-    /// Whether two documents of the sorted run share a key, or one shares it with a stored entry.
+    /// Whether two documents in the sorted run have the same key, or a document has a key that the
+    /// index already stores for another document.
     fn has_duplicate(&self, overlay: &Overlay<'_>) -> Result<bool, Stop> {
         let parts = || self.entries.iter().map(|it| it.fields_and_id(&self.bytes));
         if parts().zip(parts().skip(1)).any(|(a, b)| a.0 == b.0) {
@@ -198,7 +202,8 @@ impl<'i> Run<'i> {
         let Some((first, last)) = parts().next().map(key).zip(parts().next_back().map(key)) else {
             return Ok(false);
         };
-        // Where keys follow the order of the documents, one seek replaces all lookups.
+        // Fast path: if the index has no entry in the run's key range, as when keys ascend in
+        // document order, one seek replaces all lookups.
         let mut stored = overlay.range_before(Bound::Included(&first), Bound::Included(&last));
         if stored.next().transpose().or_fault()?.is_none() {
             return Ok(false);
@@ -212,7 +217,8 @@ impl<'i> Run<'i> {
         Ok(false)
     }
 
-    /// As [`keyspace::index_entry_key`], for fields that are shortened already.
+    /// Like [`keyspace::index_entry_key`], for fields that are already in their stored (shortened)
+    /// form.
     fn key(&self, fields: &[u8], id: &[u8]) -> Vec<u8> {
         let suffix = if self.index.unique { &[][..] } else { id };
         [&keyspace::index_prefix(self.index.id)[..], fields, suffix].concat()

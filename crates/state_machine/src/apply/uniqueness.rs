@@ -1,8 +1,10 @@
-//! `prepareUnique`, `unique` and `forceNonUnique` of `collMod` (see `catalog/shadow.rs`).
+//! Applies the `collMod` options `prepareUnique`, `unique` and `forceNonUnique`.
 //!
-//! `prepareUnique: true` and `forceNonUnique` start a shadow, and take effect in the command that
-//! completes it: the `collMod` itself for a small index, otherwise an `IndexBuildChunk` for the
-//! shadow's id. All progress is in the catalog, so a new leader continues it.
+//! `prepareUnique: true` and `forceNonUnique` start building a *shadow*, a copy of the index's
+//! entries in the opposite (unique or non-unique) layout; see `catalog/shadow.rs`. They take effect
+//! in the command that completes the shadow: the `collMod` itself for a small index, otherwise an
+//! `IndexBuildChunk` for the shadow's id. All progress is stored in the catalog, so a new leader
+//! can resume the copy.
 
 use std::ops::Bound;
 
@@ -15,7 +17,8 @@ use crate::keyspace::{self, DroppedSpace};
 use crate::limits::INDEX_BUILD_CHUNK_MAX;
 use crate::reply::IndexBuildProgress;
 
-/// `index` after `change`. The caller stores it.
+/// Returns `index` with the uniqueness options of `change` applied. The caller stores it in the
+/// catalog.
 pub(super) fn change(
     overlay: &mut Overlay<'_>,
     index: IndexEntry,
@@ -26,7 +29,7 @@ pub(super) fn change(
         let message = format!("index {} is still being built", change.name);
         return Err(CommandError::IndexNotFound { message }.into());
     }
-    // As in MongoDB, an option that changes nothing conflicts with no other.
+    // Ignore options that change nothing: as in MongoDB, they do not conflict with other options.
     let unique = change.unique.filter(|unique| *unique != index.unique);
     let prepare = change.prepare_unique.filter(|prepare| {
         let is_so = if *prepare {
@@ -59,7 +62,7 @@ pub(super) fn change(
     }
 }
 
-/// One `IndexBuildChunk` for the shadow of `index`.
+/// Applies one `IndexBuildChunk` to the shadow of `index`.
 pub(super) fn chunk(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -84,7 +87,7 @@ pub(super) fn chunk(
     })
 }
 
-/// Leaves the entries of the shadow of `index`, if it has one, to `Reclaim`.
+/// Marks the shadow of `index`, if it has one, as dropped. `Reclaim` deletes its entries later.
 pub(super) fn drop_shadow(overlay: &mut Overlay<'_>, index: &IndexEntry) {
     if let Some(id) = index.shadow_id() {
         overlay.mark_dropped(DroppedSpace::Index(id));
@@ -115,9 +118,10 @@ fn swap_layout(overlay: &mut Overlay<'_>, index: IndexEntry, shadow_id: u32) -> 
     index.into_other_layout(shadow_id)
 }
 
-/// `index` after up to `limit` more entries were copied to its shadow.
+/// Copies up to `limit` more entries to the shadow, and returns the updated `index`.
 fn copy(overlay: &mut Overlay<'_>, mut index: IndexEntry, limit: u32) -> Result<IndexEntry, Stop> {
-    // The build of an index may write an entry twice, which a shadow would count twice.
+    // Wait until the index is ready: its build may write an entry twice, which the shadow would
+    // count twice.
     let Some(mut shadow) = index.shadow.clone().filter(|_| index.is_ready()) else {
         return Ok(index);
     };

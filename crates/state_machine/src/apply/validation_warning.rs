@@ -53,7 +53,7 @@ impl fmt::Display for ValidationWarning {
             self.namespace,
             ids.join(", ")
         );
-        // Clients choose these names, which must not be able to start a new log line.
+        // Replace control characters, so that a client-chosen name cannot start a new log line.
         formatter.write_str(&line.replace(char::is_control, " "))
     }
 }

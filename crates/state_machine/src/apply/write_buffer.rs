@@ -1,9 +1,8 @@
-//! The writes of one command, as an ordered map that is cheap for the order in which commands
-//! produce keys.
+//! The writes of one command, as an ordered map that is optimized for mostly ascending keys.
 //!
-//! A bulk insert alternates between a collection and its indexes, and within most of those the keys
-//! ascend. Each key prefix therefore has its own vector, and only keys that arrive out of order go
-//! to a tree.
+//! A bulk insert alternates between a collection and its indexes, and within each of them the keys
+//! usually ascend. Each key prefix therefore has its own vector, and only keys that arrive out of
+//! order go to a tree.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
@@ -19,7 +18,8 @@ pub(super) struct WriteBuffer {
     groups: BTreeMap<u64, Group>,
 }
 
-/// The writes with one prefix. No key is in both parts, and the greatest is in `ascending`.
+/// The writes with one key prefix. No key is in both fields, and the greatest key is in
+/// `ascending`.
 #[derive(Default)]
 struct Group {
     ascending: Vec<Edit>,
@@ -27,7 +27,8 @@ struct Group {
 }
 
 impl WriteBuffer {
-    /// `None` if the key was not written, `Some(None)` if it was deleted.
+    /// The buffered value of `key`: `None` if the key was not written, `Some(None)` if it was
+    /// deleted.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
         let group = self.groups.get(&prefix_of(key))?;
         let value = match group.search(key) {
@@ -91,7 +92,7 @@ impl WriteBuffer {
 }
 
 impl Group {
-    /// A binary search in `ascending` that tries its end first.
+    /// A binary search in `ascending`, with a fast path for a key beyond its end.
     fn search(&self, key: &[u8]) -> Result<usize, usize> {
         match self.ascending.last() {
             Some((last, _)) if last.as_slice() >= key => self
@@ -102,7 +103,7 @@ impl Group {
     }
 }
 
-/// The first bytes of a key, padded with zeros, as a number that preserves their order.
+/// The key's prefix (`PREFIX_BYTES`), padded with zeros, as a number that sorts like the bytes.
 pub(super) fn prefix_of(key: &[u8]) -> u64 {
     let mut bytes = [0; 8];
     match key.first_chunk::<PREFIX_BYTES>() {

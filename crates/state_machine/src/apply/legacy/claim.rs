@@ -1,12 +1,14 @@
-//! Picks the document of a claim: the first match in its sort order *at this log index*.
+//! Picks the document for a *claim*, a statement that changes the first match in a sort order. The
+//! document must be the first match *at this log index*.
 //!
 //! The candidates were the first matches in the planner's snapshot. Documents that have not been
-//! written since keep their order, so the first match now is either the first such candidate that
-//! still exists, or one of the documents in the collection's write journal. If that cannot be
-//! decided within the limits, the statement is stale and the planner tries again.
+//! written since keep their order, so the first match now is either the first unchanged candidate
+//! that still exists, or one of the recently written documents that the collection's write journal
+//! lists (`write_journal.rs`). If that cannot be decided within the limits, the statement is stale
+//! and the planner tries again.
 //!
-//! The journal does not show earlier statements of the same command. The planner puts a claim only
-//! behind statements that cannot reorder its matches.
+//! The journal does not include earlier statements of the same command, so the planner puts a claim
+//! only after statements that cannot reorder its matches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +27,8 @@ use crate::keyspace;
 use crate::limits::{CLAIM_EXAMINED_BYTES_MAX, CLAIM_WRITES_MAX};
 use crate::write_journal::WriteJournal;
 
-/// The work that a command is charged for looking up a document, besides the document's bytes.
+/// The fixed cost, in bytes, that each document lookup adds to the entry's work budget, besides the
+/// document's size.
 const LOOKUP_BYTES: usize = 4096;
 
 /// One claim of a command.
@@ -53,7 +56,8 @@ impl<'c> Claim<'c> {
         Some(Claim {
             claims,
             order: claims.orders.get(position)?.as_ref()?,
-            // Later statements were planned on the assumption that this one takes a candidate.
+            // Only the last statement may pick a document outside its candidates: later statements
+            // were planned on the assumption that this one picks a candidate.
             may_pick_unnamed: claims.may_pick_unnamed && position + 1 == claims.orders.len(),
         })
     }
@@ -100,7 +104,8 @@ impl<'c> Claim<'c> {
             }
             let place = |id: &IdKey| places.get(id).copied().unwrap_or(candidates.len());
             match ranking.consider(overlay, key, place) {
-                // A search through an index might never evaluate this document.
+                // Plan again instead of failing: a search through an index might never have
+                // evaluated the filter on this document.
                 Err(Stop::Refused(_)) => return Ok(Pick::Stale),
                 outcome => outcome?,
             }
@@ -147,8 +152,9 @@ impl<'c> Claim<'c> {
     }
 }
 
-/// Appends the documents that a log entry has stored to the journals that are recording. It reads
-/// the entry's batch, so no kind of command can bypass it.
+/// Appends the keys of the documents that a log entry has stored to the write journals that are
+/// recording. The keys come from the entry's write batch, so no kind of command can bypass the
+/// journals.
 pub(in crate::apply) fn record_writes(overlay: &mut Overlay<'_>) -> Result<(), StorageFault> {
     if overlay.is_isolated() || !overlay.written_collections().any(|it| it.has_write_journal) {
         return Ok(());

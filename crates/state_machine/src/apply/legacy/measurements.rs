@@ -1,7 +1,8 @@
-//! Statements on a time series collection. They name measurements by [`Candidate`], not by `_id`.
+//! Statements on a time series collection. They identify measurements by [`Candidate`], not by
+//! `_id`.
 //!
-//! An update of the meta value moves a measurement to another key. A statement on all matches
-//! therefore reports the candidates that it did not find, and its planner looks for them again.
+//! An update of the meta value moves a measurement to another key. A `multi` statement therefore
+//! reports the candidates that it did not find, and the planner searches for them again.
 
 use bson::{RawBson, RawDocument};
 use document::DocumentError;
@@ -42,7 +43,8 @@ impl Target<'_> {
                 measurements::insert(overlay, self.collection, self.series, &document)?;
                 Ok(StatementResult::Inserted)
             }
-            // The planner took the filter's `_id`s for keys, and has not searched.
+            // The planner assumed that the filter's `_id`s are storage keys, and did not search.
+            // They are not keys in a time series, so the statement must be planned again.
             Operation::Delete { candidates, .. } if candidates.is_empty() => {
                 Ok(StatementResult::Stale)
             }
@@ -143,8 +145,9 @@ impl Target<'_> {
         Ok(suspended(done, remaining))
     }
 
-    /// Calls `write` for the candidates that match, while it returns true and the entry's budget
-    /// lasts. Returns the candidates that have vanished, and those that the budget did not reach.
+    /// Calls `write` for each candidate that still matches, until `write` returns false or the
+    /// entry's work budget is spent. Returns the candidates that have vanished, and those that were
+    /// not reached within the budget.
     fn each_match(
         &self,
         overlay: &mut Overlay<'_>,

@@ -1,4 +1,4 @@
-//! Generated fields and validators, for the documents that a statement writes.
+//! Adds generated fields to the documents that a statement writes, and validates them.
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::Edition;
@@ -10,14 +10,15 @@ use crate::apply::{Stop, ValidationWarning, sequences};
 use crate::catalog::{CollectionEntry, ValidationLevel, Validator};
 use crate::document_rules::validation_failure;
 
-/// The command's parameters that affect the rules.
+/// The parameters of the command that affect generated fields and validation.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RuleContext {
     pub(super) now_ms: i64,
     pub(super) bypass_validation: bool,
 }
 
-/// The document to store for one that is inserted.
+/// Adds the generated fields to an inserted document, validates it, and returns the document to
+/// store.
 pub(super) fn inserted(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -29,7 +30,7 @@ pub(super) fn inserted(
     complete(overlay, collection, document, None, circumstances)
 }
 
-/// The document to store for an update of `before`.
+/// Like `inserted`, for the result of an update of `before`.
 pub(super) fn replaced(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
@@ -72,7 +73,8 @@ fn check(
     let Some(validator) = &rules.validator else {
         return Ok(());
     };
-    // Under the first edition strings are compared byte by byte.
+    // The first edition (command formats 1 to 3) ignores the collation and compares strings byte by
+    // byte.
     let collation = collection.collation.clone();
     let context = Context::at(circumstances.now_ms, 0)
         .in_edition(overlay.edition)
@@ -109,7 +111,8 @@ fn check(
         details = validation_details(&validator.filter, document, &context);
         Ok(())
     };
-    // A costly explanation ends the entry sooner, but does not change the error.
+    // Building the error details is charged to the work budget, which may end the log entry sooner.
+    // Exceeding the limit does not change the error.
     let validator_bytes = validator.filter.as_bytes().len();
     overlay.budget.evaluate(validator_bytes, explain).ok();
     Err(validation_failure(document, details).into())

@@ -1,4 +1,9 @@
-//! Applies the statements of a write command: re-checks each candidate, then changes it.
+//! Applies the statements of a write command. The planner has listed the *candidates*, the
+//! documents that matched in its snapshot; apply checks the filter again on each, then changes it.
+//!
+//! A statement is *stale* if it must be planned again, for example because no candidate matches any
+//! more. Some behavior depends on the *edition* (`document::Edition`), the frozen rules of the
+//! command's format.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -54,7 +59,7 @@ pub(in crate::apply) fn run(
     };
     let mut results = Vec::with_capacity(statements.len());
     for (position, statement) in statements.into_iter().enumerate() {
-        // The proposer plans the statements that have no result again.
+        // The remaining statements get no result, so the proposer plans them again.
         if overlay.budget.stops_statements() {
             break;
         }
@@ -119,7 +124,7 @@ impl Execution<'_> {
             return Err(CommandError::NotOnView { namespace }.into());
         }
         let series = collection.as_ref().and_then(|it| it.time_series());
-        // An insert evaluates nothing in the statement's context.
+        // An insert evaluates no expressions, so it does not need a context with the collation.
         let is_insert = matches!(operation, Operation::Insert { .. });
         let context = if is_insert && collation.is_none() {
             Cow::Borrowed(&self.context)
@@ -223,7 +228,7 @@ impl Execution<'_> {
     }
 }
 
-/// The document that a statement's constants supply.
+/// The document that an upsert inserts, from the field `new` of the statement's constants.
 fn supplied(constants: &RawDocumentBuf) -> Option<RawDocumentBuf> {
     let new = constants.get_document("new").ok()?;
     Some(new.to_owned())
@@ -255,7 +260,7 @@ impl<'c> Selection<'c> {
         })
     }
 
-    /// `None` if the statement is stale.
+    /// The documents that the statement may change; `None` if the statement is stale.
     fn candidates(
         &self,
         overlay: &mut Overlay<'_>,
@@ -276,16 +281,17 @@ impl<'c> Selection<'c> {
         }))
     }
 
-    /// `None` if the planner has to search, because the filter lists an `_id` that is stored in
-    /// another spelling. Taking that document here would bypass its lock.
+    /// The candidates of a statement without a sort order. `None` if the planner has to search,
+    /// because the filter lists an `_id` that equals a different stored `_id` under the collation.
+    /// Changing that document here would bypass its transaction lock.
     fn unordered_candidates(
         &self,
         overlay: &Overlay<'_>,
         collection: &CollectionEntry,
     ) -> Result<Option<Candidates>, Stop> {
         let edition = overlay.edition;
-        // The planner of a statement that lists its `_id`s does not know the collection's
-        // collation, and has not searched.
+        // If a filter lists its `_id`s, the planner neither searches nor considers the collection's
+        // collation. Parse the filter without the collation to get the same `_id`s.
         let plain;
         let ids = match self.filter.exact_ids() {
             None if self.named.is_empty() && collection.collation.is_some() => {
@@ -315,9 +321,11 @@ impl<'c> Selection<'c> {
 /// The documents a statement may touch.
 struct Candidates {
     keys: Vec<IdKey>,
-    /// The `_id`s of `keys`, if there are several and they come from the filter.
+    /// The `_id` values that correspond to `keys`, if there are several and they come from the
+    /// filter; otherwise empty.
     filter_ids: Vec<RawBson>,
-    /// The filter cannot match any other document, so a result without matches is final.
+    /// Whether the filter can match only these documents, so that a result without matches is
+    /// final.
     exhaustive: bool,
 }
 
@@ -507,7 +515,8 @@ impl UpdateStatement<'_> {
         })
     }
 
-    /// The document after the update, if that counts as modifying it.
+    /// Applies the update to `before`. Returns the new document, or `None` if the document does not
+    /// count as modified.
     fn apply(
         &self,
         overlay: &Overlay<'_>,
@@ -524,7 +533,8 @@ impl UpdateStatement<'_> {
         Ok((after.or_else(rewritten), context))
     }
 
-    /// How the update of one document is reported. Not metered: it repeats a part of `apply`.
+    /// The form of the change event for one updated document. Its work is not charged to the
+    /// budget, because it only repeats a part of `apply`.
     fn form(
         &self,
         collection: &CollectionEntry,
@@ -572,7 +582,7 @@ impl UpdateStatement<'_> {
         })
     }
 
-    /// For `document`, or for the one an upsert inserts.
+    /// The update context for `document`; pass `None` for the document that an upsert inserts.
     fn context(&self, document: Option<&RawDocument>) -> UpdateContext {
         let matched_element =
             document

@@ -1,5 +1,5 @@
-//! `aggregate`: the leading stages become a find, so that they use indexes; the others run on its
-//! rows.
+//! `aggregate`: the leading stages become a find, so that they can use indexes. The remaining
+//! stages run on the rows of that find.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::row::Row;
 use crate::scan::row_transform::RowOptions;
 use crate::{join, parallel_pipeline, search};
 
-/// Starts an aggregation. A missing collection is an empty one.
+/// Starts an aggregation. A missing collection is treated as empty.
 pub fn aggregate(
     state: &dyn ReadableState,
     request: AggregateRequest,
@@ -91,7 +91,8 @@ pub fn aggregate(
     Ok(FindCursor::of_pipeline(rows))
 }
 
-/// Runs a pipeline over rows that are not stored in a collection. It cannot read collections.
+/// Runs a pipeline over rows that are not stored in a collection. The pipeline's stages cannot read
+/// collections.
 pub fn aggregate_of(
     input: impl Iterator<Item = Result<Row, QueryError>> + Send + 'static,
     pipeline: &RawArray,
@@ -160,7 +161,8 @@ impl ParsedPipeline {
             column_demand,
             sample,
         } = leading;
-        // A count reads no field, which makes a scan of keys cheaper for the planner.
+        // A count needs no fields. Declaring that lets the planner cost an index scan without
+        // document fetches.
         let needed = count.as_ref().map_or(needed, |_| Some(BTreeSet::new()));
         let find = ParsedFind {
             namespace: request.namespace,
@@ -199,7 +201,8 @@ impl ParsedPipeline {
 }
 
 /// Rewrites a request on a view to read the underlying collection, with the view's stages
-/// prepended. `$rankFusion` stays on the view, which each of its inputs then reads.
+/// prepended. A `$rankFusion` request is not rewritten, because each of its input pipelines reads
+/// the view itself.
 pub(crate) fn behind_view(
     state: &dyn ReadableState,
     mut request: AggregateRequest,
@@ -217,7 +220,8 @@ pub(crate) fn behind_view(
             let message = "Cannot override a view's default collation";
             return Err(DocumentError::location(167, message).into());
         }
-        // The view may have been defined by an earlier release.
+        // Parse leniently: an earlier release may have accepted syntax in the view's definition
+        // that is rejected now.
         request.context = request.context.with_strict_syntax(false);
         if ranked_source(&request.pipeline).is_none() {
             request.namespace = namespace;
@@ -338,7 +342,8 @@ impl Collections for OtherCollections {
         pipeline: &RawArray,
         context: &Context,
     ) -> Result<DocumentStream, DocumentError> {
-        // A pipeline that generates its documents never reads this namespace.
+        // `collection` is `None` for a pipeline that generates its own documents, so the
+        // placeholder namespace is never read.
         let request = self.request(collection.unwrap_or("$cmd.aggregate"), pipeline, context);
         let input_failure = Arc::clone(&self.input_failure);
         let rows = aggregate(&*self.state, request);
@@ -372,7 +377,7 @@ impl Collections for OtherCollections {
     }
 }
 
-/// Lends rows to the first stage.
+/// Passes the input rows to the pipeline's first stage by reference, to avoid copying them.
 struct RowLender {
     rows: PipelineInput,
     interrupt: Interrupt,

@@ -43,7 +43,7 @@ pub fn forget_plans(
     Ok(())
 }
 
-/// Restricts queries of the shape of `like` to the `allowed` indexes.
+/// Sets an index filter: queries with the same shape as `like` may use only the `allowed` indexes.
 pub fn set_index_filter(
     state: &dyn ReadableState,
     collection: &CollectionEntry,

@@ -1,10 +1,10 @@
 //! The input of a `$group` or a count over a time series, taken from its column blocks.
 //!
-//! The rows of a block fall into *runs* that are in one group. The first row of a run becomes a
-//! document with the fields that the `$group` reads, and the `$group` takes the others as columns.
-//! If the key depends on a column that varies, each row is a run.
-//! Accumulators receive the same values in the same order as from a scan, which reads all that is not
-//! in a usable block.
+//! A *run* is a sequence of consecutive rows of a block that belong to the same group. The first
+//! row of a run becomes a document with the fields that the `$group` reads, and the `$group` takes
+//! the remaining rows as columns. If the group key depends on a column that varies within the
+//! block, each row is a run of its own. Measurements outside usable blocks are scanned as
+//! documents, so accumulators receive the same values in the same order as from an ordinary scan.
 
 use std::ops::Range;
 
@@ -33,7 +33,8 @@ pub(crate) struct ColumnPlan {
     filtered: Option<String>,
 }
 
-/// A running [`ColumnPlan`]. It cannot be suspended; its reader takes all of it at once.
+/// A running [`ColumnPlan`]. It cannot be suspended, because its consumer reads all rows before it
+/// returns a result.
 pub(crate) struct ColumnRows {
     scan: Scan,
     filter: Filter,
@@ -51,7 +52,7 @@ struct DecodedBlock {
     rest: Range<usize>,
 }
 
-/// The memory of a [`Column`].
+/// The owned values from which a [`Column`] borrows.
 enum DecodedColumn {
     Integers(Vec<i32>),
     Doubles(Vec<f64>),
@@ -114,14 +115,14 @@ impl ColumnPlan {
                 .clone()
                 .filter(|_| !find.filter.is_always_true()),
         };
-        // The ordinary scan can use workers.
+        // Without a usable column block, keep a full collection scan, which can run in parallel.
         let is_whole = matches!(planned.plan.access, Access::Collection(_));
         let first = plan.scan.first_block(state)?;
         let fits = first.map_or(!is_whole, |block| plan.decode(&block, &[]).is_some());
         Ok(fits.then_some(plan))
     }
 
-    /// Starts the scan in place of `planned`, from which it was derived.
+    /// Starts the column scan instead of `planned`, the find that this plan was derived from.
     pub fn rows(mut self, mut planned: PlannedFind, state: &dyn ReadableState) -> ColumnRows {
         self.scan.offers_columns = true;
         planned.plan.access = Access::Series(self.scan.clone());
@@ -133,7 +134,8 @@ impl ColumnPlan {
         }
     }
 
-    /// The rows from the key `from` on; `None` if the block has to be read as documents.
+    /// Decodes the block's rows, starting at the key `from`. `None` if the block has to be read as
+    /// documents.
     fn decode(&self, block: &ColumnBlock, from: &[u8]) -> Option<DecodedBlock> {
         let (constant, varying): (Vec<_>, Vec<_>) =
             (self.demand.constants.iter()).partition(|name| constants_of(block, [*name]).is_some());
@@ -181,7 +183,8 @@ impl ColumnRows {
         }
     }
 
-    /// Takes the rest of the run of the last document, if that was from a block.
+    /// Consumes the remaining rows of the last returned document's run, as columns. `None` if that
+    /// document did not come from a block, or each row is its own run.
     pub fn followers(&mut self) -> Option<Followers<'_>> {
         let block = self.block.as_mut().filter(|it| it.varying.is_empty())?;
         let Range { start, end } = block.rest;
@@ -208,7 +211,7 @@ impl ColumnRows {
         let rows = block.rest.len() as u64;
         self.scan.pass_offered_columns();
         self.scan.counts.documents += rows;
-        // The filter has the same result for all of these rows.
+        // The filter has the same result for all of these rows, so only the first is tested.
         if rows > 0
             && self
                 .filter
@@ -222,7 +225,7 @@ impl ColumnRows {
 }
 
 impl DecodedBlock {
-    /// A name may occur twice, with the same value.
+    /// Builds the document for one row. A field may occur twice in it, with the same value.
     fn document(&self, row: usize, plan: &ColumnPlan) -> RawDocumentBuf {
         let mut document = DocumentWriter::with_capacity(self.constants.as_bytes().len() + 64);
         document.append(

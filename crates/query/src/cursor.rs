@@ -68,8 +68,8 @@ impl std::fmt::Debug for FindCursor {
     }
 }
 
-/// Rows that the operation's owner can suspend even when they are nested inside a pipeline. The
-/// lock is never contended: the owner suspends only between two rows.
+/// The rows of a find, shared with the operation's `Owner` so that it can suspend the scan even
+/// inside a pipeline. The lock is never contended: the owner suspends only between two rows.
 pub(crate) struct SharedRows(Arc<Mutex<SharedState>>);
 
 struct SharedState {
@@ -121,7 +121,7 @@ pub(crate) struct FindRows {
     /// The fields that a sort has to keep; `None` for all.
     needed: Option<TopLevelFields>,
     used_disk: bool,
-    /// Set once workers are allowed.
+    /// The resources for parallel scanning; `None` if workers are not allowed.
     resources: Option<QueryResources>,
 }
 
@@ -154,8 +154,8 @@ impl FindRows {
         }
     }
 
-    /// Lets workers filter, and also project or discard rows beyond a sort's limit, within
-    /// `resources`.
+    /// Allows a parallel scan within `resources`. Workers filter the documents, and also project
+    /// them or discard rows beyond a sort's limit.
     pub fn with_workers(mut self, resources: Option<QueryResources>) -> FindRows {
         let Some(resources) = resources else {
             return self;
@@ -175,15 +175,15 @@ impl FindRows {
         self
     }
 
-    /// Replaces the workers' preparation of documents, for a find without a projection. Has no
-    /// effect if the rows must be sorted.
+    /// Replaces the transformation that workers apply to matching documents, for a find without a
+    /// projection. Has no effect if the rows must be sorted.
     pub fn prepare_with(&mut self, preparation: impl FnOnce() -> Preparation) {
         if let (Order::AsScanned, Some(resources)) = (&self.order, &self.resources) {
             self.scan.allow_workers(preparation, resources);
         }
     }
 
-    /// Whether every match becomes a row.
+    /// Whether the find has neither a skip nor a limit, so that every match becomes a row.
     pub fn is_whole_scan(&self) -> bool {
         self.skip == 0 && self.remaining.is_none()
     }

@@ -96,8 +96,9 @@ pub(crate) fn distinct_values(
     Ok((values, counts))
 }
 
-/// Whether MongoDB would take the values from the keys of the hinted index, where a missing field is
-/// null. It does so without a hint too, but then the result would depend on the choice of a plan.
+/// Whether MongoDB would take the values from the keys of the hinted index, where a missing field
+/// is stored as null. MongoDB also does so without a hint. This server does not, because the result
+/// would then depend on which plan is chosen.
 fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
     let Access::Index(scan) = &planned.plan.access else {
         return false;
@@ -109,7 +110,7 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
     let is_covered = if planned.find.filter.is_always_true() {
         position == 0
     } else {
-        // MongoDB reads the documents to test for null.
+        // MongoDB fetches the documents if a bound is null, so such a scan is not covered.
         let mut intervals = scan.bounds.iter().flatten();
         planned.plan.covers_filter
             && !index.may_hold_arrays(path.as_str())
@@ -123,8 +124,8 @@ fn reads_hinted_keys(planned: &PlannedFind, path: &Path) -> bool {
 pub(crate) struct DistinctScan(pub(crate) IndexScan);
 
 impl DistinctScan {
-    /// Possible where the plan already scans an index that has the path and checks no keys,
-    /// or where there is no filter and some index begins with it.
+    /// Returns a distinct scan if the plan already scans an index that contains `path` and needs no
+    /// key check, or if there is no filter and some index begins with `path`.
     pub(crate) fn of(planned: &PlannedFind, path: &Path) -> Option<DistinctScan> {
         let position_in = |index: &IndexEntry| {
             let has_values = !index.is_id()
@@ -136,7 +137,8 @@ impl DistinctScan {
         let begins_with_path = |index: &IndexEntry| position_in(index) == Some(0);
         match &planned.plan.access {
             Access::Index(scan) => {
-                // A match with an array has values outside the bounds too.
+                // Arrays rule this out: a matching document's array may also have values outside
+                // the index bounds, which the scan would miss.
                 let is_possible = planned.plan.covers_filter
                     && !scan.index.may_hold_arrays(path.as_str())
                     && position_in(&scan.index).is_some()
@@ -170,8 +172,9 @@ struct SkippingScan<'a> {
     interrupt: Interrupt,
     collection_id: u32,
     counts: ScanCounts,
-    /// Documents that were read for a long entry of a multikey index. Such an entry does not show
-    /// that its value is known, and a document may have thousands.
+    /// The ids of the documents already fetched for a truncated entry of a multikey index. A
+    /// truncated entry cannot be compared with the values found so far, so without this set a
+    /// document would be fetched for each of possibly thousands of entries.
     read_for_long_keys: BTreeSet<Vec<u8>>,
 }
 
@@ -195,7 +198,8 @@ impl SkippingScan<'_> {
         Ok(())
     }
 
-    /// Scans from a key. Returns the key to seek to if one value has many entries.
+    /// Scans from the key `from`. If one value has many entries, stops and returns the next key to
+    /// seek to.
     fn run_from(
         &mut self,
         scan: &IndexScan,
@@ -275,7 +279,7 @@ fn whole_value(
 }
 
 impl DistinctRequest {
-    /// The find whose rows' values are collected.
+    /// Converts the request to the find that selects its documents.
     pub(crate) fn into_find(self) -> FindRequest {
         FindRequest {
             hint: self.hint,
@@ -288,11 +292,12 @@ impl DistinctRequest {
 
 /// The distinct values found so far.
 pub(crate) struct Values {
-    /// Positions in `found` by key encoding, under which numerically equal values are identical.
+    /// Each value's position in `found`, by its key encoding. Numerically equal values have the
+    /// same encoding.
     positions: BTreeMap<Vec<u8>, usize>,
-    /// The encoding of the last value, kept for its buffer.
+    /// A reusable buffer for encoding a value.
     key: Vec<u8>,
-    /// In order of first occurrence.
+    /// The values, in order of first occurrence.
     found: RawArrayBuf,
     collation: Option<Collation>,
     missing_is_null: bool,

@@ -35,7 +35,8 @@ use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
 use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
 
-/// An index scan with a lower limit is not worth preparing for workers.
+/// An index scan with a limit of at most this many rows, and no blocking sort, is not worth running
+/// in parallel.
 const SERIAL_ROWS_MAX: u64 = 1_000;
 
 /// A parsed find request.
@@ -53,15 +54,16 @@ pub(crate) struct ParsedFind {
     pub min: Option<RawDocumentBuf>,
     pub max: Option<RawDocumentBuf>,
     pub shape: RowOptions,
-    /// As [`FindRequest::is_in_batches`].
+    /// See [`FindRequest::is_in_batches`].
     pub is_in_batches: bool,
     pub is_of_write: bool,
     pub collation: Option<Collation>,
     /// The top-level fields that are needed if there is no projection; `None` for all.
     pub needed: Option<BTreeSet<String>>,
-    /// The top-level fields that the filter, the sort and the reader need; `None` for all.
+    /// The top-level fields that the filter, the sort and the consumer of the rows need; `None` for
+    /// all.
     pub stored_fields: Option<BTreeSet<String>>,
-    /// Set if the reader needs only the ends of each group of rows.
+    /// Set if the consumer needs only the first or last row of each group.
     pub group_ends: Option<GroupEnds>,
     /// Memory and disk that a sort may use.
     pub resources: QueryResources,
@@ -245,7 +247,8 @@ impl PlannedFind {
             && (!self.plan.must_sort || !is_series && sorts_entries())
     }
 
-    /// The scan alone: matches in the order of the access.
+    /// Starts only the scan, which returns the matches in access path order, without sort, skip,
+    /// limit or projection.
     pub fn scan(self, state: &dyn ReadableState) -> Scan {
         let series = self.collection.as_ref().and_then(|it| it.time_series());
         let names_measurements = self.find.is_of_write && series.is_some();
@@ -273,7 +276,8 @@ impl PlannedFind {
         .naming_measurements(names_measurements)
     }
 
-    /// Replaces a collection scan of a time series by one that decodes column blocks, if it has any.
+    /// Replaces a collection scan of a time series with a scan that decodes column blocks, if the
+    /// collection has such blocks.
     fn prefer_columns(&mut self, state: &dyn ReadableState) {
         if let Access::Collection(ScanDirection::Forward) = self.plan.access
             && let Some(collection) = &self.collection
@@ -282,7 +286,7 @@ impl PlannedFind {
             let conjunction =
                 Conjunction::of_filter(&self.find.filter, self.find.collation.as_ref());
             let scan = SeriesScan::new(collection.id, series, &conjunction);
-            // Either scan reports a failure when it gets there.
+            // A read error can be ignored here: the scan reports it on reaching the block.
             if scan.first_block(state).is_ok_and(|block| block.is_some()) {
                 self.plan.access = Access::Series(scan);
             }
@@ -314,7 +318,8 @@ impl PlannedFind {
                 .filter(|_| self.find.shape.show_record_id)
                 .map(|collection| (state.pin(), Arc::clone(collection))),
         };
-        // The search of a write stays open while its entries commit, and is never suspended.
+        // A write's search gets no workers. It stays open, without being suspended, while the
+        // write's log entries commit, so its workers would be held for that long.
         let is_for_workers = !self.find.is_of_write
             && match self.plan.access {
                 Access::Collection(_) | Access::Series(_) => true,

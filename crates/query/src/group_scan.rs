@@ -1,5 +1,5 @@
 //! Reads only the first or last document of each group from an index (`DISTINCT_SCAN`), for a
-//! `$group` that needs no others ([`GroupEnds`]).
+//! `$group` that needs only those documents ([`GroupEnds`]).
 //!
 //! A *run* is a sequence of entries that agree in the index fields up to the last group key. It
 //! lies within one group, so the ends of all runs include the ends of all groups. The `$group`
@@ -29,30 +29,32 @@ use crate::scan::step::ScanCounts;
 
 /// Stepping over this many entries costs about as much as a seek.
 const STEPS_MAX: u32 = 64;
-/// The limit unless the previous run was short. A long run is likely to be followed by another.
+/// The number of entries to step over before seeking, unless the previous run was short. It is
+/// lower than `STEPS_MAX` because a long run is likely to be followed by another long run.
 const PROBE_STEPS_MAX: u32 = 24;
-/// After a run that was too long to step over, the next runs are skipped by seeking at once. Their
-/// number doubles, up to this, as long as runs stay long.
+/// After a run that was too long to step over, the next runs are skipped by seeking immediately.
+/// The number of such runs grows exponentially, up to this limit, while runs stay long.
 const DIRECT_SEEKS_MAX: u32 = 256;
 /// Visited entries between two interrupt checks.
 const VISITS_PER_CHECK: u64 = 16;
 
-/// Which entries of an index scan a `$group` needs.
+/// An index scan that returns only the entries that a `$group` needs.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupScan {
-    /// Its direction is the one in which runs are visited.
+    /// The underlying scan. Runs are visited in its direction.
     pub scan: IndexScan,
-    /// The leading fields that define a run.
+    /// The number of leading index fields that define a run.
     run_fields: usize,
-    /// Whether the far end of each run is needed too.
+    /// Whether the last entry of each run, in scan order, is needed as well as the first.
     needs_both_ends: bool,
-    /// Runs with a null key are read whole, because they may span several groups.
+    /// Whether null and missing keys form different groups. The index stores both as null, so runs
+    /// with a null key are then read in full.
     separates_missing: bool,
 }
 
 impl GroupScan {
-    /// Possible if the plan scans a suitable index in the order that the `$group` sees, or if it
-    /// reads the whole collection and some index begins with the group keys.
+    /// Returns a group scan if the plan scans a suitable index in the `$group`'s input order, or if
+    /// the plan reads the whole collection and some index begins with the group keys.
     pub fn of(planned: &PlannedFind, group: &GroupEnds) -> Option<GroupScan> {
         let find = &planned.find;
         if planned.plan.must_sort
@@ -77,8 +79,9 @@ impl GroupScan {
                 let allowed = IndexFilters::allowed(collection, find.shape());
                 let uses_input_order = group.ends.iter().any(|end| end.sort_by.is_none());
                 let is_first = |end: &GroupEnd| !end.is_last && end.sort_by.is_none();
-                // As in MongoDB, an index decides which is first only for a single key and nothing
-                // but `$first`. An index on that key alone keeps each group in collection order.
+                // As in MongoDB, index order may replace collection order only for a single group
+                // key with only `$first` accumulators. An index on that key alone is allowed for
+                // any accumulator, because it keeps each group in collection order.
                 let may_give_order = |index: &IndexEntry| {
                     group.keys.len() == 1
                         && (index.fields.len() == 1 || group.ends.iter().all(is_first))
@@ -129,7 +132,7 @@ impl GroupScan {
         })
     }
 
-    /// Starts the scan in place of `planned`, from which it was derived.
+    /// Starts the group scan instead of `planned`, the find that it was derived from.
     pub fn rows(self, planned: PlannedFind, state: &dyn ReadableState) -> GroupRows {
         let index_end = keyspace::index_prefix(self.scan.index.id);
         let spans = self.scan.ranges.iter().map(|range| match range {
@@ -194,24 +197,25 @@ fn end_of(prefix: &[u8]) -> Vec<u8> {
     bounds::end_of(prefix).expect("the key space byte is not 0xff")
 }
 
-/// A running [`GroupScan`]. It cannot be suspended; `$group` reads all of it at once.
+/// A running [`GroupScan`]. It cannot be suspended, because `$group` reads all rows before it
+/// returns a result.
 pub(crate) struct GroupRows {
     plan: GroupScan,
-    /// Taken to start `all_rows`.
+    /// The original find; `None` once `all_rows` has started or the scan has ended.
     planned: Option<PlannedFind>,
-    /// The ordinary plan, which takes over from its beginning when an entry is shortened: the index
-    /// keeps such entries out of order.
+    /// The fallback: the ordinary plan, run from its beginning once a truncated entry is found. The
+    /// index does not keep truncated entries in order, so they cannot be divided into runs.
     all_rows: Option<FindRows>,
     state: Arc<dyn ReadableState>,
     walk: Walk,
     fetcher: Fetcher,
     /// The key of the entry that was returned last, and the length of its run's prefix.
     finished_run: Option<(Slice, usize)>,
-    /// Runs that are still to be skipped without stepping.
+    /// The number of upcoming runs to skip with an immediate seek.
     direct_seeks: u32,
     backoff: u32,
     steps_max: u32,
-    /// Entries that were examined, other than by skipping a run.
+    /// The number of entries examined, excluding those stepped over to skip a run.
     visits: u64,
     counts: ScanCounts,
 }
@@ -311,7 +315,8 @@ impl GroupRows {
         Ok(Skipped::Sought)
     }
 
-    /// The last match in the run whose first match is at `first`, unless that is its only one.
+    /// Finds the last match of the run whose first match has the key `first`. Returns `Mismatch` if
+    /// the run has no other match.
     fn far_end(
         &mut self,
         first: &[u8],
@@ -414,21 +419,22 @@ fn is_null(field: &[u8], direction: Direction) -> bool {
 
 /// How the rest of a run was skipped.
 enum Skipped {
-    /// Entry by entry; this was the last one, if both ends are needed.
+    /// By stepping over each entry. Holds the run's last entry, if both ends are needed.
     Stepped(Option<(Slice, Slice)>),
     Sought,
 }
 
-/// Keys from the first up to, but not including, the second.
+/// A half-open key range: inclusive start, exclusive end.
 type Span = (Vec<u8>, Vec<u8>);
 
-/// The entries that lie in one of several spans and in a window, which shrinks as they are read.
+/// An iterator over the entries that lie both in one of `spans` and in `window`. The window shrinks
+/// as entries are read.
 struct Walk {
     /// Ascending and disjoint.
     spans: Arc<[Span]>,
     window: Span,
     direction: ScanDirection,
-    /// The open iterator, and which span it reads.
+    /// The open range scan, and the position of its span in `spans`.
     current: Option<(RangeScan, usize)>,
     /// An entry that was read and put back.
     ahead: Option<(Slice, Slice)>,

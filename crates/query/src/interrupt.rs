@@ -17,7 +17,7 @@ pub use search_provider::{SearchOutput, SearchProvider};
 pub enum CostlyStep {
     /// A scan of a whole collection.
     CollectionScan,
-    /// The same, by a tailable cursor.
+    /// A collection scan by a tailable cursor.
     TailableScan,
     /// A sort of the rows that a find has matched.
     BlockingSort,
@@ -28,8 +28,9 @@ impl CostlyStep {
     pub const COUNT: usize = CostlyStep::BlockingSort as usize + 1;
 }
 
-/// The caller that runs an operation. The methods are called frequently and one at a time from the
-/// operation's thread, so they must be cheap. Its [`Workers`] may also call [`Owner::reason`].
+/// The caller on whose behalf an operation runs: it can interrupt the operation, and receives
+/// progress reports. The methods are called frequently and one at a time from the operation's
+/// thread, so they must be cheap. [`Workers`] threads may also call [`Owner::reason`].
 pub trait Owner: Send + Sync {
     /// The reason to stop, if any. Polled every few documents.
     fn reason(&self) -> Option<InterruptReason>;
@@ -69,7 +70,7 @@ pub trait Suspend: Send + Sync {
 #[derive(Clone, Default)]
 pub struct Interrupt {
     owner: Option<Arc<dyn Owner>>,
-    /// Set if a pipeline stage is reading another collection.
+    /// Set on the handle through which a pipeline stage reads another collection.
     is_for_stage: bool,
     search: Option<Arc<dyn SearchProvider>>,
 }
@@ -113,7 +114,8 @@ impl Owner for CountingOwner {
 }
 
 impl Interrupt {
-    /// Also adds the number of examined index entries and documents to `examined`.
+    /// Returns a handle that also adds the number of examined index entries and documents to
+    /// `examined`.
     pub(crate) fn counted_in(self, examined: Arc<AtomicU64>) -> Self {
         let (search, owner) = (self.search.clone(), self);
         let counting = Interrupt::of(Arc::new(CountingOwner { owner, examined }));
@@ -182,7 +184,8 @@ impl Interrupt {
         }
     }
 
-    /// A stage may open many scans and leave them unfinished, so its scans get no workers.
+    /// The owner's workers; `None` for a stage's reads of other collections, because a stage may
+    /// open many scans and leave them unfinished.
     pub(crate) fn workers(&self) -> Option<Arc<dyn Workers>> {
         self.owner
             .as_ref()

@@ -1,5 +1,6 @@
-//! Lets the caller of a query delay it before a large document is copied. Without a gate on the
-//! current thread, as during apply, nothing waits.
+//! Admission control for large documents: the caller of a query can install a `Gate` that blocks
+//! the query before it copies one. On a thread without a gate, such as the apply thread, nothing
+//! blocks.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +12,7 @@ pub const SMALL_BYTES_MAX: usize = 512 << 10;
 
 /// Decides when a query may copy large rows.
 pub trait Gate {
-    /// Blocks until it may. Fails if the query is interrupted.
+    /// Blocks until the query may copy large rows. Fails if the query is interrupted.
     fn enter(&self) -> Result<(), DocumentError>;
 }
 

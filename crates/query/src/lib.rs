@@ -22,7 +22,7 @@
 //! ([`state_machine::catalog::Attachment`]). They are in memory, bounded and not replicated.
 //!
 //! This crate reads no clock: time limits and kills arrive through an [`Interrupt`] that is polled
-//! before every step. It also reports the plan and the scan statistics to the owner of the read.
+//! before every step. The same handle reports the plan and the scan statistics to the caller.
 #![forbid(unsafe_code)]
 
 mod aggregate;

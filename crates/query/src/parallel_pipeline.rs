@@ -1,7 +1,8 @@
 //! Runs a pipeline's leading per-document stages in the workers of its collection scan.
 //!
-//! The blocking stage after them receives the same documents in the same order as without workers:
-//! prepared rows directly, and the rows of serial stretches after the stages have run on them here.
+//! The blocking stage that follows receives the same documents in the same order as without
+//! workers. Rows from workers have already been through the stages. Rows that were scanned serially
+//! go through the stages here, on the query's thread.
 
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ use crate::row::Row;
 use crate::scan::parallel::Preparation;
 use crate::scan::parallel::stages::{Stages, owned};
 
-/// Bytes of serially scanned documents that go through the stages together.
+/// The size of a batch of serially scanned documents that goes through the stages together.
 const GROUP_BYTES: usize = 32 << 10;
 
-/// Lets workers prepare `rows` for a pipeline that reads the fields `needed`. If workers can run
-/// its first stages, returns the split pipeline to pass to [`run`]. `per_document` is
-/// [`query_language::aggregation::per_document_stages`].
+/// Configures the workers of `rows` for a pipeline that reads the fields `needed`. If workers can
+/// run the pipeline's first stages, returns the split pipeline to pass to [`run`]. `per_document`
+/// is the result of [`query_language::aggregation::per_document_stages`].
 pub(crate) fn prepare(
     rows: &mut FindRows,
     pipeline: &Pipeline,
@@ -57,7 +58,7 @@ pub(crate) fn prepare(
     parts
 }
 
-/// Runs the parts that [`prepare`] returned.
+/// Runs the split pipeline that [`prepare`] returned.
 pub(crate) fn run(
     rows: FindRows,
     (stages, rest): (Arc<Stages>, Pipeline),
@@ -78,13 +79,13 @@ pub(crate) fn run(
     PipelineRows::new(stream, interrupt, input_failure)
 }
 
-/// The output of the per-document stages, wherever they ran.
+/// The output of the per-document stages, whether they ran on a worker or on the query's thread.
 struct StageOutput {
     rows: SharedRows,
     stages: Arc<Stages>,
-    /// The output for some serially scanned documents.
+    /// The output of the stages for the current batch of serially scanned documents.
     group: Option<DocumentStream>,
-    /// The scan's next result after that group.
+    /// The scan result that ended the batch in `group`; it is handled after that batch.
     after_group: Option<Result<Option<Row>, QueryError>>,
     lent: Option<Row>,
     interrupt: Interrupt,

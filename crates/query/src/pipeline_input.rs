@@ -15,7 +15,8 @@ use crate::plan_summary::PlanSummary;
 use crate::row::Row;
 use crate::sample_scan::SampleRows;
 
-/// What the first stage after the leading find needs, where that is less than all rows.
+/// The input requirements of the first stage after the leading find, if that stage needs less than
+/// all rows in full.
 pub(crate) struct Demand {
     /// See [`crate::find::ParsedFind::stored_fields`].
     pub stored_fields: Option<BTreeSet<String>>,
@@ -23,7 +24,7 @@ pub(crate) struct Demand {
     pub sample: Option<LeadingSample>,
 }
 
-/// An access that takes the place of the find.
+/// An access path that replaces the leading find and reads only what the next stage needs.
 pub(crate) enum Shortcut {
     Groups(Box<GroupScan>),
     Columns(Box<ColumnPlan>),
@@ -62,7 +63,7 @@ impl Demand {
 }
 
 impl PipelineInput {
-    /// Announces the access to the operation's owner and starts it.
+    /// Reports the shortcut's plan to the operation's `Owner`, and starts the scan.
     pub fn of_shortcut(
         planned: PlannedFind,
         shortcut: Shortcut,

@@ -13,8 +13,8 @@ use crate::row::Row;
 /// Holds the error that ended a pipeline's input, which stages cannot propagate themselves.
 pub(crate) type InputFailure = Arc<Mutex<Option<QueryError>>>;
 
-/// Converts an error for a stage. Anything but a document error is stored in `input_failure` and
-/// replaced by a placeholder.
+/// Converts an error to a `DocumentError`, the only kind that stages can propagate. Any other kind
+/// is stored in `input_failure` and replaced by a placeholder.
 pub(crate) fn stand_in(input_failure: &InputFailure, error: QueryError) -> DocumentError {
     match error {
         QueryError::Command(state_machine::CommandError::Document(error)) => error,

@@ -74,7 +74,7 @@ impl fmt::Display for PlanSummary {
     }
 }
 
-/// MongoDB's name for the search of `index`.
+/// MongoDB's stage name for a `$near` search of `index`.
 pub(crate) fn near_stage(index: &IndexEntry) -> &'static str {
     match &index.kind {
         IndexKind::Geo(geo) if geo.plane().is_some() => "GEO_NEAR_2D",
@@ -82,7 +82,7 @@ pub(crate) fn near_stage(index: &IndexEntry) -> &'static str {
     }
 }
 
-/// `IXSCAN { a: 1, b: -1 }`.
+/// Formats a stage and its index, such as `IXSCAN { a: 1, b: -1 }`.
 fn write_scan(formatter: &mut fmt::Formatter<'_>, stage: &str, index: &IndexEntry) -> fmt::Result {
     if !index.kind.is_ordered() {
         return write!(formatter, "{stage} {}", describe(&index.key));

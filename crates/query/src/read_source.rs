@@ -1,11 +1,12 @@
-//! The collection and indexes that a cursor reads. Its snapshot would stay readable after they are
-//! dropped, but MongoDB kills such cursors, and applications rely on the error.
+//! The collection and indexes that a cursor reads, tracked to detect when they are dropped. The
+//! cursor's snapshot would stay readable, but MongoDB kills such cursors, and applications rely on
+//! the error.
 
 use std::sync::Arc;
 
 use state_machine::catalog::{Catalog, CollectionEntry, IndexEntry};
 
-/// A collection as it was when the read began, and its indexes that the read scans.
+/// A collection's catalog entry as of the start of a read, and the indexes that the read scans.
 #[derive(Debug, Clone)]
 pub struct ReadSource {
     collection: Arc<CollectionEntry>,
@@ -30,7 +31,8 @@ impl ReadSource {
         }
     }
 
-    /// Whether there is a [`ReadSource::loss`] that, unlike a rename, cannot be undone.
+    /// Whether the collection or one of the indexes was dropped. Unlike a rename, which
+    /// [`ReadSource::loss`] also reports, that cannot be undone.
     pub fn is_dropped(&self, now: &Catalog) -> bool {
         let Some(collection) = now.collection_by_id(self.collection.id) else {
             return true;

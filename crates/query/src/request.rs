@@ -1,5 +1,5 @@
-//! Read requests. They hold the client's raw documents; the read parses them,
-//! so parse errors are returned like its other errors.
+//! Read requests. They hold the client's raw documents. Parsing happens when the read runs, so
+//! parse errors are returned like any other read error.
 
 use bson::raw::{CStr, cstr};
 use bson::{RawArrayBuf, RawBson, RawBsonRef, RawDocumentBuf};
@@ -11,7 +11,7 @@ use state_machine::{CommandError, Namespace};
 use crate::error::QueryError;
 use crate::interrupt::Interrupt;
 
-/// Which way a scan runs.
+/// The direction of a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScanDirection {
     /// Ascending key order.
@@ -23,9 +23,9 @@ pub enum ScanDirection {
 /// The index that the client requires.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Hint {
-    /// By index name.
+    /// The index with this name.
     Name(String),
-    /// By key pattern, fields in order.
+    /// The index with this key pattern. Field order matters.
     KeyPattern(RawDocumentBuf),
     /// `{$natural: 1 | -1}`: scan the collection, use no index.
     Natural(ScanDirection),
@@ -79,7 +79,8 @@ pub struct FindRequest {
     pub max: Option<RawDocumentBuf>,
     /// Returns the index key instead of the document.
     pub return_key: bool,
-    /// Add `$recordId`, under which the document is stored: its `_id` in a clustered collection.
+    /// Adds `$recordId`, the id under which the document is stored. In a clustered collection that
+    /// is its `_id`.
     pub show_record_id: bool,
     /// Whether the client specified a batch size. This only affects the stage name in `explain`.
     pub is_in_batches: bool,
@@ -87,12 +88,12 @@ pub struct FindRequest {
     pub is_of_write: bool,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// Polled before every step.
+    /// The interrupt handle, polled before every step.
     pub interrupt: Interrupt,
 }
 
 impl FindRequest {
-    /// Everything in `namespace` that matches `filter`.
+    /// A find of all documents in `namespace` that match `filter`.
     pub fn new(namespace: Namespace, filter: RawDocumentBuf) -> Self {
         FindRequest {
             namespace,
@@ -125,7 +126,7 @@ pub struct AggregateRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// Polled before every step.
+    /// The interrupt handle, polled before every step.
     pub interrupt: Interrupt,
 }
 
@@ -203,12 +204,12 @@ pub struct CountRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// Polled before every step.
+    /// The interrupt handle, polled before every step.
     pub interrupt: Interrupt,
 }
 
 impl CountRequest {
-    /// The find whose rows are counted.
+    /// Converts the request to the find whose rows are counted.
     pub(crate) fn into_find(self) -> FindRequest {
         FindRequest {
             skip: self.skip,
@@ -234,7 +235,7 @@ pub struct DistinctRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// Polled before every step.
+    /// The interrupt handle, polled before every step.
     pub interrupt: Interrupt,
 }
 
@@ -254,7 +255,7 @@ pub enum Verbosity {
 pub enum ExplainedCommand {
     /// `find`.
     Find(FindRequest),
-    /// `aggregate`, and a last stage that writes the results, if it has one.
+    /// `aggregate`, and its final `$out` or `$merge` stage, if it has one.
     Aggregate(AggregateRequest, Option<RawDocumentBuf>),
     /// `count`.
     Count(CountRequest),
@@ -287,12 +288,12 @@ pub struct ExplainedWrite {
 /// The operation that a write applies to its matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteEffect {
-    /// Updates them.
+    /// Updates the matching documents.
     Update {
         /// Whether a document is inserted if none matches.
         upsert: bool,
     },
-    /// Removes them.
+    /// Deletes the matching documents.
     Delete,
 }
 

@@ -16,7 +16,8 @@ pub struct Row(Content);
 enum Content {
     Stored(Slice),
     Computed(RawDocumentBuf),
-    /// Part of the output of a key range that was read ahead.
+    /// A document produced by a parallel scan: a shared output buffer and the document's byte range
+    /// in it.
     Prepared(Arc<Vec<u8>>, Range<u32>),
 }
 
@@ -33,12 +34,13 @@ impl Row {
         Row(Content::Prepared(bytes, place))
     }
 
-    /// Whether the scan's [`crate::scan::parallel::Preparation`] made it.
+    /// Whether a parallel scan has already applied its [`crate::scan::parallel::Preparation`] to
+    /// this row.
     pub(crate) fn is_prepared(&self) -> bool {
         matches!(self.0, Content::Prepared(..))
     }
 
-    /// A computed document that several cursors return; clones of the row share its bytes.
+    /// Wraps a computed document that several cursors return. Clones of the row share its bytes.
     pub fn shared(document: RawDocumentBuf) -> Row {
         Row(Content::Stored(Slice::from(document.into_bytes())))
     }

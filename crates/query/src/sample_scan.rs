@@ -1,9 +1,9 @@
 //! Draws the input of a leading `$sample` by random lookups (`MULTI_ITERATOR`).
 //!
-//! This is rejection sampling: a number between the first and the last record id, or integer `_id`
-//! of a clustered collection, is drawn, and drawn again if no document has it. Unlike taking the
-//! next document after a random key, this favors no document that follows a gap. Where the numbers
-//! are too sparse, or the keys are not numbers, the collection is scanned.
+//! This is rejection sampling: a random number is drawn between the first and the last record id
+//! (in a clustered collection, integer `_id`), and redrawn if no document has that id. Unlike
+//! taking the next document after a random key, this is not biased toward documents that follow a
+//! gap. If the ids are too sparse, or are not numbers, the collection is scanned.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -29,7 +29,8 @@ const DOCUMENTS_PER_LOOKUP: u128 = 10;
 /// The memory for remembering one number that was drawn.
 const BYTES_PER_DRAW: usize = 24;
 
-/// A running sample. It cannot be suspended; `$sample` reads all of it at once.
+/// A running sample. It cannot be suspended, because `$sample` reads all rows before it returns a
+/// result.
 pub(crate) struct SampleRows {
     state: Arc<dyn ReadableState>,
     interrupt: Interrupt,
@@ -37,27 +38,30 @@ pub(crate) struct SampleRows {
     numbering: Numbering,
     /// The numbers that have yielded a document.
     taken: BTreeSet<i64>,
-    /// The counter of documents may be too high, so the lookups are limited.
+    /// The remaining lookup budget. The collection's document counter may be too high, and without
+    /// a budget the sampling might then never end.
     lookups_left: u64,
-    /// The documents of the last number, or of the whole collection.
+    /// The remaining documents for the last number drawn, or of the whole collection once
+    /// `is_scanning` is set.
     pending: Option<EntryScan>,
-    /// Set once all documents that were not taken are being returned.
+    /// Set once the lookup budget has run out, and a collection scan returns the documents that
+    /// were not drawn.
     is_scanning: bool,
     counts: ScanCounts,
     _share: MemoryShare,
 }
 
-/// The numbers that the keys of a collection are made of.
+/// The range of integers (record ids or `_id`s) on which a collection's keys are based.
 struct Numbering {
     collection_id: u32,
     is_clustered: bool,
     first: i64,
-    /// How many there are from the first document to the last.
+    /// The number of integers from the first document's id to the last document's, inclusive.
     span: u64,
 }
 
 impl SampleRows {
-    /// `None` if a scan is needed or cheaper.
+    /// Prepares the sampling; `None` if a collection scan is needed or cheaper.
     pub fn of(
         planned: &PlannedFind,
         sample: LeadingSample,
@@ -85,7 +89,8 @@ impl SampleRows {
         let span = u128::from(numbering.span);
         let lookups = size * span / documents;
         let mut share = find.resources.optional_share(usize::MAX);
-        // With more documents than integers, many `_id`s are fractions.
+        // With more documents than integers in the span, many `_id`s must be fractional, so the
+        // sample would be biased.
         if span < documents || !is_cheap(lookups) || !share.hold(sample.size * BYTES_PER_DRAW) {
             return Ok(None);
         }
@@ -108,8 +113,8 @@ impl SampleRows {
         self.counts
     }
 
-    /// The next document of the sample. If the lookups run out, all other documents follow, which
-    /// leaves the choice to the `$sample` stage.
+    /// The next document of the sample. If the lookup budget runs out, all remaining documents are
+    /// returned, and the `$sample` stage samples from them.
     pub fn next_row(&mut self) -> Result<Option<Row>, QueryError> {
         loop {
             if let Some(reason) = self.interrupt.reason() {
@@ -170,7 +175,7 @@ impl SampleRows {
     /// Whether the document at `key` has been returned by a lookup.
     fn is_taken(&self, key: &[u8]) -> bool {
         let numbering = &self.numbering;
-        // The greatest number whose key is not above `key`.
+        // Binary search for the greatest number whose key is not above `key`.
         let (mut low, mut high) = (0, numbering.span);
         while high - low > 1 {
             let middle = low + (high - low) / 2;

@@ -1,5 +1,5 @@
-//! Runs the search stages through the [`SearchProvider`] of the operation's [`Interrupt`]. This crate keeps
-//! no search index.
+//! Runs the search stages through the [`SearchProvider`] of the operation's [`Interrupt`]. This
+//! crate keeps no search index.
 
 use std::sync::Arc;
 

@@ -1,51 +1,51 @@
-//! What a member reports about its search indexes.
+//! The status of a member's search indexes.
 
 use state_machine::{CollectionEntry, Namespace, SearchIndexEntry, SearchIndexKind};
 
 /// The state of a search index on one member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SearchIndexState {
-    /// Its build or recovery has not started.
+    /// The index's build or recovery has not started.
     Pending,
-    /// It is being built, or compared with its collection.
+    /// The index is being built, or compared with its collection.
     Building,
-    /// It follows the writes.
+    /// The index is built and is updated as writes arrive.
     Ready,
-    /// It is not maintained, for this reason.
+    /// The index is not maintained; the string gives the reason.
     Failed(String),
 }
 
 /// One search index on one member.
 #[derive(Debug, Clone)]
 pub struct SearchIndexStatus {
-    /// Its collection.
+    /// The indexed collection.
     pub namespace: Namespace,
     /// See [`SearchIndexEntry::id`].
     pub id: u32,
-    /// Its name.
+    /// The index name.
     pub name: String,
-    /// Its type.
+    /// The index type.
     pub kind: SearchIndexKind,
-    /// The version of its definition.
+    /// The version of the index definition.
     pub version: u32,
-    /// Its state.
+    /// The state of the index on this member.
     pub state: SearchIndexState,
-    /// The documents that it holds.
+    /// The number of documents in the index.
     pub documents: u64,
-    /// Its share of the memory for search indexes.
+    /// The index's share of the memory for search indexes.
     pub memory_bytes: u64,
-    /// The size of its checkpoint file.
+    /// The size of the index's checkpoint file.
     pub disk_bytes: u64,
-    /// The documents that await indexing.
+    /// The number of documents that await indexing.
     pub lag_documents: u64,
-    /// The documents that it has indexed since the process started.
+    /// The number of documents indexed since the process started.
     pub documents_indexed: u64,
-    /// The searches that have used it since the process started.
+    /// The number of searches that have used the index since the process started.
     pub queries: u64,
 }
 
 impl SearchIndexStatus {
-    /// A status whose figures are zero.
+    /// A status with all counters at zero.
     pub fn new(
         collection: &CollectionEntry,
         entry: &SearchIndexEntry,

@@ -1,7 +1,7 @@
 //! A find that follows a capped collection as it grows.
 //!
-//! It reads in passes. Each pass scans one state, from the last document examined to the end.
-//! Between passes it holds a position and no state, so an idle cursor keeps no version alive.
+//! The find reads in passes. Each pass scans one snapshot, from the last document examined to the
+//! end. Between passes the find holds only its position, so an idle cursor pins no MVCC version.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct TailableFind {
     /// The key of the last document examined, whether or not it matched.
     position: Option<Vec<u8>>,
     pass: Option<EntryScan>,
-    /// Keeps the version that `pass` reads.
+    /// Pins the snapshot that `pass` reads.
     state: Option<Arc<dyn ReadableState>>,
     interrupt: Interrupt,
 }
@@ -129,7 +129,7 @@ impl TailableFind {
         Ok(Some(tail))
     }
 
-    /// The collection that it follows.
+    /// The collection that the cursor follows.
     pub fn source(&self) -> ReadSource {
         ReadSource::new(&self.collection, std::iter::empty())
     }

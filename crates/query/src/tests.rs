@@ -1,5 +1,5 @@
-//! Intervals and key ranges; plans and rows are tested from outside, against a model and golden
-//! scripts.
+//! Unit tests of intervals and key ranges. Plans and rows are covered by the integration tests,
+//! against a model and golden scripts.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -63,7 +63,7 @@ fn key_ranges_hold_exactly_the_keys_of_their_values() {
         assert_eq!((ranges.len(), used), (2, 2));
         for first in 0..6 {
             for second in 0..8 {
-                // An entry's key goes on after the fields.
+                // A real entry's key has a suffix after the fields.
                 let mut entry = key(&[first, second], &directions);
                 entry.push(7);
                 let inside = ranges.iter().any(|range| match range {

@@ -13,7 +13,7 @@ pub struct IndexUsage {
     collection_scans: AtomicU64,
     /// Only for `_id_`: the number of tailable cursors, which `collection_scans` excludes.
     tailable_scans: AtomicU64,
-    /// 0 until a caller supplies the time.
+    /// When counting began, in milliseconds since the epoch; 0 until a caller supplies the time.
     since_ms: AtomicI64,
 }
 
@@ -23,7 +23,7 @@ impl IndexUsage {
         index.attached.get()
     }
 
-    /// The number of reads and write searches that used this index.
+    /// The number of reads, and of searches by writes, that used this index.
     pub fn operations(&self) -> u64 {
         self.operations.load(Ordering::Relaxed)
     }

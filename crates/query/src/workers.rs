@@ -2,7 +2,8 @@
 
 use parking_lot::{Condvar, MutexGuard};
 
-/// Provides threads for large collection scans. Query results never depend on its return values.
+/// Provides threads for large collection scans. The return values of its methods affect only speed,
+/// never query results.
 pub trait Workers: Send + Sync {
     /// Whether another worker would have a core to itself now. Called about once per range.
     fn has_idle_core(&self) -> bool;
@@ -11,11 +12,11 @@ pub trait Workers: Send + Sync {
     fn is_busy(&self) -> bool;
 
     /// Runs `work` on a thread with a stack of [`state_machine::limits::STACK_BYTES`], or drops it
-    /// and returns false. A panic in `work` must end nothing else: the query then evaluates the same
-    /// documents itself.
+    /// and returns false. A panic in `work` must not abort the process: the query then evaluates
+    /// the same documents itself.
     fn spawn(&self, work: Box<dyn FnOnce() + Send>) -> bool;
 
-    /// The most documents that a key range should have. At least one.
+    /// The maximum target number of documents in a key range. At least one.
     fn range_documents(&self) -> u64;
 
     /// Makes a worker wait until the query takes a range. Returns false if that takes so long that

@@ -7,16 +7,16 @@ use document::DocumentError;
 use crate::error::QueryError;
 use crate::find::ParsedFind;
 
-/// Operators that need no other operator beside them, unlike `$regex` with `$options`.
+/// Operators that can be split into separate clauses, unlike `$regex` and its `$options`.
 const INDEPENDENT: &[&str] = &[
     "$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$in", "$nin", "$exists", "$type",
 ];
 
-/// A larger filter is shown as it was sent. The explicit form can be ten times as large, and a reply
-/// repeats it for every plan.
+/// The size limit for rewriting a filter; a larger filter is shown as it was sent. The explicit
+/// form can be ten times as large, and a reply repeats it for every plan.
 const EXPLICIT_BYTES_MAX: usize = 16 << 10;
 
-/// The filter of `find`.
+/// The filter of `find` as `explain` shows it.
 pub(super) fn shown_filter(find: &ParsedFind) -> Result<Document, QueryError> {
     let filter = Document::try_from(&*find.filter_document).map_err(DocumentError::from)?;
     if find.filter_document.as_bytes().len() > EXPLICIT_BYTES_MAX {
@@ -70,7 +70,8 @@ fn add_clauses(filter: Document, clauses: &mut Vec<Document>) {
     }
 }
 
-/// A DBRef is a value, although its names begin with `$`.
+/// Whether `value` is a document of query operators. A DBRef is not, although its field names begin
+/// with `$`.
 fn are_operators(value: &Document) -> bool {
     let first = value.keys().next().map(String::as_str);
     first.is_some_and(|name| name.starts_with('$') && !matches!(name, "$ref" | "$id" | "$db"))

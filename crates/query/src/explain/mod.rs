@@ -110,7 +110,8 @@ fn explain_aggregate(
     explain_stages(Some(cursor), &behind)
 }
 
-/// `cursor` describes the leading find, if the pipeline has one.
+/// The `explain` output for a list of pipeline stages. `cursor` describes the leading find, if the
+/// pipeline has one.
 fn explain_stages(
     cursor: Option<Document>,
     behind: &[RawDocumentBuf],
@@ -122,7 +123,7 @@ fn explain_stages(
     Ok(doc! { "explainVersion": "1", "stages": stages })
 }
 
-/// Reads of a view are pipelines.
+/// Converts a find, count or distinct on a view to the aggregation that executes it.
 fn over_views(
     state: &dyn ReadableState,
     explained: ExplainedCommand,

@@ -65,7 +65,7 @@ fn add_stage(stage: &mut Document, projection: &Document) {
             if let Some(returned) = input.get("nReturned") {
                 stage.insert("nReturned", returned.clone());
             }
-            // Only the root has this field.
+            // Only the root stage has `isCached`, so move it to the new stage.
             if let Some(is_cached) = input.remove("isCached") {
                 stage.insert("isCached", is_cached);
             }

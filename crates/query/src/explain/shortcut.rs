@@ -1,4 +1,4 @@
-//! `explain` for the accesses that replace the leading find of a pipeline.
+//! `explain` for the access paths that replace the leading find of a pipeline (`Shortcut`).
 
 use bson::{Document, doc};
 use state_machine::ReadableState;
@@ -20,7 +20,7 @@ pub(super) fn explain(
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
     let winning_plan = match &shortcut {
-        // It examines the same measurements as its find.
+        // A column scan examines the same measurements as the find that it replaces.
         Shortcut::Columns(_) => {
             return explain_planned(state, planned, ParentStage::Nothing, verbosity);
         }
@@ -46,7 +46,8 @@ pub(super) fn explain(
             counts,
             used_disk: false,
         };
-        // The other plans return all rows, so they cannot be compared with this one.
+        // The rejected plans return all rows and the shortcut does not, so trial runs would not be
+        // comparable.
         let trials = (verbosity == Verbosity::AllPlansExecution).then(Vec::new);
         explained.insert("executionStats", executed.describe(winning_plan, trials));
     }

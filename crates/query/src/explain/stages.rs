@@ -36,14 +36,15 @@ impl ParentStage {
     }
 }
 
-/// Marks the root of a stage tree. `explain` never takes a plan from the cache.
+/// Adds `isCached` to the root of a stage tree. It is always false, because `explain` bypasses the
+/// plan cache.
 pub(super) fn root(stage: Document) -> Document {
     let mut root = doc! { "isCached": false };
     root.extend(stage);
     root
 }
 
-/// An int32 if the number fits, as in MongoDB.
+/// Converts a counter to BSON: an int32 if it fits, as in MongoDB, and otherwise an int64.
 pub(super) fn count(number: u64) -> Bson {
     match i32::try_from(number) {
         Ok(number) => Bson::Int32(number),

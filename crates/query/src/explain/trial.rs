@@ -1,5 +1,6 @@
-//! Trial runs for `explain` with `allPlansExecution`: each plan runs until its first rows, for a
-//! bounded number of works. The results are only reported and do not affect plan selection.
+//! Trial runs for `explain` with `allPlansExecution`: each plan runs until it has returned its
+//! first rows, or has taken a bounded number of steps (MongoDB's `works`). The results are only
+//! reported and do not affect plan selection.
 
 use bson::{Bson, Document, doc};
 use state_machine::ReadableState;
@@ -55,7 +56,7 @@ impl Trial {
         let mut trial = Trial::default();
         while trial.works < WORKS_MAX {
             if !must_sort && given(scan.counts.matched) == wanted {
-                // Reaching the limit is EOF; reaching the end of the trial is not.
+                // Reaching the find's limit counts as EOF; reaching `RESULTS_MAX` does not.
                 trial.ended = find.limit == Some(wanted);
                 break;
             }
@@ -88,7 +89,7 @@ impl Trial {
         }
     }
 
-    /// Counts over the winning access, which covers the filter, so no documents are fetched.
+    /// Runs a count over the winning plan, which covers the filter, so no documents are fetched.
     fn count(state: &dyn ReadableState, planned: &PlannedFind) -> Result<Trial, QueryError> {
         let find = &planned.find;
         let mut scan = Scan::new(

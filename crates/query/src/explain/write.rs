@@ -92,7 +92,7 @@ pub(crate) fn explain_write(
     Ok(explained)
 }
 
-/// A single-document write needs no `LIMIT` stage.
+/// Removes a top-level `LIMIT` stage, which a single-document write does not need.
 fn without_limit(mut stage: Document) -> Document {
     let is_limit = matches!(stage.get_str("stage"), Ok("LIMIT"));
     match stage.get_document_mut("inputStage") {

@@ -1,5 +1,5 @@
-//! Records that a plan is about to run: counts the use of its indexes and notifies the operation's
-//! owner. A plan that is only explained is not recorded.
+//! Announces that a plan is about to run: updates the usage counters of its indexes and reports the
+//! plan to the operation's `Owner`. A plan that is only explained is not announced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::read_source::ReadSource;
 use crate::usage::{self, IndexUsage};
 
 impl PlannedFind {
-    /// Counts the plan's use and notifies the owner. Called once at the start of each search.
+    /// Updates the usage counters and reports the plan to the owner. Called once, before the scan
+    /// starts.
     pub fn announced(self) -> Self {
         self.announce(&|| match express::index(&self) {
             Some(ExpressIndex::Id) => PlanSummary::ExpressId,
@@ -137,7 +138,7 @@ impl PlannedFind {
 fn each_once(branches: &[IndexScan]) -> Vec<&Arc<IndexEntry>> {
     let mut indexes: Vec<&Arc<IndexEntry>> = Vec::new();
     for branch in branches {
-        // A wildcard index has a form of its own in each branch.
+        // Compare key patterns too: the per-path views of a wildcard index share one id.
         let is_same =
             |index: &&Arc<IndexEntry>| index.id == branch.index.id && index.key == branch.index.key;
         if !indexes.iter().any(is_same) {

@@ -1,4 +1,4 @@
-//! What the search stages ask of a member's search indexes.
+//! The interface through which search stages query a member's search indexes.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::error::QueryError;
 
 /// Answers `$search`, `$searchMeta` and `$vectorSearch`.
 pub trait SearchProvider: Send + Sync {
-    /// Validates a stage's argument as far as that needs no index.
+    /// Runs the checks on a stage's argument that do not need an index.
     fn check(&self, kind: SearchKind, specification: &RawDocument) -> Result<(), DocumentError>;
 
-    /// Searches `namespace` as of `state`. It is neither a view nor a time series, but may not
-    /// exist. For [`SearchKind::TextMeta`], `rows` is empty, and the stage returns `meta` if there
-    /// is one.
+    /// Searches `namespace` as of `state`. The namespace is neither a view nor a time series, but
+    /// may not exist. For [`SearchKind::TextMeta`], the output's `rows` is empty, and the stage
+    /// returns the output's `meta` if that is set.
     fn search(
         &self,
         state: &Arc<dyn ReadableState>,
@@ -29,7 +29,7 @@ pub trait SearchProvider: Send + Sync {
 
 /// The results of a search.
 pub struct SearchOutput {
-    /// The rows, in their final order. An error ends them.
+    /// The rows, in their final order. An error ends the iteration.
     pub rows: Box<dyn Iterator<Item = Result<SearchRow, QueryError>> + Send>,
     /// The counts and facets, if [`SearchRequest::wants_meta`].
     pub meta: Option<RawDocumentBuf>,

@@ -2,8 +2,8 @@
 //! collection's documents, mapped to those documents.
 //!
 //! The table holds copies of the first documents and only the ids of the rest, which take a few
-//! dozen bytes for each document and distinct value. If the memory pool refuses even that, there is
-//! no table and the join scans for each input value.
+//! dozen bytes for each document and distinct value. If even the ids do not fit in the memory pool,
+//! no table is built, and the join scans the collection for each input value.
 
 use std::sync::Arc;
 
@@ -23,29 +23,30 @@ use crate::row::Row;
 use crate::sample_scan::all_documents;
 use crate::usage;
 
-/// Memory for copies of documents.
+/// The memory limit for cached copies of documents.
 const COPIES_BYTES_MAX: usize = 8 << 20;
 /// Ends a list of postings.
 const NO_POSTING: u32 = u32::MAX;
 
-/// See the module documentation. Documents are numbered in collection order.
+/// Maps each join key to the documents that have it. Documents are numbered in collection order.
 #[derive(Debug)]
 pub(super) struct HashTable {
     foreign: Foreign,
     order: ValueOrder,
     keys: KeyTable,
-    /// For each key, its latest posting.
+    /// The head of each key's linked list in `postings`.
     heads: Vec<u32>,
     postings: Vec<Posting>,
-    /// Documents from number 0 on, as far as they are copied.
+    /// Cached copies of the first documents, indexed by document number.
     copies: Vec<RawDocumentBuf>,
-    /// The concatenated id parts of all documents, and where each ends.
+    /// The concatenated id parts of all documents' storage keys. `id_ends` holds the end offset of
+    /// each.
     ids: Vec<u8>,
     id_ends: Vec<u32>,
     share: MemoryShare,
 }
 
-/// One document that has a key.
+/// A node in the linked list of the documents that have one key.
 #[derive(Debug, Clone, Copy)]
 struct Posting {
     document: u32,
@@ -53,7 +54,7 @@ struct Posting {
 }
 
 impl HashTable {
-    /// Reads the collection once. `None` if the table does not fit in memory.
+    /// Builds the table with one collection scan. `None` if the table does not fit in memory.
     pub fn build(
         foreign: Foreign,
         collection: &CollectionEntry,
@@ -98,7 +99,8 @@ impl HashTable {
         Ok(Some(table))
     }
 
-    /// Positions fit in 32 bits because the table stays within [`MEMORY_BYTES_MAX`].
+    /// Indexes a document under each of its values at `field`. Offsets fit in 32 bits because the
+    /// table stays within [`MEMORY_BYTES_MAX`].
     fn add(&mut self, id: &[u8], document: &RawDocument, field: &Path, key: &mut Vec<u8>) {
         let number = self.id_ends.len() as u32;
         self.ids.extend_from_slice(id);

@@ -1,8 +1,9 @@
 //! Looks up the matches of a join directly in an index that begins with the join field.
 //!
-//! It handles only values whose entries are exactly the matching documents, and only a few matches
-//! at a time, so that it holds no engine iterator between two rows. For anything else the cost of
-//! planning a query is acceptable.
+//! A probe handles only values whose index entries correspond exactly to the matching documents. It
+//! also limits the number of matches, so that it can collect them up front and hold no engine
+//! iterator between two rows. Other lookups fall back to a planned query, whose cost is acceptable
+//! for them.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -24,7 +25,7 @@ use crate::usage::IndexUsage;
 /// Maximum values, and maximum matches, per probe.
 const MATCHES_MAX: usize = 512;
 
-/// See the module documentation.
+/// Answers a join's equality lookups directly from an index of the foreign collection.
 #[derive(Debug)]
 pub(super) struct IndexProbe {
     foreign: Foreign,
@@ -32,7 +33,7 @@ pub(super) struct IndexProbe {
 }
 
 impl IndexProbe {
-    /// `None` if the entries of `index` do not answer equalities on `field` by themselves.
+    /// `None` if the entries of `index` alone cannot answer an equality on `field`.
     pub fn new(
         foreign: Foreign,
         index: &Arc<IndexEntry>,
@@ -51,7 +52,8 @@ impl IndexProbe {
         })
     }
 
-    /// The encoding of `value` as the first field of an entry.
+    /// Encodes `value` as the first field of an index entry; `None` if a probe cannot handle the
+    /// value.
     fn encoded(&self, value: RawBsonRef<'_>) -> Option<Vec<u8>> {
         // These values also match entries with other keys, or documents without an entry.
         if let RawBsonRef::Null | RawBsonRef::Undefined | RawBsonRef::Array(_) = value {
@@ -63,7 +65,8 @@ impl IndexProbe {
         (!keyspace::is_long(&encoded)).then_some(encoded)
     }
 
-    /// The id parts that the entries with these first fields point to; `None` if they are too many.
+    /// The document ids of the entries whose encoded first field is one of `fields`; `None` if
+    /// there are too many.
     fn ids(&self, fields: Vec<Vec<u8>>) -> Result<Option<Vec<Vec<u8>>>, QueryError> {
         let (index, state) = (&*self.index, &*self.foreign.state);
         if index.is_id() {

@@ -1,9 +1,9 @@
 //! The indexes by which `$lookup` and `$graphLookup` find their matches without planning a query
 //! for each input document.
 //!
-//! The plan of one such query decides: a collection scan is replaced by a hash table, and a scan of
-//! an index on the join field by direct probes of that index. Either returns the documents in the
-//! order of the plan that it replaces.
+//! The plan of one sample query selects the join method: a collection scan is replaced by a hash
+//! table, and a scan of an index on the join field by direct probes of that index. Both methods
+//! return the documents in the same order as the plan that they replace.
 
 mod hash_table;
 mod index_probe;
@@ -25,8 +25,8 @@ use crate::row::Row;
 use hash_table::HashTable;
 use index_probe::IndexProbe;
 
-/// The index for queries like `query`, whose plan is `planned`; `None` if they have to be planned
-/// one by one.
+/// The hash table or index probe for join queries like `query`, whose plan is `planned`; `None` if
+/// each query has to be planned separately.
 pub(crate) fn equality_index(
     state: &dyn ReadableState,
     planned: &PlannedFind,
@@ -48,7 +48,8 @@ pub(crate) fn equality_index(
             let table = HashTable::build(foreign, collection, &planned.find, query.field)?;
             return Ok(table.map(|table| Arc::new(table) as _));
         }
-        // Other conditions or a sort may narrow the scan of the index further.
+        // With other conditions or a sort, a planned query may scan less of the index than a probe
+        // would.
         _ if !query.is_plain => None,
         Access::Id(_) => collection.indexes.iter().find(|it| it.is_primary_key()),
         Access::Index(scan) => Some(&scan.index),
@@ -73,7 +74,7 @@ impl Foreign {
         reason.map_or(Ok(()), |reason| Err(QueryError::Interrupted(reason)))
     }
 
-    /// The document with this id part.
+    /// Fetches the document whose storage key has the id part `id`.
     fn fetch(&self, id: &[u8]) -> Result<Option<RawDocumentBuf>, QueryError> {
         let key = keyspace::document_key_from_id_part(self.collection_id, id);
         let Some(document) = self.state.get_key(&key)? else {
@@ -122,7 +123,8 @@ impl std::fmt::Debug for Foreign {
     }
 }
 
-/// An equality filter does not distinguish null, undefined and a missing field.
+/// Maps undefined and a missing field to null, because an equality filter does not distinguish
+/// them.
 fn or_null(value: Option<RawBsonRef<'_>>) -> RawBsonRef<'_> {
     match value {
         None | Some(RawBsonRef::Undefined) => RawBsonRef::Null,

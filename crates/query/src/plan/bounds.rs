@@ -27,7 +27,7 @@ pub(crate) enum KeyRange {
 }
 
 impl KeyRange {
-    /// Whether an end is longer than stored keys are.
+    /// Whether a bound of the range exceeds the length at which stored keys are truncated.
     pub fn has_long_end(&self) -> bool {
         let is_long = |key: &[u8]| keyspace::is_long(keyspace::id_part(key));
         match self {
@@ -50,7 +50,7 @@ pub(crate) fn is_everything(intervals: &[Interval]) -> bool {
     matches!(intervals, [only] if only.lower == Bound::Unbounded && only.upper == Bound::Unbounded)
 }
 
-/// The value of an interval that holds only one.
+/// The interval's value, if the interval is a single point.
 fn point(interval: &Interval) -> Option<&RawBson> {
     match (&interval.lower, &interval.upper) {
         (Bound::Included(lower), Bound::Included(upper))
@@ -68,7 +68,7 @@ pub(crate) fn are_points(intervals: &[Interval]) -> bool {
     intervals.iter().all(|interval| point(interval).is_some())
 }
 
-/// Whether the intervals are one single value.
+/// Whether the list consists of exactly one point interval.
 pub(crate) fn is_single_point(intervals: &[Interval]) -> bool {
     matches!(intervals, [interval] if point(interval).is_some())
 }
@@ -157,7 +157,7 @@ fn compare_uppers(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
 
 /// The key ranges of a scan, and the number of leading fields that they constrain: a prefix of
 /// point fields, then the intervals of one more field. `unique` means that a complete key has no
-/// suffix.
+/// document id suffix, and so identifies one entry.
 pub(crate) fn key_ranges(
     prefix: &[u8],
     fields: &[(Direction, &[Interval])],
@@ -261,7 +261,7 @@ fn extend(prefix: &[u8], value: &RawBson, direction: Direction) -> Vec<u8> {
     key
 }
 
-/// The first key after all that start with `key`.
+/// The exclusive upper bound of the keys that start with `key`; `None` if unbounded.
 pub(crate) fn end_of(key: &[u8]) -> Option<Vec<u8>> {
     match prefix_end(key) {
         Bound::Excluded(end) | Bound::Included(end) => Some(end),

@@ -16,7 +16,7 @@ pub(crate) struct Conjunction<'a> {
     /// How many leading `bounds` come from the disjunction's branch and not from the enclosing
     /// filter.
     pub own_count: usize,
-    /// Paths at which a match has some value.
+    /// Paths that must exist in a matching document.
     pub present: Vec<Presence<'a>>,
     /// Whether every condition has bounds.
     pub is_complete: bool,
@@ -67,8 +67,8 @@ impl<'a> Conjunction<'a> {
         self.bounds.iter().any(|bounds| bounds.intervals.is_empty())
     }
 
-    /// Whether these bounds are valid for `index`: it stores strings under its own collation, and
-    /// some bounds hold only without arrays.
+    /// Whether `bounds` can be used on `index`. Bounds with strings require the index to have the
+    /// same collation, and some bounds are valid only if the path holds no arrays.
     pub fn suits(&self, bounds: &PathBounds<'_>, index: &IndexEntry) -> bool {
         let is_scalar = matches!(index.kind, IndexKind::Ordered | IndexKind::Hashed { .. });
         if matches!(bounds.on_arrays, OnArrays::Invalid)
@@ -88,7 +88,7 @@ impl<'a> Conjunction<'a> {
         index.collation.as_ref() == wanted || !bounds.intervals.iter().any(has_strings)
     }
 
-    /// Its `$geoWithin` and `$geoIntersects` conditions.
+    /// The `$geoWithin` and `$geoIntersects` conditions.
     pub fn geo_conditions(&self) -> Vec<GeoCondition> {
         match &self.source {
             Source::Filter(filter) => filter.geo_conditions(),

@@ -1,9 +1,10 @@
 //! Covered queries: builds rows from index entries alone.
 //!
-//! An entry decodes exactly only for some values (`key_encoding::exact`), and never distinguishes
-//! null from a missing field. So the decision is made per entry: if a value is ambiguous, the
-//! document is fetched and yields a row with the same fields in the same order. As in MongoDB, that
-//! is the order of the index; in a clustered collection `_id` is first.
+//! Only some values can be decoded exactly from an index entry (`key_encoding::exact`), and null
+//! cannot be distinguished from a missing field. Covering is therefore decided per entry: if a
+//! value is ambiguous, the document is fetched and yields a row with the same fields in the same
+//! order. As in MongoDB, rows have their fields in index order; in a clustered collection `_id` is
+//! first.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ use state_machine::keyspace;
 /// How rows are built from the entries of one index.
 #[derive(Debug, Clone)]
 pub(crate) struct Covering {
-    /// The index fields up to the last needed one. Only needed fields have a name.
+    /// The index fields up to the last needed one, each with its direction and, if it is needed,
+    /// its name.
     fields: Vec<(Direction, Option<CString>)>,
     /// Whether `_id` is read from the entry's suffix, where a clustered collection stores it.
     id: bool,
@@ -106,7 +108,7 @@ impl Covering {
         Some(row)
     }
 
-    /// Builds the same row from the document.
+    /// Builds a row from a fetched document, with the same fields as `of_entry` would give it.
     pub fn of_document(&self, document: &RawDocument) -> RawDocumentBuf {
         let mut row = RawDocumentBuf::new();
         if self.id

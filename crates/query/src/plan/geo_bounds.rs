@@ -14,7 +14,8 @@ use state_machine::catalog::{IndexEntry, IndexKind};
 use super::bounds;
 use super::conjunction::Conjunction;
 
-/// More cells fit a region better, and so save documents, but each may cost a seek.
+/// The maximum cells in a region's covering. More cells fit the region better, so fewer documents
+/// are fetched, but each cell may cost a seek.
 const COVERING_CELLS_MAX: usize = 48;
 
 /// The geospatial part of `index`, if it has one.
@@ -25,8 +26,8 @@ pub(crate) fn geo(index: &IndexEntry) -> Option<&GeoIndex> {
     }
 }
 
-/// Bounds each location field by the regions of `conjunction`. Returns whether there was one, which
-/// documents that are not in the index cannot match.
+/// Narrows the bounds of each location field to the regions in `conjunction`. Returns whether any
+/// region was applied; if so, documents that are absent from the index cannot match.
 pub(crate) fn narrow(
     index: &IndexEntry,
     conjunction: &Conjunction<'_>,
@@ -42,7 +43,8 @@ pub(crate) fn narrow(
             .iter()
             .filter(|condition| condition.path == field)
             .filter_map(|condition| geo.space().cover(&condition.region, COVERING_CELLS_MAX));
-        // In a multikey index each region may be matched by another cell.
+        // In a multikey index, different entries of one document may satisfy different regions, so
+        // the bounds cannot be intersected and only the first region is used.
         for cells in coverings.take(if index.multikey { 1 } else { usize::MAX }) {
             bounds[*position] = bounds::intersect(&bounds[*position], &intervals(index, &cells));
             has_region = true;
@@ -53,7 +55,7 @@ pub(crate) fn narrow(
 
 /// The intervals of a location field of `index` that cover the distance range of `near`.
 pub(crate) fn around(index: &IndexEntry, geo: &GeoIndex, near: &Near) -> Vec<Interval> {
-    // The margin exceeds the rounding of the scale.
+    // The margin compensates for the rounding error of the division by the scale.
     let radius = near.distances().end() / near.scale() * (1.0 + 1e-12);
     let cells = geo
         .space()
@@ -82,8 +84,9 @@ pub(crate) fn check_center(index: &IndexEntry, near: &Near) -> Result<(), Docume
     }
 }
 
-/// The ids of the cells and their descendants, and of their ancestors if the index can hold those.
-/// No interval is a single value, because documents that share a cell differ in the field.
+/// The id intervals of `cells` and their descendants, and of their ancestors if the index can
+/// contain ancestor cells. No interval is a single point, because the planner would take the field
+/// for constant, although documents in one cell have different locations.
 fn intervals(index: &IndexEntry, cells: &[CellId]) -> Vec<Interval> {
     let range = |cell: &CellId| (cell.range_min().bits(), cell.range_max().bits());
     let mut ranges: Vec<(u64, u64)> = cells.iter().map(range).collect();
@@ -92,7 +95,8 @@ fn intervals(index: &IndexEntry, cells: &[CellId]) -> Vec<Interval> {
         ranges.extend(ancestors.map(|cell| (cell.bits(), cell.bits())));
         ranges.sort_unstable();
     }
-    // One id lies between neighbouring cells: that of a common ancestor.
+    // Merge the ranges of neighboring cells. Exactly one id, that of a common ancestor, lies
+    // between them.
     ranges.dedup_by(|next, previous| {
         let is_adjacent = next.0 <= previous.1 + 2;
         if is_adjacent {

@@ -1,5 +1,6 @@
-//! Planning rules for each index kind: the forms in which it can be scanned, how value bounds map
-//! to its keys, and which of its fields store derived values.
+//! Planning rules for each index kind: its scannable *forms*, how value bounds map to its keys, and
+//! which of its fields store derived values. A form is the index itself or, for a wildcard index, a
+//! view of it for one path.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -31,8 +32,9 @@ pub(crate) fn usable(
         .collect()
 }
 
-/// The index itself, or a wildcard index over each path that it can be used for and then over its
-/// leading regular fields; none for a text index.
+/// The scannable forms of `index`. An ordinary index is its only form, and a text index has none. A
+/// wildcard index has one form for each usable path, followed by one for its leading regular
+/// fields.
 pub(crate) fn forms(
     index: &Arc<IndexEntry>,
     conjunction: &Conjunction<'_>,
@@ -91,7 +93,7 @@ pub(crate) fn no_plan() -> QueryError {
     .into()
 }
 
-/// Whether these bounds can be used on `index`, or on the index that it is a view of.
+/// Whether `bounds` can be used on `index`, which may be a form of a wildcard index.
 pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
         IndexKind::WildcardPath {
@@ -111,7 +113,8 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     }
 }
 
-/// The path stored in this field of every entry.
+/// For a wildcard form, the constant path name that every entry stores at position `field`; `None`
+/// for other fields and indexes.
 pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
     match &index.kind {
         IndexKind::WildcardPath { path, position, .. } if *position == field => Some(path),
@@ -124,7 +127,8 @@ pub(crate) fn given_fields(index: &IndexEntry, fields: usize) -> usize {
     usize::from(matches!(index.kind, IndexKind::WildcardPath { position, .. } if position < fields))
 }
 
-/// Whether this form skips the entries of other paths, which the form over the prefix reads too.
+/// Whether this is a per-path form of a wildcard index with leading regular fields. It skips the
+/// entries of other paths, which the form for the leading fields alone has to read.
 pub(crate) fn narrows_prefix(index: &IndexEntry) -> bool {
     matches!(index.kind, IndexKind::WildcardPath { position, .. } if position > 0)
 }
@@ -138,7 +142,7 @@ pub(crate) fn is_multikey(index: &IndexEntry, field: usize) -> bool {
 
 /// Whether different paths can have the same entry. A wildcard index has the same entry for
 /// `{"a.b": 1}` as for `{a: {b: 1}}`, and for `{"": {a: 1}}` as for `{a: 1}`. So an entry does not
-/// prove a match, and a document without arrays can have several for one path.
+/// prove a match, and even a document without arrays can have several entries for one path.
 pub(crate) fn has_ambiguous_paths(index: &IndexEntry) -> bool {
     matches!(
         index.kind,
@@ -200,8 +204,8 @@ pub(crate) fn is_cells(index: &IndexEntry, position: usize) -> bool {
     matches!(&index.kind, IndexKind::Geo(geo) if geo.positions().contains(&position))
 }
 
-/// Whether the interval stays within one class of values, and not one that a wildcard index leaves
-/// out: missing fields and embedded documents.
+/// Whether the interval stays within one BSON type class that a wildcard index can look up. That
+/// excludes missing fields and embedded documents, which the index does not store.
 fn is_of_one_class(interval: &Interval) -> bool {
     let (Bound::Included(lower) | Bound::Excluded(lower)) = &interval.lower else {
         return false;

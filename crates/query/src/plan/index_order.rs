@@ -1,4 +1,4 @@
-//! Whether a scan of an index gives the order of a sort.
+//! Determines whether an index scan provides the order of a sort.
 
 use std::ops::Bound;
 
@@ -10,18 +10,18 @@ use state_machine::catalog::{IndexEntry, path_prefixes};
 use super::{IndexScan, bounds, index_kind};
 use crate::request::ScanDirection;
 
-/// How an index gives an order.
+/// How an index must be scanned to provide a sort order.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct IndexOrder {
     pub direction: ScanDirection,
-    /// The number of leading fields to explode into one scan per combination of values; 0 if they
-    /// are already fixed.
+    /// The number of leading fields to explode into one scan per combination of values; 0 if each
+    /// already has a single value.
     pub exploded_fields: usize,
 }
 
-/// How the index has to be scanned to give `sort`; `None` if it cannot. `fixed` leading fields hold
-/// one value each in every entry scanned, `points` hold a few. A multikey index must also be scanned
-/// within [`multikey_bounds`].
+/// How the index must be scanned to provide `sort`; `None` if it cannot. The first `fixed` index
+/// fields are bounded to one value each, and the first `points` to a list of values. A multikey
+/// index must also be scanned within [`multikey_bounds`].
 pub(crate) fn index_order(
     scan: &IndexScan,
     fixed: usize,
@@ -77,10 +77,11 @@ pub(crate) fn sorts_by_arrays(index: &IndexEntry, sort: &SortSpec) -> bool {
         .any(|it| index.may_hold_arrays(&it.path))
 }
 
-/// Bounds, no narrower than `narrow`, within which a multikey index can give `sort`.
+/// Widens the bounds `narrow` as needed for a multikey index to provide `sort`; `None` if the index
+/// cannot provide it.
 ///
-/// A document sorts by the first of all its keys, even if a later one is the reason it matches. So
-/// the scan has to begin at the very first value of the sort fields that hold arrays.
+/// A document sorts by the first of all its keys, even if it matches because of a later key. The
+/// scan must therefore begin at the very first value of the sort fields that hold arrays.
 pub(crate) fn multikey_bounds(
     index: &IndexEntry,
     narrow: &[Vec<Interval>],
@@ -89,7 +90,8 @@ pub(crate) fn multikey_bounds(
     if !sorts_by_arrays(index, sort) {
         return Some(narrow.to_vec());
     }
-    // A sparse index lacks the null key of an array member without the field.
+    // A sparse index has no null key for an array element that lacks the field, so it could return
+    // that document out of order.
     let has_positions = index.fields.iter().any(|(path, _)| path.has_positions());
     if !index.kind.is_ordered() || index.sparse || has_positions {
         return None;
@@ -102,7 +104,8 @@ pub(crate) fn multikey_bounds(
         .map(|((path, _), intervals)| {
             let path = path.as_str();
             match sorted.iter().position(|field| field.path == path) {
-                // Such bounds select whole documents.
+                // Bounds on a field without arrays keep all or none of a document's entries, so
+                // they need no widening.
                 _ if !index.may_hold_arrays(path) => Some(intervals.clone()),
                 Some(0) => {
                     let (lower, upper) = match sorted[0].direction {
@@ -115,7 +118,8 @@ pub(crate) fn multikey_bounds(
                 }
                 Some(_) => Some(bounds::everything()),
                 None => {
-                    // Bounds on another field of the same array would select among its members.
+                    // Bounds on another field of a sorted array would skip some of its elements,
+                    // possibly the element that determines the sort key.
                     let is_sorted = |array: &str| {
                         sorted
                             .iter()

@@ -25,7 +25,7 @@ pub(crate) struct KeyCheck {
 }
 
 impl KeyCheck {
-    /// For all fields from `first` on; `None` when there is nothing to check.
+    /// Builds the check for the fields from position `first` on; `None` if none of them is bounded.
     pub fn new(fields: &[(Direction, &[Interval])], first: usize) -> Option<KeyCheck> {
         let is_checked =
             |position: usize| position >= first && !bounds::is_everything(fields[position].1);
@@ -49,7 +49,8 @@ impl KeyCheck {
         })
     }
 
-    /// Adds a regular expression for a field whose bounds hold only strings and that expression.
+    /// Adds a regular expression to test on the field at `position`. The field's bounds must
+    /// contain only strings and the regular expression value itself.
     pub fn add_pattern(&mut self, index: &IndexEntry, position: usize, pattern: KeyPattern) {
         let missing = index.fields[..=position].iter().skip(self.fields.len());
         self.fields
@@ -76,9 +77,10 @@ impl KeyCheck {
         Ok(true)
     }
 
-    /// The end of the keys that fail for the same reason as the whole key `key`: in a forward scan
-    /// the next key that could pass, in a backward scan the exclusive upper bound of the earlier
-    /// keys that could. `None` if `key` is within the bounds.
+    /// The seek target that skips `key`, a complete storage key, and the following keys that fail
+    /// for the same reason. In a forward scan that is the next key that could pass; in a backward
+    /// scan, the exclusive upper bound of the earlier keys that could pass. `None` if `key` is
+    /// within the bounds.
     pub fn end_of_gap(&self, key: &[u8], scan: ScanDirection) -> Option<Vec<u8>> {
         let mut start = PREFIX_BYTES;
         for (direction, ranges) in &self.fields {
@@ -113,7 +115,7 @@ impl KeyCheck {
     pub fn accepts(&self, mut key: &[u8]) -> bool {
         for (direction, ranges) in &self.fields {
             let Some(length) = key_encoding::skip(key, *direction) else {
-                return true; // not to be judged here: the document will tell
+                return true; // undecodable; the filter will test the document
             };
             let (field, rest) = key.split_at(length);
             if !ranges.as_ref().is_none_or(|ranges| hold(ranges, field)) {
@@ -125,7 +127,7 @@ impl KeyCheck {
     }
 }
 
-/// The encoding of one of the encoded `fields`.
+/// The encoded field at `position` within the concatenated `fields`.
 pub(crate) fn field_at(
     mut fields: &[u8],
     directions: impl Iterator<Item = Direction>,
@@ -162,7 +164,8 @@ fn count_before(ranges: &[Range], field: &[u8]) -> usize {
     })
 }
 
-/// Whether any range contains the field. Only the first that does not end before it can.
+/// Whether any range contains the field. The ranges are sorted and disjoint, so only the first
+/// range that does not end before the field is tested.
 fn hold(ranges: &[Range], field: &[u8]) -> bool {
     let first = count_before(ranges, field);
     ranges.get(first).is_some_and(|(from, _)| match from {

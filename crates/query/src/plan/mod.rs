@@ -27,9 +27,10 @@ use series_scan::SeriesScan;
 #[derive(Debug, Clone)]
 pub(crate) struct Plan {
     pub access: Access,
-    /// Whether rows have to be sorted after they were found.
+    /// Whether the rows need a blocking sort.
     pub must_sort: bool,
-    /// Whether the access finds matches only, so that counting needs no documents.
+    /// Whether the access path returns only matching documents, so that a count need not fetch
+    /// them.
     pub covers_filter: bool,
     /// Set if rows are built from index entries alone, which implies `covers_filter`.
     pub covering: Option<Covering>,
@@ -64,20 +65,20 @@ pub(crate) enum Access {
     Nothing,
     /// The document with this `_id`.
     Id(RawBson),
-    /// All documents in the order of their `_id`s.
+    /// All documents, in the order of their storage keys.
     Collection(ScanDirection),
-    /// Measurements of a time series collection, by their keys.
+    /// Measurements of a time series collection, read by key range.
     Series(SeriesScan),
-    /// Documents that entries of an index point to.
+    /// The documents found by one index scan.
     Index(IndexScan),
-    /// Documents that entries of several scans point to, each once.
+    /// The documents found by any of several index scans, deduplicated.
     Union(UnionScan),
-    /// Documents that entries of two scans both point to, in the order of their `_id`s.
+    /// The documents found by both of two index scans, in the order of their storage keys.
     Intersection(IntersectionScan),
 }
 
 impl Access {
-    /// The ids of the indexes that it scans.
+    /// The ids of the indexes that this access path scans.
     fn index_ids(&self) -> Vec<u32> {
         match self {
             Access::Nothing | Access::Collection(_) | Access::Series(_) => Vec::new(),
@@ -94,11 +95,13 @@ impl Access {
 pub(crate) struct IndexScan {
     pub collection_id: u32,
     pub index: Arc<IndexEntry>,
-    /// Intervals per field of the index, as far as they are known.
+    /// The value intervals of each index field; unbounded for a field without a usable condition.
     pub bounds: Vec<Vec<Interval>>,
-    /// The key ranges for `bounds`, ascending and not shortened.
+    /// The key ranges for `bounds`, ascending. Long keys are not yet truncated to their stored
+    /// form.
     pub ranges: Vec<KeyRange>,
-    /// The ranges come from `min` and `max`, which no filter tests again.
+    /// Whether the ranges come from the find's `min` and `max`. The filter does not recheck those
+    /// bounds, so the scan must enforce them exactly.
     pub has_key_limits: bool,
     /// The plan relies on the order of the entries.
     pub gives_order: bool,
@@ -112,7 +115,7 @@ pub(crate) struct IndexScan {
 }
 
 impl IndexScan {
-    /// Whether each range is one value of all fields.
+    /// Whether each range fixes every index field to a single value.
     pub fn has_whole_keys(&self) -> bool {
         // Keys of a unique text index have a suffix after the term.
         (!self.index.unique || self.index.kind.is_ordered())
@@ -120,8 +123,8 @@ impl IndexScan {
             && self.bounds.iter().all(|field| bounds::are_points(field))
     }
 
-    /// Whether every document that the scan finds has one of the terms of the search. Shortened
-    /// keys and ranges that end before the terms also find other documents.
+    /// Whether every document that the scan finds is known to contain a `$text` search term. That
+    /// is not so if the keys are truncated, or if the ranges do not constrain the term field.
     pub fn proves_term(&self) -> bool {
         let is_sought = |position| index_kind::is_terms(&self.index, position);
         (0..self.seeking_fields).any(is_sought) && !self.ranges.iter().any(KeyRange::has_long_end)
@@ -129,7 +132,7 @@ impl IndexScan {
 
     /// Whether the scan may find a document more than once.
     pub fn may_repeat(&self) -> bool {
-        // A document has each key once.
+        // A document has at most one entry per key, so a scan of one key cannot repeat it.
         let is_one_key =
             || self.index.kind.is_ordered() && self.ranges.len() == 1 && self.has_whole_keys();
         self.index.multikey && !is_one_key() || index_kind::has_ambiguous_paths(&self.index)
@@ -140,7 +143,8 @@ impl IndexScan {
 #[derive(Debug)]
 pub(crate) struct NearScan {
     pub near: Arc<Near>,
-    /// The keys up to the location field: one for each combination of the values before it.
+    /// The key prefixes that precede the location field: one for each combination of values of the
+    /// earlier fields.
     pub prefixes: Vec<Vec<u8>>,
     /// Checks the bounds of the fields after the prefix.
     pub check: Option<KeyCheck>,
@@ -150,13 +154,14 @@ pub(crate) struct NearScan {
 #[derive(Debug, Clone)]
 pub(crate) struct UnionScan {
     pub branches: Vec<IndexScan>,
-    /// For each, whether its entries lead to matches only.
+    /// For each branch, whether all of its entries belong to matching documents.
     pub are_exact: Vec<bool>,
     /// Whether each branch is in the requested order, so that they are merge-sorted.
     pub merge: bool,
 }
 
-/// Two scans whose entries are in the order of their `_id`s.
+/// The intersection of two index scans, each of which is in the order of the documents' storage
+/// keys.
 #[derive(Debug, Clone)]
 pub(crate) struct IntersectionScan {
     pub sides: [IndexScan; 2],

@@ -18,35 +18,38 @@ use super::key_check::KeyCheck;
 use crate::error::QueryError;
 use crate::request::ScanDirection;
 
-/// Pieces among which planning looks for a column block.
+/// The maximum number of pieces (column blocks or row ranges) that the planner examines to find a
+/// column block.
 const PROBED_PIECES_MAX: usize = 8;
 
-/// A scan of one time range in each of some series.
+/// A scan of the same time range in each of the selected series.
 #[derive(Debug, Clone)]
 pub(crate) struct SeriesScan {
     /// The key ranges of the series to scan: ascending, disjoint and half-open.
     pub spans: Vec<(Vec<u8>, Vec<u8>)>,
     /// Whether `spans` come from a list of meta values.
     pub names_series: bool,
-    /// Milliseconds since the epoch.
+    /// The time range, in milliseconds since the epoch.
     pub times: RangeInclusive<i64>,
     pub direction: ScanDirection,
-    /// Set if it may leave out the middle of each series.
+    /// Set if only the earliest and latest matches of each series are needed, so that the scan may
+    /// skip the middle.
     pub ends: Option<SeriesEnds>,
     /// Whether the measurements of one meta value within `times` either all match or all do not.
     pub decides_by_series: bool,
-    /// Whether its reader can take column blocks.
+    /// Whether the scan offers undecoded column blocks to its consumer.
     pub offers_columns: bool,
-    /// The top-level fields that the filter and the reader need; `None` for all.
+    /// The top-level fields that the filter and the consumer need; `None` for all.
     pub fields: Option<BTreeSet<String>>,
     meta_field: Option<String>,
     conditions: Vec<MetaCondition>,
-    /// Other top-level fields that a match has, with a value in these intervals.
+    /// Bounds on top-level fields other than the time and meta fields. A match has a value within
+    /// the intervals of each.
     value_bounds: Vec<(String, Vec<Interval>)>,
 }
 
-/// How many matches a scan must return from each end of a series, with all others of the same time.
-/// It may return more.
+/// How many matches a scan must return from each end of a series, in addition to any that tie with
+/// them in time. The scan may return more.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SeriesEnds {
     pub earliest: u64,
@@ -111,17 +114,17 @@ impl SeriesScan {
         scan
     }
 
-    /// Whether it can skip anything.
+    /// Whether the filter restricts the series or the time range to scan.
     pub fn is_bounded(&self) -> bool {
         !self.conditions.is_empty() || self.times != (i64::MIN..=i64::MAX) || self.spans.is_empty()
     }
 
-    /// Whether the header of a column block can show that it has no match.
+    /// Whether the scan may be able to skip column blocks by their headers.
     pub fn skips_blocks(&self) -> bool {
         self.is_bounded() || !self.value_bounds.is_empty()
     }
 
-    /// Whether it needs only some of the rows or columns in its time range.
+    /// Whether the scan needs only some of the rows or columns in its time range.
     pub fn is_selective(&self) -> bool {
         self.fields.is_some() || !self.value_bounds.is_empty()
     }
@@ -136,7 +139,8 @@ impl SeriesScan {
         self.fields = Some(fields);
     }
 
-    /// Whether its first column block has minima and maxima that the bounds on values can exclude.
+    /// Whether `value_bounds` can be used to skip blocks, judged by whether the first column block
+    /// records a minimum and maximum for a bounded field.
     pub fn skips_by_values(&self, state: &dyn ReadableState) -> Result<bool, QueryError> {
         if self.value_bounds.is_empty() {
             return Ok(false);
@@ -146,7 +150,8 @@ impl SeriesScan {
         Ok(block.is_some_and(|block| names.any(|it| block.extremes(it).is_some())))
     }
 
-    /// The same scan for every measurement of its series and times.
+    /// A copy of the scan without `value_bounds`, which reads every measurement of its series and
+    /// time range.
     pub fn without_value_bounds(&self) -> SeriesScan {
         SeriesScan {
             value_bounds: Vec::new(),
@@ -154,7 +159,8 @@ impl SeriesScan {
         }
     }
 
-    /// A column block near its start. Without one, a collection scan may be better: it can use workers.
+    /// Looks for a column block near the start of the scan. If there is none, a collection scan may
+    /// be faster, because it can run in parallel.
     pub fn first_block(
         &self,
         state: &dyn ReadableState,
@@ -173,7 +179,8 @@ impl SeriesScan {
         Ok(None)
     }
 
-    /// The rows of a block, with these `times`, that are in the time range and not before the key `from`.
+    /// The positions of the block's rows that are in the time range and not before the key `from`.
+    /// `times` is the block's decoded time column.
     pub fn rows_in_time(
         &self,
         block: &ColumnBlock,
@@ -186,14 +193,14 @@ impl SeriesScan {
         Some(start..end.max(start))
     }
 
-    /// For each row of a block, false if the bounds on values show that it does not match.
+    /// One flag per row of the block: false if `value_bounds` show that the row cannot match.
     pub fn rows_with_values(&self, block: &ColumnBlock) -> Vec<bool> {
         let mut rows = vec![true; block.rows()];
         for (name, intervals) in &self.value_bounds {
             let Some((least, greatest)) = approximate_hull(intervals) else {
                 continue;
             };
-            // Without branches, so that the loops use vector instructions. NaN is never outside.
+            // Branchless, so that the loops are vectorized. A NaN never excludes its row.
             let test =
                 |(row, value): (&mut bool, f64)| *row &= !((value < least) | (value > greatest));
             let rows = rows.iter_mut();
@@ -217,7 +224,7 @@ impl SeriesScan {
                 .is_none_or(|meta| self.includes_series_of(&meta))
     }
 
-    /// False if the minima and maxima of a block show that it has no match.
+    /// False if the block's minima and maxima show that none of its rows can match.
     pub fn includes_values_of(&self, block: &ColumnBlock) -> bool {
         self.value_bounds.iter().all(|(name, intervals)| {
             let overlaps = |[least, greatest]: &[RawBsonRef<'_>; 2]| {
@@ -267,7 +274,8 @@ fn is_of_numbers_or_dates(interval: &Interval) -> bool {
         .all(|end| matches!(class(end), Some(TypeClass::Number | TypeClass::DateTime)))
 }
 
-/// A binary number or a date as the nearest double. Rounding never reverses the order of two values.
+/// Converts a non-decimal number or a date to the nearest double. Rounding never reverses the order
+/// of two values.
 fn approximate(value: RawBsonRef<'_>) -> Option<f64> {
     match value {
         RawBsonRef::Double(double) => Some(double),
@@ -278,12 +286,12 @@ fn approximate(value: RawBsonRef<'_>) -> Option<f64> {
     }
 }
 
-/// Inclusive limits for the [`approximate`] values in `intervals`, other than NaN.
+/// The inclusive minimum and maximum of the [`approximate`] values in `intervals`, ignoring NaN.
 fn approximate_hull(intervals: &[Interval]) -> Option<(f64, f64)> {
     let end = |bound: &Bound<RawBson>| match bound {
         Bound::Included(value) | Bound::Excluded(value) => {
             let value = value.as_raw_bson_ref();
-            // NaN is the least number.
+            // NaN sorts below all numbers in BSON, so `max` maps it to negative infinity.
             Some((
                 type_class(value),
                 approximate(value)?.max(f64::NEG_INFINITY),
@@ -300,7 +308,7 @@ fn approximate_hull(intervals: &[Interval]) -> Option<(f64, f64)> {
         })
 }
 
-/// A document of these fields, if each is the same in all rows of `block`.
+/// Builds a document from the fields `names`; `None` unless each is constant in `block`.
 pub(crate) fn constants_of<'n>(
     block: &ColumnBlock,
     names: impl IntoIterator<Item = &'n String>,
@@ -315,14 +323,14 @@ pub(crate) fn constants_of<'n>(
     RawDocumentBuf::from_bytes(bytes).ok()
 }
 
-/// The keys that start with `prefix`, itself a prefix of documents' keys.
+/// The range of keys that start with `prefix`, which must be a prefix of document keys.
 pub(crate) fn span_of(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let end = bounds::end_of(prefix).expect("the first byte of a key is below 0xff");
     (prefix.to_vec(), end)
 }
 
-/// The key ranges of the series whose meta value lies in `intervals` or is an array, whose elements
-/// might. `None` if a bound is longer than a stored series key.
+/// The key ranges of the series whose meta value lies in `intervals`, or is an array and so may
+/// have an element that does. `None` if a bound is longer than a stored series key.
 fn meta_spans(prefix: &[u8], intervals: &[Interval]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let array_tag = key_encoding::id_key(RawBsonRef::Array(&RawArrayBuf::new()))[0];
     let mut spans = vec![span_of(&[prefix, &[array_tag]].concat())];
@@ -346,7 +354,8 @@ fn meta_spans(prefix: &[u8], intervals: &[Interval]) -> Option<Vec<(Vec<u8>, Vec
     Some(spans)
 }
 
-/// A range that holds all dates in `intervals`; `None` if there is none.
+/// The smallest range of milliseconds that contains all dates in `intervals`; `None` if they
+/// contain no date.
 fn hull(intervals: &[Interval]) -> Option<RangeInclusive<i64>> {
     let date = |ms| RawBson::DateTime(DateTime::from_millis(ms));
     let dates = Interval {

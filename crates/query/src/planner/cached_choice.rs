@@ -1,6 +1,7 @@
-//! Index selection through the plan cache. The index cached for a query shape is probed first, and
-//! the others are skipped while it performs about as well as before. Only probe results are cached,
-//! so validating a hit costs a few keys. `explain` neither reads nor updates the cache.
+//! Index selection through the plan cache. The index cached for a query shape is probed first (see
+//! `probe`), and the other candidates are not probed as long as it performs about as well as
+//! before. Only plans that won a probe are cached, so validating a hit costs a few keys. `explain`
+//! neither reads nor updates the cache.
 
 use bson::RawDocumentBuf;
 use bson::raw::cstr;
@@ -37,7 +38,7 @@ pub(crate) fn prefer_best(
     if let Some((index_id, keys)) = cache.best(&key) {
         let most = keys.max(1).saturating_mul(GROWTH_MAX);
         let is_it = |one: &Candidate| one.scan.index.id == index_id && one.is_bounded();
-        // An index on an array has a candidate for each of several conjuncts.
+        // A multikey index may have several candidates, one per conjunct, so try each.
         for position in 0..candidates.len() {
             if is_it(&candidates[position])
                 && probe::ends_within(state, &candidates[position], most)?

@@ -27,24 +27,25 @@ const EXPLODED_SCANS_MAX: usize = 200;
 #[derive(Clone)]
 pub(crate) struct Candidate {
     pub scan: IndexScan,
-    /// Fields fixed to one value or a list of values, from the first on.
+    /// The number of leading fields that are bounded to one value or a list of values.
     pub point_fields: usize,
-    /// Of those, fields fixed to one value.
+    /// The number of leading fields that are bounded to exactly one value.
     single_point_fields: usize,
     /// Whether the whole key of a unique index is fixed.
     pub unique_key: bool,
-    /// Whether the field after the points has a range worth seeking.
+    /// Whether the field after the point fields has a range that is selective enough for a seek.
     pub has_range: bool,
     /// Whether the index itself excludes documents that cannot match.
     leaves_out: bool,
     pub gives_order: bool,
-    /// One scan for each combination of values, whose orders have to be merged.
+    /// Set if the sort order requires a merge: one scan for each combination of values of the
+    /// leading fields.
     exploded: Option<Vec<IndexScan>>,
     /// Whether the scan finds every matching document.
     sound: bool,
-    /// Whether its entries lead to matches only.
+    /// Whether all scanned entries belong to matching documents.
     pub covers_filter: bool,
-    /// Whether it reads more keys than the filter requires, to give the order.
+    /// Whether the bounds were widened beyond the filter's, to provide the sort order.
     pub is_widened: bool,
     /// Whether another candidate is known to be at least as good.
     pub is_dominated: bool,
@@ -83,7 +84,8 @@ impl Candidate {
         candidate
     }
 
-    /// A scan of the same multikey index that starts early enough to give `sort`.
+    /// A variant of this multikey scan whose bounds are widened so that it provides `sort`; `None`
+    /// if that is unnecessary or impossible.
     pub fn widened(
         &self,
         collection: &CollectionEntry,
@@ -138,8 +140,8 @@ impl Candidate {
             scan.direction = order.direction;
         }
         scan.gives_order = order.is_some() && exploded.is_none();
-        // A multikey scan leaves keys that are stored shortened to the filter, unless it needs them
-        // in full for its order.
+        // Whether the scan checks truncated keys exactly. A multikey scan otherwise relies on the
+        // filter to recheck their documents, unless it recomputes the full keys for its order.
         let decides_long_keys = || {
             scan.has_whole_keys()
                 || scan.gives_order
@@ -172,12 +174,13 @@ impl Candidate {
         self.sound && (self.is_bounded() || self.gives_order || self.leaves_out)
     }
 
-    /// Whether it scans only part of the index.
+    /// Whether the scan reads only part of the index.
     pub fn is_bounded(&self) -> bool {
         self.point_fields > 0 || self.has_range
     }
 
-    /// Whether it only leaves out some values, as for `$ne`. That pays if most documents have them.
+    /// Whether the bounds exclude at least some values, as for `$ne`. Such a scan is worthwhile if
+    /// most documents have the excluded values.
     pub fn is_exclusion(&self) -> bool {
         let index = &self.scan.index;
         self.sound
@@ -186,7 +189,8 @@ impl Candidate {
             && !bounds::is_everything(&self.scan.bounds[0])
     }
 
-    /// Greater is better; equal ones keep the order of creation.
+    /// Ranks two candidates; greater is better. Ties keep the order in which the indexes were
+    /// created.
     pub fn compare(&self, other: &Candidate, limited: bool) -> Ordering {
         let rank = |candidate: &Candidate| {
             let order_first = limited && candidate.gives_order;
@@ -269,7 +273,8 @@ pub(crate) fn may_be_eligible(
         || sorted.any(|field| field.path == first.as_str())
 }
 
-/// A sparse or partial index may be used only where documents that are not in it cannot match.
+/// Whether `index` contains every matching document. A sparse or partial index may be used only if
+/// the documents that it omits cannot match.
 pub(crate) fn is_sound(index: &IndexEntry, conjunction: &Conjunction<'_>) -> bool {
     if let Some(partial) = &index.partial {
         return conjunction.lies_in(partial);
@@ -331,7 +336,7 @@ fn checked_scan(
     scan
 }
 
-/// In which direction a scan gives `sort`, whatever its bounds; `None` if it does not.
+/// The direction in which `scan` provides `sort`, regardless of its bounds; `None` if it cannot.
 pub(crate) fn order_of(scan: &IndexScan, sort: &SortSpec) -> Option<ScanDirection> {
     let order =
         index_order(scan, 0, 0, sort).filter(|_| !index_order::sorts_by_arrays(&scan.index, sort));
@@ -384,7 +389,8 @@ pub(super) fn mark_dominated(candidates: &mut [Candidate]) {
     }
 }
 
-/// Whether `scan` bounds every field that `other` does, at least as narrowly and as directly.
+/// Whether `scan` bounds every field that `other` bounds, at least as narrowly, and by seeking
+/// wherever `other` seeks.
 pub(super) fn dominates(scan: &IndexScan, other: &IndexScan) -> bool {
     let index = &other.index;
     let is_complete = index.kind.is_ordered() && !index.sparse && index.partial.is_none();

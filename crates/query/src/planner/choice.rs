@@ -1,12 +1,13 @@
-//! Chooses among the plans that could serve a filter, with as little work as the choice needs.
+//! Chooses among the plans that could serve a filter. Each step costs more than the previous one,
+//! and runs only if the choice is still open.
 //!
 //! 1. Indexes are ranked by their guaranteed savings: the whole key of a unique index, then more
 //!    leading fields fixed to points, then a range, then an order that avoids a sort (which ranks
-//!    above a range if there is a limit). The first wins immediately if it reads only the keys of
-//!    its rows. Dominated indexes are discarded.
-//! 2. If several indexes narrow the search, a few keys of each are counted, and one that is known
-//!    to be short wins: see `probe`, and `cached_choice` for when the plan cache avoids this.
-//! 3. The remaining indexes, unions and exclusions compete in `trial_runs`.
+//!    above a range if there is a limit). The top-ranked index wins immediately if it reads only
+//!    the keys of matching rows. Dominated indexes are discarded.
+//! 2. If several indexes narrow the search, the first keys of each are counted, and a scan that
+//!    ends within them wins (`probe`). The plan cache can shorten this step (`cached_choice`).
+//! 3. The remaining indexes, unions and exclusion scans (as for `$ne`) compete in `trial_runs`.
 
 use state_machine::ReadableState;
 use state_machine::catalog::CollectionEntry;
@@ -20,7 +21,8 @@ use crate::plan::conjunction::Conjunction;
 use crate::plan::{Access, Plan};
 use crate::request::ScanDirection;
 
-/// A union with more branches may read the same keys so often that it loses to one wider scan.
+/// The maximum branches of a union that can dominate a single index scan. With more, the union may
+/// reread the same keys so often that the wider single scan is cheaper.
 const DOMINATING_BRANCHES_MAX: usize = 8;
 
 pub(super) fn best_plan(
@@ -42,7 +44,8 @@ pub(super) fn best_plan(
     if is_probed && cached_choice::prefer_best(state, collection, wanted, &mut candidates)? {
         return Ok(first_of(candidates, wanted));
     }
-    // `time_series` compares the plan with the key order, and knows only single scans for that.
+    // `time_series` compares the chosen plan with a scan in the collection's key order, and can do
+    // that only for a single index scan.
     let is_series = collection.time_series().is_some();
     let mut others = Vec::new();
     if conjunction.has_disjunction && !is_series || !candidates.iter().any(Candidate::is_bounded) {

@@ -1,8 +1,8 @@
 //! Assigns the bounds of a conjunction to the fields of one index.
 //!
-//! Where a path has an array, each conjunct may be satisfied by another member. Bounds whose paths
-//! have an array in common are therefore used together only if they come from one `$elemMatch` on
-//! it. Otherwise the index offers one scan for each choice among them.
+//! If a path has an array, each conjunct may be satisfied by a different array element. Bounds
+//! whose paths share an array are therefore combined only if they come from one `$elemMatch` on
+//! that array. Otherwise the index yields an alternative scan for each choice of bounds.
 
 use std::cmp::Reverse;
 use std::ptr;
@@ -15,17 +15,19 @@ use state_machine::catalog::{IndexEntry, path_prefixes};
 use crate::plan::conjunction::Conjunction;
 use crate::plan::{bounds, index_kind};
 
-/// Bounds that are searched for the narrowest of several `$elemMatch`.
+/// The maximum number of bounds examined to estimate which of several `$elemMatch` is narrowest.
 const SIBLINGS_MAX: usize = 32;
-/// Bounds on paths with arrays that one scan uses. Each is compared with all others.
+/// The maximum number of bounds on array paths that one scan combines. They are compared pairwise,
+/// so the cost is quadratic.
 const COMBINED_MAX: usize = 64;
-/// Scans of one index for different conjuncts.
+/// The maximum number of alternative scans of one index, each for different conjuncts.
 const CHOICES_MAX: usize = 8;
 
 /// The conditions that a scan applies to each entry.
 #[derive(Clone)]
 pub(super) struct FieldBounds {
-    /// For each index field; unbounded if the filter has no usable condition on it.
+    /// The intervals of each index field; unbounded if the filter has no usable condition on the
+    /// field.
     pub intervals: Vec<Vec<Interval>>,
     /// Regular expressions, each with the position of the field that it is tested on.
     pub patterns: Vec<(usize, KeyPattern)>,
@@ -34,13 +36,13 @@ pub(super) struct FieldBounds {
 }
 
 impl FieldBounds {
-    /// The bounds that look narrowest.
+    /// Chooses the bounds that a heuristic estimates to be the narrowest.
     pub fn new(index: &IndexEntry, conjunction: &Conjunction<'_>) -> FieldBounds {
         FieldBounds::including(index, conjunction, &mut Vec::new())
     }
 
-    /// Bounds that use conjuncts which [`FieldBounds::new`] has to omit. Only counting keys can
-    /// determine which are narrower.
+    /// Alternative bounds that use the conjuncts which [`FieldBounds::new`] has to omit. The
+    /// planner must count keys to determine which alternative is narrowest.
     pub fn alternatives(index: &IndexEntry, conjunction: &Conjunction<'_>) -> Vec<FieldBounds> {
         if !index.multikey || conjunction.bounds.len() < 2 {
             return Vec::new();
@@ -64,7 +66,8 @@ impl FieldBounds {
         all.split_off(1)
     }
 
-    /// Uses the conjuncts in `on_arrays`, and adds the others on paths with arrays that it uses.
+    /// Builds bounds that include the conjuncts in `on_arrays`. Any further conjunct on an array
+    /// path that is used is appended to `on_arrays`.
     fn including<'c, 'a>(
         index: &IndexEntry,
         conjunction: &'c Conjunction<'a>,
@@ -82,7 +85,8 @@ impl FieldBounds {
             let intervals = intersection(&used);
             if !index_kind::is_derived(index, position) {
                 for bounds in used.into_iter().filter(|bounds| !bounds.is_redundant) {
-                    // Entries with whole keys are looked up and not checked.
+                    // Point bounds may be looked up directly, without a key check, so a pattern
+                    // would not be tested.
                     let pattern = bounds.pattern.as_ref();
                     let pattern = pattern.filter(|_| !bounds::are_points(&intervals));
                     patterns.extend(pattern.map(|pattern| (position, pattern.clone())));
@@ -103,7 +107,8 @@ impl FieldBounds {
     }
 }
 
-/// The conjuncts that can bound one field; the narrowest first if it has arrays.
+/// The conjuncts that can bound the field at `position`. For a multikey field they are sorted
+/// narrowest first.
 fn usable<'c, 'a>(
     index: &IndexEntry,
     conjunction: &'c Conjunction<'a>,
@@ -116,7 +121,8 @@ fn usable<'c, 'a>(
         .collect();
     if index_kind::is_multikey(index, position) {
         if index.sparse && path.contains('.') {
-            // It has no entry for a member that lacks all fields, though another member has one.
+            // Bounds that contain null are unusable: a sparse index has no entry for an array
+            // element that lacks all indexed fields, even if other elements have entries.
             usable.retain(|it| !it.intervals.iter().any(|it| it.contains(RawBsonRef::Null)));
         }
         usable.sort_by_cached_key(|it| apparent_width(it, &conjunction.bounds));
@@ -124,7 +130,8 @@ fn usable<'c, 'a>(
     usable
 }
 
-/// Adds `next` to `chosen` if all of them hold in one entry, and returns whether it is among them.
+/// Adds `next` to `chosen` if a single index entry is sure to satisfy it together with all chosen
+/// bounds. Returns whether `chosen` now contains `next`.
 fn combine<'c, 'a>(
     index: &IndexEntry,
     chosen: &mut Vec<&'c PathBounds<'a>>,
@@ -139,7 +146,8 @@ fn combine<'c, 'a>(
     fits
 }
 
-/// Divides and conquers, because each `$ne` adds an interval that a linear fold would keep copying.
+/// Intersects the intervals of `conjuncts` by divide and conquer. A linear fold would be quadratic,
+/// because each `$ne` adds an interval that every later step copies.
 fn intersection(conjuncts: &[&PathBounds<'_>]) -> Vec<Interval> {
     match conjuncts {
         [] => bounds::everything(),
@@ -165,7 +173,7 @@ fn apparent_width(conjunct: &PathBounds<'_>, all: &[PathBounds<'_>]) -> impl Ord
     )
 }
 
-/// The path of the array, if both come from one `$elemMatch`.
+/// The path of the array, if `left` and `right` come from the same `$elemMatch`.
 fn common_array<'a>(left: &PathBounds<'a>, right: &PathBounds<'_>) -> Option<&'a Path> {
     match (left.on_arrays, right.on_arrays) {
         (OnArrays::Member(one), OnArrays::Member(other)) if ptr::eq(one, other) => Some(one),
@@ -173,7 +181,8 @@ fn common_array<'a>(left: &PathBounds<'a>, right: &PathBounds<'_>) -> Option<&'a
     }
 }
 
-/// Whether a document that satisfies both is sure to have one entry that lies in both.
+/// Whether a document that satisfies `left` and `right` is sure to have a single index entry within
+/// both bounds.
 fn share_an_entry(index: &IndexEntry, left: &PathBounds<'_>, right: &PathBounds<'_>) -> bool {
     let member_bytes = common_array(left, right).map(|path| path.as_str().len());
     let pairs = path_prefixes(&left.path).zip(path_prefixes(&right.path));

@@ -1,4 +1,4 @@
-//! Index filters: an operator's choice of the indexes that queries of one shape may use.
+//! Index filters: an administrator's restriction of the indexes that queries of one shape may use.
 //!
 //! As in MongoDB, each member keeps its own filters in memory. They last until the member restarts
 //! or the collection is dropped, and may name indexes that do not exist.
@@ -13,22 +13,23 @@ use state_machine::catalog::{CollectionEntry, IndexEntry};
 
 use super::query_shape::QueryShape;
 
-/// Bytes of one collection's filters.
+/// The maximum total size of one collection's index filters.
 const BYTES_MAX: usize = 1 << 20;
 
 /// The indexes that one query shape may use.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedIndexes {
-    /// By key pattern.
+    /// The indexes allowed by key pattern.
     pub keys: Vec<RawDocumentBuf>,
-    /// By name.
+    /// The indexes allowed by name.
     pub names: Vec<String>,
 }
 
 /// The filters of one collection.
 #[derive(Default)]
 pub(crate) struct IndexFilters {
-    /// Lets the usual query skip the lock and the encoding of its shape.
+    /// Whether `by_shape` is non-empty. In the usual case without filters, a query then neither
+    /// takes the lock nor encodes its shape.
     is_any_set: AtomicBool,
     by_shape: RwLock<BTreeMap<Vec<u8>, IndexFilter>>,
 }

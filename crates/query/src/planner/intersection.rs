@@ -1,8 +1,8 @@
 //! Decides whether an index intersection is worthwhile (see `scan::intersection`).
 //!
-//! It is if both conditions match many documents but few in common, because keys are then read
-//! instead of documents. A trial on the first keys decides; if the gain is unclear, the better
-//! index is used alone.
+//! An intersection pays off if each condition matches many documents but few documents match both,
+//! because it then reads keys instead of documents. A trial run over the first keys decides; if the
+//! gain is unclear, the better index is used alone.
 
 use state_machine::ReadableState;
 
@@ -20,8 +20,8 @@ const READ_COST: u64 = 4;
 /// The factor by which the intersection must be cheaper.
 const GAIN_MIN: u64 = 2;
 
-/// The intersection of the best candidate with another, if it is worthwhile. The best is known to
-/// have many keys.
+/// The intersection of the first (best) candidate with another candidate, if it is worthwhile. The
+/// caller's probe has already shown that the first candidate has many keys.
 pub(crate) fn worthwhile(
     state: &dyn ReadableState,
     candidates: &[Candidate],
@@ -35,7 +35,8 @@ pub(crate) fn worthwhile(
     let differs = |other: &&Candidate| {
         let fields = &best.scan.index.fields;
         let mut theirs = other.scan.index.fields.iter();
-        // Two scans of one index are for different members of an array.
+        // The scans must be on disjoint fields, or on the same index, in which case they match
+        // different elements of an array.
         is_in_id_order(&other.scan)
             && (other.scan.index.id == best.scan.index.id
                 || theirs.all(|(path, _)| fields.iter().all(|(known, _)| known != path)))
@@ -49,7 +50,7 @@ pub(crate) fn worthwhile(
     Ok(pays(state, &scan)?.then_some(scan))
 }
 
-/// Whether all entries of the scan have the same key, apart from the `_id` suffix.
+/// Whether all entries of the scan have the same key, apart from the document id suffix.
 fn is_in_id_order(scan: &IndexScan) -> bool {
     let index = &scan.index;
     !index.unique

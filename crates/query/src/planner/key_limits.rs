@@ -15,9 +15,9 @@ use crate::request::ScanDirection;
 pub(crate) struct KeyLimits<'a> {
     /// How the find compares strings.
     pub collation: Option<&'a Collation>,
-    /// Inclusive.
+    /// The inclusive lower bound.
     pub min: Option<&'a RawDocument>,
-    /// Exclusive.
+    /// The exclusive upper bound.
     pub max: Option<&'a RawDocument>,
 }
 
@@ -71,15 +71,16 @@ impl KeyLimits<'_> {
         } else {
             keyspace::index_prefix(index.id)
         };
-        // An `_id_` index without entries is in byte order, regardless of the collection's
-        // collation.
+        // An `_id_` index without entries of its own is in byte order and has no collation, so
+        // compare with the collection's collation instead.
         let collation = match index.is_id() {
             true => &collection.collation,
             false => &index.collation,
         };
         let is_collated_alike = collation.as_ref() == self.collation;
         let key = |limit: &RawDocument| -> Result<Vec<u8>, CommandError> {
-            // The position of these values depends on the collation.
+            // With a different collation, the index would order strings differently from the find,
+            // so limits that may contain strings are rejected.
             if !is_collated_alike
                 && limit
                     .iter()

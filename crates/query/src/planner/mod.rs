@@ -1,8 +1,8 @@
 //! Chooses the access path of a find.
 //!
-//! The exact `_id`, a hint, `$text` and `$near` each leave one plan. Otherwise `choice` decides
-//! among the ready indexes (`candidate`), unions of index scans for the branches of a disjunction
-//! (`union`), and the scan of the collection.
+//! An equality on `_id`, a hint, `$text` and `$near` each determine the plan. Otherwise `choice`
+//! decides among the ready indexes (`candidate`), unions of index scans for the branches of a
+//! disjunction (`union`), and a collection scan.
 
 mod cached_choice;
 pub(crate) mod candidate;
@@ -91,7 +91,7 @@ pub(crate) fn choose(
     choice::best_plan(state, collection, &conjunction, wanted)
 }
 
-/// The keys between `min` and `max` of the hinted index.
+/// Plans a scan of the hinted index between the find's `min` and `max`.
 fn plan_between(
     collection: &CollectionEntry,
     limits: &KeyLimits<'_>,
@@ -122,7 +122,7 @@ fn plan_between(
     })
 }
 
-/// The eligible scans and the exclusions, best first by [`Candidate::compare`].
+/// The eligible scans and the exclusion scans (as for `$ne`), best first by [`Candidate::compare`].
 fn candidates(
     collection: &CollectionEntry,
     conjunction: &Conjunction<'_>,
@@ -146,12 +146,13 @@ fn candidates(
         }
     }
     candidates.retain(|candidate| candidate.is_eligible() || candidate.is_exclusion());
-    // A stable sort: equal ones keep the order of creation.
+    // The sort is stable, so ties keep the order in which the indexes were created.
     candidates.sort_by(|left, right| right.compare(left, wanted.rows_max.is_some()));
     candidates
 }
 
-/// One scan of `index`, and more if conjuncts on its arrays exclude each other.
+/// The candidate scans of `index`: usually one, and several if conjuncts on its arrays cannot be
+/// combined in one scan.
 fn scans_of<'a>(
     collection: &'a CollectionEntry,
     index: &'a Arc<IndexEntry>,

@@ -1,7 +1,7 @@
 //! Plans for filters with `$near`: a search of a geospatial index outward from the point.
 //!
-//! That needs the fields before the location fixed to a few values. Otherwise the index is scanned
-//! within its bounds, and the matches are sorted by distance.
+//! An outward search requires the index fields before the location to be fixed to a few values.
+//! Otherwise the index is scanned within its bounds, and the matches are sorted by distance.
 
 use std::sync::Arc;
 
@@ -44,10 +44,11 @@ pub(super) fn plan(
         .filter(|index| hinted.is_none_or(|hinted| hinted.id == index.id))
         .filter(|index| hinted.is_some() || constrains_first(index, near, &conjunction))
         .filter_map(|index| scan(collection, index, near, &conjunction));
-    // Ties go to the first.
+    // Among equally ranked indexes, the first wins.
     let best = scans.min_by_key(|scan| std::cmp::Reverse(rank(scan)));
     let scan = best.ok_or_else(|| {
-        // Parse Server reads the field from this text, up to the space, and creates the index.
+        // Keep this format: Parse Server extracts the name after `field=`, up to the next space,
+        // and creates the missing index.
         let message = format!(
             "error processing query: ns={}Tree: GEONEAR  field={} planner returned error :: \
              caused by :: unable to find index for $geoNear query",
@@ -140,7 +141,8 @@ fn scan(
         .scan
         .bounds;
     if index.multikey {
-        // A document's nearest cell need not be one that satisfies another condition.
+        // Do not bound the location: a document's nearest cell may differ from the cell that
+        // satisfies another geospatial condition.
         bounds[position] = bounds::everything();
     }
     let outward = outward(index, near, position, &bounds);
@@ -167,7 +169,7 @@ fn outward(
     let prefix = keyspace::index_prefix(index.id);
     let (ranges, fixed) = bounds::key_ranges(&prefix, &fields[..position], true);
     let prefixes = ranges.into_iter().map(|range| match range {
-        // Long keys are stored shortened.
+        // Long keys are stored truncated, which would cut off the cell id.
         KeyRange::Point(key) if key.len() + CELL_KEY_BYTES <= KEY_BYTES_MAX => Some(key),
         _ => None,
     });
@@ -180,7 +182,7 @@ fn outward(
     })
 }
 
-/// Greater is better.
+/// The rank of a scan among those that can answer a `$near`; greater is better.
 fn rank(scan: &IndexScan) -> (bool, usize, usize) {
     let everything = bounds::everything();
     let fixed = scan.bounds.iter().take_while(|it| bounds::are_points(it));

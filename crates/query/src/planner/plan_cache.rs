@@ -27,7 +27,7 @@ const _: () = assert!(ENTRY_BYTES_MAX < PLAN_CACHE_BYTES_MAX);
 pub struct CachedPlan {
     /// The winning index.
     pub index_id: u32,
-    /// The number of its keys that the query scanned when the plan was cached.
+    /// The number of index keys that the query scanned when the plan was cached.
     pub keys: u64,
     /// Eight hex digits that identify the shape.
     pub shape_hash: String,
@@ -53,7 +53,7 @@ struct Entries {
 
 struct CacheSlot {
     plan: CachedPlan,
-    /// How many bytes of the key are the shape.
+    /// The length of the cache key's prefix that encodes the query shape.
     shape_bytes: usize,
     last_use: u64,
 }

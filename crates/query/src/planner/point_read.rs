@@ -11,7 +11,7 @@ use crate::planner::index_filters::IndexFilters;
 use crate::request::FindRequest;
 
 impl FindRequest {
-    /// Whether it reads one document at most, found by its key.
+    /// Whether the find reads at most one document, by `_id` or by a unique index key.
     pub fn is_point_read(&self, state: &dyn ReadableState) -> bool {
         let is_restricted = self.hint.is_some() || self.min.is_some() || self.max.is_some();
         let Some(collection) = state.catalog().collection(&self.namespace) else {

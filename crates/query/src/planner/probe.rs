@@ -1,5 +1,5 @@
-//! Counts the first keys of several candidates, so that one that is known to be short wins over one
-//! that only ranks higher. Reads a bounded number of keys and no documents.
+//! Probes candidates by counting their first keys, so that a scan that proves to be short wins over
+//! a scan that only ranks higher. Reads a bounded number of keys and no documents.
 
 use state_machine::ReadableState;
 
@@ -14,7 +14,7 @@ const PROBED_KEYS_MAX: u64 = 100;
 const PROBED_CANDIDATES_MAX: usize = 8;
 
 /// Moves the shortest bounded candidate to the front, if any ends within the probe, and returns its
-/// key count. A higher-ranked candidate loses only to one with less than half its keys.
+/// key count. A lower-ranked candidate wins only if it has less than half as many keys.
 pub(crate) fn prefer_shortest(
     state: &dyn ReadableState,
     candidates: &mut [Candidate],

@@ -114,7 +114,8 @@ fn add_conditions(path: &str, value: RawBsonRef<'_>, conditions: &mut Vec<String
                         };
                         conditions.push(format!("{path} $elemMatch{inner}"));
                     }
-                    // A sparse index can serve only one of the two.
+                    // `$exists: false` needs its own shape, because a sparse index can serve only
+                    // `$exists: true`.
                     ("$exists", RawBsonRef::Boolean(false) | RawBsonRef::Int32(0)) => {
                         conditions.push(format!("{path} $not$exists"));
                     }

@@ -22,10 +22,10 @@ pub(crate) struct Requirements<'a> {
     pub needed: Option<BTreeSet<String>>,
     /// How strings are compared.
     pub collation: Option<&'a Collation>,
-    /// The skip and the limit together; `None` without a limit.
+    /// The sum of the skip and the limit; `None` without a limit.
     pub rows_max: Option<u64>,
     pub skip: u64,
-    /// Set if the reader groups all rows, and needs only the ends of each group.
+    /// Set if the consumer groups all rows, and needs only the first or last row of each group.
     pub group_ends: Option<&'a GroupEnds>,
     /// The resources for trial runs.
     pub resources: &'a QueryResources,

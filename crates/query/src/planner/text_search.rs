@@ -19,7 +19,7 @@ use crate::error::QueryError;
 use crate::plan::conjunction::Conjunction;
 use crate::plan::{Access, IndexScan, Plan, UnionScan, bounds, index_kind};
 
-/// The plan for a filter with a search in it.
+/// The plan for a filter that contains `$text`.
 pub(crate) fn plan(
     collection: &CollectionEntry,
     text: &TextCondition,
@@ -61,7 +61,8 @@ pub(crate) fn plan(
     })
 }
 
-/// The entries of the terms; `None` when the search has none, and so finds nothing.
+/// The text index scan for the search terms; `None` if the search has no terms, and so matches
+/// nothing.
 fn scan(
     collection: &CollectionEntry,
     search: &TextSearch,

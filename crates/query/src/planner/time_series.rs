@@ -15,10 +15,11 @@ use crate::request::{Hint, ScanDirection};
 use crate::scan::measurements::Measurements;
 use crate::scan::step::ScanStep;
 
-/// Keys that planning reads to find out whether only one series matches.
+/// The maximum keys that the planner reads to determine whether only one series matches.
 const PROBED_KEYS_MAX: usize = 20_000;
 
-/// The plan for `wanted`. With `needs_keys`, its access knows the key of every document.
+/// The plan for `wanted`. With `needs_keys`, the plan's scan must report the storage key of every
+/// measurement, as a write requires.
 pub(crate) fn choose(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
@@ -31,7 +32,8 @@ pub(crate) fn choose(
     if wanted.filter.near().is_some() {
         return plan_near(state, collection, scan, wanted, needs_keys);
     }
-    // The end of a series is searched before it is read, so the filter must not be random.
+    // A scan of only the ends of a series may evaluate the filter twice on a measurement, so the
+    // filter must be deterministic.
     let ends = SeriesEnds::of(series, wanted).filter(|_| conjunction.is_complete && !needs_keys);
     let is_grouped = ends.is_some() && wanted.rows_max.is_none();
     let mut indexes = collection.indexes.iter();
@@ -80,7 +82,8 @@ fn plan_of(scan: SeriesScan, must_sort: bool) -> Plan {
     }
 }
 
-/// As in MongoDB, a read by distance needs no index here: without one, all matches are sorted.
+/// Plans a `$near` query. As in MongoDB, a time series needs no geospatial index for it: without an
+/// index, all matches are sorted by distance.
 fn plan_near(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
@@ -104,7 +107,8 @@ fn plan_near(
     Ok(plan)
 }
 
-/// Fails a read of MongoDB's buckets of a time series, which `mongodump` would take for empty.
+/// Rejects a read of the `system.buckets` collection of a time series. This server has no such
+/// collection, and `mongodump` would otherwise conclude that the time series is empty.
 pub(crate) fn reject_buckets(
     state: &dyn ReadableState,
     namespace: &Namespace,
@@ -131,7 +135,8 @@ fn is_hinted(index: &IndexEntry, hint: Option<&Hint>) -> bool {
         }
 }
 
-/// Whether an index scan does anything that the key order cannot do for a few series.
+/// Whether the index scan has selective bounds on a field other than the time and meta fields,
+/// which a scan in the collection's key order cannot use.
 fn adds_bounds(series: &TimeSeries, scan: &IndexScan) -> bool {
     let mut fields = scan.index.fields.iter().zip(&scan.bounds);
     fields.any(|((path, _), intervals)| {
@@ -141,7 +146,8 @@ fn adds_bounds(series: &TimeSeries, scan: &IndexScan) -> bool {
     })
 }
 
-/// The direction in which one series gives the wanted order, if that is by time alone.
+/// The scan direction that returns one series in the requested order; `None` unless the sort is by
+/// time alone.
 fn time_order(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<ScanDirection> {
     match wanted.sort.map(SortSpec::fields)? {
         [only] if only.path == series.time_field && !only.by_score => Some(match only.direction {
@@ -171,8 +177,9 @@ fn only_series(
 }
 
 impl SeriesEnds {
-    /// For a limit, a `$group` by the meta value that takes first or last documents, and
-    /// `distinct`, if nothing but the time orders the measurements of one series.
+    /// The number of matches needed from each end of a series, for a sort with a limit, a `$group`
+    /// by the meta value that takes first or last documents, or `distinct`. `None` unless time
+    /// alone orders the measurements within a series.
     fn of(series: &TimeSeries, wanted: &Requirements<'_>) -> Option<SeriesEnds> {
         let is_in_key = |path: &str| path == series.time_field || series.is_meta_path(path);
         let sort = wanted.sort.map_or(&[][..], |sort| sort.fields());

@@ -1,10 +1,10 @@
 //! Finds the cheapest of several plans by interleaved trial runs, without statistics.
 //!
-//! The plan with the lowest cost so far always runs next, so the first to finish is the cheapest,
-//! and no other has run much beyond that cost. Most trials read only keys, and add the cost of the
-//! documents that they would fetch. That keeps the contest at a fraction of the query's cost. Only
-//! a plan that ends at a limit and has to filter its documents fetches them, until it has enough
-//! matches to extrapolate.
+//! The plan with the lowest cost so far always runs next, so the first plan to finish is the
+//! cheapest, and no other plan has run much beyond that cost. Most trials read only keys, and add
+//! the cost of the documents that they would fetch. That keeps the trials at a fraction of the
+//! query's cost. Documents are fetched only by a plan that stops at a limit and needs them for its
+//! filter, and only until it has enough matches to extrapolate.
 
 use std::collections::BTreeSet;
 
@@ -17,22 +17,25 @@ use crate::plan::{Access, Plan};
 use crate::scan::Scan;
 use crate::scan::step::ScanStep;
 
-/// Maximum indexes in a trial, taken in rank order. The same limit applies to exclusions.
+/// Maximum indexes in a trial, taken in rank order. The same limit applies separately to exclusion
+/// scans (as for `$ne`).
 pub(super) const CONTENDERS_MAX: usize = 8;
-/// Costs, in steps from one index key to the next.
+/// Estimated costs. The unit is one step from an index key to the next.
 const SEEK_COST: u64 = 10;
 const FETCH_COST: u64 = 10;
 const SCANNED_DOCUMENT_COST: u64 = 3;
 
-/// Matches after which the cost of reaching a limit is extrapolated.
+/// The number of matches after which the cost of reaching a limit is extrapolated.
 const SAMPLE_MATCHES: u64 = 16;
-/// Steps of one turn.
+/// The number of scan steps that a plan runs before the costs are compared again.
 const TURN_STEPS: usize = 4;
-/// If no plan ends at a limit, the favorite wins once all have cost this much, or as much as the
-/// collection has documents.
+/// The minimum cost budget of the trials; the budget is the collection's document count if that is
+/// larger. Once all plans exceed it, the favorite wins. There is no budget if a plan stops at a
+/// limit.
 const COST_MAX_MIN: u64 = 100_000;
 
-/// The position of the cheapest plan. Another plan has to be clearly cheaper than the `favorite`.
+/// The position of the cheapest plan in `plans`. The plan at `favorite` wins unless another is
+/// clearly cheaper.
 pub(super) fn winner(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
@@ -62,17 +65,19 @@ pub(super) fn winner(
             return Ok(position);
         }
         match trial.take_turn() {
-            // Another plan may never read the document that an expression fails on.
+            // Disqualify only this plan: another plan may never read the document on which the
+            // expression failed.
             Err(QueryError::Command(_)) => trial.cost = u64::MAX,
             outcome => outcome?,
         }
     }
 }
 
-/// One plan in a contest.
+/// The trial run of one plan.
 struct Trial {
     scan: Scan,
-    /// The matches after which the plan ends, if it needs no sort.
+    /// The number of matches after which the plan stops; `None` without a limit or with a blocking
+    /// sort.
     rows_max: Option<u64>,
     reads_documents: bool,
     /// The cost of fetching the document of an entry within the bounds.

@@ -15,13 +15,14 @@ use crate::plan::{Access, Plan, UnionScan, bounds};
 
 /// The steps charged to [`interruption`] for planning one branch of a disjunction.
 const STEPS_PER_BRANCH: usize = 100;
-/// Disjunctions of one filter that are planned.
+/// The maximum number of disjunctions in one filter for which unions are planned.
 const DISJUNCTIONS_MAX: usize = 3;
-/// With more branches, the indexes of each are ranked without counting keys.
+/// The maximum number of branches for which indexes are probed. With more branches, each branch's
+/// indexes are chosen by rank alone.
 const PROBED_BRANCHES_MAX: usize = 8;
 
-/// The unions in which every branch has an index that narrows it; a merged one before the same
-/// disjunction's sorted one.
+/// The union plans for the disjunctions in which an index narrows every branch. For each
+/// disjunction, a plan that merges ordered scans precedes a plan that needs a blocking sort.
 pub(super) fn plans(
     state: &dyn ReadableState,
     collection: &CollectionEntry,
@@ -34,7 +35,8 @@ pub(super) fn plans(
     Ok(plans)
 }
 
-/// Whether a branch of the union only leaves out some values, and so may read most of its index.
+/// Whether a branch of the union only excludes some values, as for `$ne`, and so may read most of
+/// its index.
 pub(super) fn has_exclusion(plan: &Plan) -> bool {
     let Access::Union(union) = &plan.access else {
         return false;
@@ -96,7 +98,8 @@ fn prefer_cheapest(
     wanted: &Requirements<'_>,
     candidates: &mut [Candidate],
 ) -> Result<(), QueryError> {
-    // A contest could cost more than a query that ends at its limit.
+    // Trial runs are used only if the branch is read to its end; they could cost more than a query
+    // that stops at its limit.
     let is_read_whole = wanted.rows_max.is_none()
         || wanted.wants_order() && !candidates.iter().any(|it| it.gives_order);
     if probe::prefer_shortest(state, candidates)?.is_some() || !is_read_whole {
@@ -112,7 +115,8 @@ fn prefer_cheapest(
     Ok(())
 }
 
-/// Whether the scan depends on the branch. One that does not would be the same in every branch.
+/// Whether the scan uses the branch's own conditions. A scan that uses only the enclosing
+/// conditions would be the same in every branch.
 fn serves_branch(candidate: &Candidate, conjunction: &Conjunction<'_>) -> bool {
     let (index, own) = (
         &candidate.scan.index,

@@ -8,23 +8,24 @@ use state_machine::{ColumnBlock, Slice};
 use super::range::Entry;
 use crate::plan::series_scan::SeriesScan;
 
-/// Limits the buffer that is reserved for rows as large as the first.
+/// The output buffer is preallocated from the size of the first row; this caps that per-row
+/// estimate.
 const USUAL_ROW_BYTES_MAX: usize = 256;
 
 /// Decoded entries that have not been returned.
 pub(super) struct BlockRows {
     /// Keys and values, alternating.
     bytes: Slice,
-    /// Where each key and its value end.
+    /// The end offsets in `bytes` of each entry's key and value.
     ends: std::vec::IntoIter<(usize, usize)>,
     position: usize,
-    /// Rows in the time range that the bounds on values excluded.
+    /// The number of rows in the time range that the scan's value bounds excluded.
     pub excluded: u64,
 }
 
 impl BlockRows {
-    /// The rows from the key `from` to `to` (exclusive); `None` if the block is malformed, which a
-    /// range read then reports.
+    /// Decodes the rows from the key `from` to `to` (exclusive). `None` if the block is malformed;
+    /// the caller then falls back to a range read, which reports the error.
     pub fn new(
         block: &ColumnBlock,
         from: &[u8],

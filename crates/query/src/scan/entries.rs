@@ -17,40 +17,44 @@ use crate::plan::bounds::KeyRange;
 use crate::plan::key_check::KeyCheck;
 use crate::request::ScanDirection;
 
-/// An entry of [`Entries::awaited`] without its id: two vectors in a half-full node, and a digest.
+/// The estimated memory of one entry of [`Entries::awaited`], excluding its id: two vectors in a
+/// half-full B-tree node, and a digest.
 const AWAITED_ENTRY_BYTES: usize = 4 * size_of::<Vec<u8>>() + 32;
 
 /// A running scan of one index.
 pub(crate) struct Entries {
     ranges: VecDeque<KeyRange>,
     current: Option<RangeScan>,
-    /// The full keys that `current` is for.
+    /// The range of full (untruncated) keys that `current` scans.
     span: Span,
-    /// The entry of `current` that ended a run of long keys; it follows that run.
+    /// A lookahead entry: the first after a run of long keys (see `long_keys`). It is processed
+    /// once the sorted run has been returned.
     ahead: Option<Entry>,
-    /// `None` where the order among long keys does not matter.
+    /// Sorts each run of long keys; `None` if their order does not matter.
     runs: Option<RunSorter>,
     has_whole_keys: bool,
-    /// Whether long entries have to be checked against the bounds here.
+    /// Whether the scan itself must recompute the full keys of truncated entries and check them
+    /// against the bounds.
     needs_full_keys: bool,
     collection_id: u32,
     index_id: u32,
     direction: ScanDirection,
     check: Option<KeyCheck>,
     gap: Gap,
-    /// Entries are the documents themselves.
+    /// Whether the scan reads the documents directly, because the `_id_` index has no entries of
+    /// its own.
     is_id: bool,
     unique: bool,
     /// Ids of the documents already returned; `None` if duplicates are impossible.
     seen: Option<BTreeSet<Vec<u8>>>,
-    /// For the documents with long entries in `span`: the digest of the one entry that may still
-    /// give the document, if any. Finding a full key generates all keys of its document, so doing
-    /// that for every entry would take quadratic time.
+    /// For each document with long entries in `span`: the digest of the only entry that may still
+    /// return the document, if any. Recomputing a full key generates all keys of its document, so
+    /// doing that for every entry would take quadratic time.
     awaited: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     fetcher: Fetcher,
 }
 
-/// How the entries of an index lead to documents.
+/// The properties of an index that determine how to get from an entry to its document.
 #[derive(Clone, Copy)]
 pub(super) struct EntryLayout {
     pub is_id: bool,
@@ -64,7 +68,8 @@ pub(crate) struct FetchedDocument {
 }
 
 impl Entries {
-    /// With `sort_resources`, long keys are returned in order too.
+    /// Starts a scan. With `sort_resources`, long keys are sorted too, although the index stores
+    /// them out of order.
     pub fn new(scan: IndexScan, sort_resources: Option<&QueryResources>) -> Entries {
         let has_whole_keys = scan.has_whole_keys();
         // For a multikey index, the filter rechecks documents whose long keys are inconclusive.
@@ -136,7 +141,8 @@ impl Entries {
                 Some(KeyRange::Span(key, _)) if self.has_whole_keys => long_keys::entries_of(key),
                 Some(KeyRange::Span(from, to)) => {
                     self.span = (from, to);
-                    // A key outside the last span may lie in this one.
+                    // Reset for the new span, which may contain a key that was outside the previous
+                    // one.
                     self.awaited.clear();
                     long_keys::widened(&self.span)
                 }
@@ -145,7 +151,8 @@ impl Entries {
         }
     }
 
-    /// Set if it reads key ranges in which each entry gives another document, unless it is long.
+    /// The entry layout, if the scan is simple enough to run in parallel: it reads key ranges, has
+    /// no key check and finds no document twice. The caller must rule out long keys.
     pub(super) fn plain_layout(&self) -> Option<EntryLayout> {
         let has_spans = matches!(self.ranges.front(), Some(KeyRange::Span(..)));
         (has_spans && self.check.is_none() && self.seen.is_none()).then_some(EntryLayout {
@@ -192,7 +199,8 @@ impl Entries {
         })
     }
 
-    /// Whether an entry passes the check. Seeks if it lies in a long stretch that cannot.
+    /// Whether an untruncated entry passes the key check. After several failures in a row, seeks
+    /// past the keys that cannot pass.
     fn check_short(&mut self, key: &[u8], state: &dyn ReadableState) -> Result<bool, QueryError> {
         let Some(check) = &self.check else {
             return Ok(true);
@@ -208,7 +216,8 @@ impl Entries {
         Ok(false)
     }
 
-    /// Whether no earlier entry led to the same document; for an entry that is not fetched.
+    /// Whether no earlier entry pointed to the same document. Deduplicates entries whose documents
+    /// are not fetched.
     pub fn is_first_of_document(&mut self, (key, value): &Entry) -> bool {
         self.seen.as_mut().is_none_or(|seen| {
             let parts = keyspace::index_entry_parts(self.unique, key, value);
@@ -216,7 +225,7 @@ impl Entries {
         })
     }
 
-    /// The parts of an entry whose fields are shortened.
+    /// Splits an entry into its parts if its fields are truncated; `None` otherwise.
     fn long_parts<'e>(&self, (key, value): &'e Entry) -> Option<IndexEntryParts<'e>> {
         if key.len() <= long_keys::RUN_PREFIX_BYTES {
             return None;
@@ -226,7 +235,8 @@ impl Entries {
             .filter(|it| keyspace::is_long(it.fields))
     }
 
-    /// Whether a long entry is the next one. False if it is out of bounds or waits in its run.
+    /// Whether a long entry should be returned now. False if it is out of bounds, or was buffered
+    /// to be sorted with its run.
     fn check_long(
         &mut self,
         (key, value): &Entry,
@@ -347,7 +357,7 @@ impl Entries {
     }
 }
 
-/// Estimates the memory of a set of ids from one sample.
+/// Estimates the memory of a set of ids, assuming that all are as long as the last.
 pub(super) fn id_set_bytes(ids: &BTreeSet<Vec<u8>>) -> usize {
     // B-tree nodes are about half full.
     ids.len() * (2 * size_of::<Vec<u8>>() + ids.last().map_or(0, Vec::len))

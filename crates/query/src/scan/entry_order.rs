@@ -1,5 +1,6 @@
 //! The sort keys of index entries, so that entries can be sorted and merged before their documents
-//! are read. An index and a sort with the same collation encode a value alike.
+//! are read. This works because an index and a sort with the same collation encode a value
+//! identically.
 
 use std::sync::Arc;
 
@@ -16,11 +17,11 @@ use crate::error::QueryError;
 use crate::plan::key_check::field_at;
 use crate::plan::{IndexScan, index_kind};
 
-/// Reads the entries of one index for one sort.
+/// Extracts sort keys and document ids from the entries of one index.
 pub(super) struct EntryOrder {
     collection_id: u32,
     index: Arc<IndexEntry>,
-    /// The position in the index of each field of the sort; `None` if one is not there.
+    /// The position in the index of each sort field; `None` if the index lacks any of them.
     positions: Option<Vec<usize>>,
 }
 
@@ -53,8 +54,8 @@ impl EntryOrder {
         Ok(state.get_key(&keyspace::document_key_from_id_part(self.collection_id, id))?)
     }
 
-    /// The key of `sort` for an entry. Reads the document if the entry lacks a field or is stored
-    /// shortened.
+    /// The sort key of an entry. Fetches the document if the entry lacks a sort field or is
+    /// truncated.
     pub fn key(
         &self,
         entry: &Entry,
@@ -99,7 +100,8 @@ impl EntryOrder {
     }
 }
 
-/// The position in `index` of each field of `sort`, if the index holds the values of all.
+/// The position in `index` of each field of `sort`; `None` unless the index stores the values of
+/// all those fields.
 pub(super) fn positions(index: &IndexEntry, sort: &SortSpec) -> Option<Vec<usize>> {
     let positions = sort.fields().iter().map(|wanted| {
         let mut fields = index.fields.iter();

@@ -8,20 +8,22 @@ use state_machine::{Lookup, ReadableState, Slice, keyspace};
 
 use crate::error::QueryError;
 
-/// A scan that fetches no more documents than this does not pay for opening a lookup.
+/// The number of documents fetched by plain point reads before a `Lookup` is opened, so that short
+/// scans avoid its setup cost.
 const SINGLE_FETCHES: u32 = 2;
 
-/// The fetches of one scan.
+/// Fetches the documents of one index scan.
 #[derive(Default)]
 pub(crate) struct Fetcher {
     single_fetches: u32,
-    /// `None` at first, while suspended, and for a state without lookups.
+    /// `None` during the first fetches, while suspended, and if the state does not support lookups.
     lookup: Option<Lookup>,
     key: Vec<u8>,
 }
 
 impl Fetcher {
-    /// The document with this id part. `state` must be the same in every call.
+    /// Fetches the document whose storage key has the id part `id`. `state` must be the same in
+    /// every call.
     pub fn fetch(
         &mut self,
         state: &dyn ReadableState,

@@ -1,8 +1,9 @@
 //! Decides when an index scan seeks over keys that fail its [`KeyCheck`].
 //!
-//! With a range on one field and bounds on a later one, the keys that pass lie in stretches, one for
-//! each value of the earlier field. A seek costs as much as many steps, so the scan seeks only after
-//! several keys in a row have fallen into the same gap between two stretches.
+//! With a range on one index field and bounds on a later field, the keys that pass lie in
+//! contiguous stretches, one for each value of the earlier field. A seek costs as much as many
+//! steps, so the scan seeks only after several consecutive keys have fallen into the same gap
+//! between two stretches.
 
 use super::long_keys::{self, RUN_PREFIX_BYTES, Span};
 use crate::plan::key_check::KeyCheck;
@@ -10,10 +11,11 @@ use crate::request::ScanDirection;
 
 /// The end of a gap is computed after this many consecutive failed keys.
 const MEASURED_AT: u32 = 2;
-/// The scan seeks to that end if it has not reached it after this many.
+/// The scan seeks to the end of the gap if it is still inside it after this many consecutive failed
+/// keys.
 const SOUGHT_AT: u32 = 8;
 
-/// The keys that failed since the last one that passed.
+/// Tracks the consecutive keys that have failed the key check.
 #[derive(Default)]
 pub(super) struct Gap {
     keys: u32,
@@ -21,8 +23,8 @@ pub(super) struct Gap {
 }
 
 impl Gap {
-    /// Records a short key that failed. If the scan should seek, returns the stored keys of `span`
-    /// that are left to scan.
+    /// Records an untruncated key that failed the check. If the scan should seek, returns the part
+    /// of `span` that remains to be scanned, as stored keys.
     pub fn rest_after(
         &mut self,
         key: &[u8],

@@ -1,5 +1,5 @@
-//! Index intersection: a merge join of two point scans, each in `_id` order. A side that falls far
-//! behind seeks. Nothing is buffered.
+//! Index intersection: a merge join of two point scans, each in document id order. A side that
+//! falls far behind catches up with a seek. Nothing is buffered.
 
 use std::cmp::Ordering;
 
@@ -25,7 +25,7 @@ pub(crate) struct Intersection {
 }
 
 struct Side {
-    /// The common key prefix, which the `_id` follows.
+    /// The key prefix that all entries share; the document id follows it.
     prefix: Vec<u8>,
     end: Option<Vec<u8>>,
     entries: Option<RangeScan>,
@@ -122,7 +122,8 @@ impl Side {
         Ok(true)
     }
 
-    /// Advances past the current key, which precedes that of `ahead`. Returns whether it seeked.
+    /// Advances past the current key, whose id precedes the current id of `ahead`. Returns whether
+    /// it performed a seek.
     fn pass_over(&mut self, state: &dyn ReadableState, ahead: &Side) -> bool {
         self.passed_over += 1;
         self.head = None;

@@ -1,6 +1,6 @@
-//! Sorts the entries of an index scan or a union by fields that they hold, and keeps the first few,
-//! so that only their documents are read. Every entry must belong to a match. Ties keep the order of
-//! the scan.
+//! A top-k sort of the entries of an index scan or a union, by fields that the index contains, so
+//! that only the first k documents are fetched. Every entry must belong to a matching document.
+//! Ties keep the order of the scan.
 
 use bson::raw::{RawBinaryRef, cstr};
 use bson::spec::BinarySubtype;
@@ -82,7 +82,8 @@ fn has_sort_keys(scan: &IndexScan, sort: &SortSpec, collation: Option<&Collation
 }
 
 impl KeySort {
-    /// Keeps the first `keep` entries of an access for which this [`is_possible`].
+    /// Creates a sort that keeps the first `keep` entries of `access`. [`is_possible`] must be true
+    /// for `access`.
     pub fn new(access: Access, sort: SortSpec, keep: u64, resources: &QueryResources) -> KeySort {
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
         let input = match access {

@@ -1,9 +1,10 @@
-//! Scanning keys that are stored shortened ([`keyspace::shortened`]).
+//! Support for scanning long keys, which are stored as a truncated prefix and a hash
+//! ([`keyspace::shortened`]).
 //!
-//! Long keys that share their stored first bytes form a *run*: it lies in the right place in the
-//! index, but is ordered by hash inside. So a range is widened to whole runs, the full key of each
-//! long entry is recomputed from its document, and a run is sorted where the order matters. Short
-//! keys need none of this.
+//! Long keys with the same stored prefix form a *run*. A run lies at the correct place in the
+//! index, but its keys are ordered by hash. A scan therefore widens its range to whole runs,
+//! recomputes the full key of each long entry from its document, and sorts each run if the order
+//! matters. Short keys need none of this.
 
 use bson::spec::BinarySubtype;
 use bson::{Binary, RawDocument, rawdoc};
@@ -18,20 +19,20 @@ use crate::error::QueryError;
 use crate::plan::bounds::end_of;
 use crate::request::ScanDirection;
 
-/// Bytes that the keys of a run have in common.
+/// The length of the prefix that all keys of a run share.
 pub(super) const RUN_PREFIX_BYTES: usize = PREFIX_BYTES + KEY_BYTES_MAX;
 
 /// A half-open key range; an end of `None` is unbounded.
 pub(super) type Span = (Vec<u8>, Option<Vec<u8>>);
 
-/// The stored keys of the entries whose fields, all of them, are `key`.
+/// The range of stored keys for the entries that equal `key` in all index fields.
 pub(super) fn entries_of(key: Vec<u8>) -> Span {
     let stored = keyspace::stored_key(key);
     let end = end_of(&stored);
     (stored, end)
 }
 
-/// The stored keys among which those of a span of full keys lie.
+/// Widens a range of full keys to whole runs, so that it covers their stored forms.
 pub(super) fn widened((from, to): &Span) -> Span {
     let to = match to {
         Some(to) if to.len() > RUN_PREFIX_BYTES => end_of(&to[..RUN_PREFIX_BYTES]),
@@ -46,16 +47,16 @@ pub(super) fn full_id(document: &[u8]) -> Result<Option<Vec<u8>>, DocumentError>
     Ok(id.map(key_encoding::id_key))
 }
 
-/// The full encodings of the long keys that a document has in an index, in ascending order. This
-/// takes time in proportion to the document. An entry without a document has none, which verifying
-/// the index reports.
+/// The full encodings of the long keys that a document has in an index, in ascending order. The
+/// cost is proportional to the size of the document. Empty if the document is missing; index
+/// validation reports such a dangling entry.
 pub(super) fn of_document(
     state: &dyn ReadableState,
     collection_id: u32,
     index_id: u32,
     id: &[u8],
 ) -> Result<Vec<Vec<u8>>, QueryError> {
-    // A plan's view of a wildcard index cannot generate keys.
+    // Use the catalog's index, because the plan's view of a wildcard index cannot generate keys.
     let collection = state.catalog().collection_by_id(collection_id);
     let index = collection.and_then(|collection| collection.index_by_id(index_id));
     let stored = state.get_key(&keyspace::document_key_from_id_part(collection_id, id))?;

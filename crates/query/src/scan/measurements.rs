@@ -1,6 +1,7 @@
-//! Runs a [`SeriesScan`]: reads the time range of one series after the other, and seeks over the
-//! rest. It costs the measurements in range plus two seeks per series. Going forward, it also passes
-//! column blocks by their headers, and the middle of a series if only its ends are wanted.
+//! Runs a [`SeriesScan`]: reads the time range of each series in turn, and seeks over everything
+//! else. The cost is the measurements in range plus two seeks per series. A forward scan also skips
+//! column blocks by their headers, and skips the middle of a series if only its ends are needed. It
+//! reads in *pieces*: each is a column block, or a key range to read as rows.
 
 use std::collections::VecDeque;
 
@@ -17,42 +18,47 @@ use crate::error::QueryError;
 use crate::plan::series_scan::{SeriesScan, span_of};
 use crate::request::ScanDirection;
 
-/// Keys that are stepped over before seeking, which costs more than leaving a short series.
+/// The number of unwanted keys to step over before seeking. For a short series, stepping to its end
+/// is cheaper than a seek.
 const STEPS_BEFORE_SEEK: u32 = 4;
-/// Mismatches after which the search for the latest measurements is abandoned.
+/// The number of non-matching measurements after which the backward search for the latest matches
+/// is abandoned.
 const PROBED_MISMATCHES_MAX: u64 = 1_000;
-/// A scan of whole documents reads this much as ranges, which is faster for a few rows of a block
-/// that is cached in expanded form.
+/// A scan of whole documents uses range reads for this many bytes before it decodes column blocks
+/// directly. Range reads are faster for a few rows of a block that is cached in expanded form.
 const RANGE_READ_BYTES_MAX: u64 = 64 << 10;
 /// Limits the block headers that one call of [`Measurements::range_ends`] reads.
 const LISTED_PIECES_MAX: usize = 512;
-/// The estimated number of rows in a piece that is no column block.
+/// The estimated number of rows in a piece that is not a column block.
 const PIECE_ROWS: u64 = 64;
 
 /// A running [`SeriesScan`].
 pub(crate) struct Measurements {
     plan: SeriesScan,
-    /// False for a scan of the whole collection, which counts no keys.
+    /// False for a scan of the whole collection, which does not report keys as examined.
     pub is_bounded: bool,
-    /// What is left to read. `rows` reads the first in the direction of the scan.
+    /// The key ranges left to read. `rows` is reading the first of them in scan order.
     spans: VecDeque<(Vec<u8>, Vec<u8>)>,
     rows: Option<Rows>,
     /// The key prefix of the current series, and whether the scan includes that series.
     series: Vec<u8>,
     is_included: bool,
     steps: u32,
-    /// The time of the last item.
+    /// The time of the last measurement returned.
     time_ms: i64,
-    /// Set until the scan has jumped to the latest measurements of the series.
+    /// The progress through the earliest matches of the current series, if only its ends are
+    /// needed. Cleared when the scan jumps to the latest measurements.
     beginning: Option<Beginning>,
-    /// Documents that searches for those have read, or that were excluded by their columns.
+    /// The number of documents examined but not returned: read by `jump_to_latest`, or excluded by
+    /// their column values.
     probed: u64,
-    /// `None` until it is needed, and while suspended.
+    /// The engine's iterator over pieces; `None` until it is needed, and while suspended.
     pieces: Option<Box<dyn ColumnScan>>,
     /// The key up to which `rows` reads; `None` if the scan does not use `pieces`.
     piece_end: Option<Vec<u8>>,
     offered: Option<(ColumnBlock, Vec<u8>)>,
-    /// Bytes of all rows so far, so that the pieces share one cache allowance.
+    /// The total size of the rows read so far. It is passed to each range read, so that the
+    /// engine's cache treats all pieces as one scan.
     bytes: u64,
     last_key: Option<Slice>,
 }
@@ -66,9 +72,9 @@ enum Rows {
 /// The scan's progress through the earliest matches of a series.
 struct Beginning {
     missing: u64,
-    /// The time of the last match that was missing.
+    /// The time of the last match that counted toward `missing`.
     last_ms: Option<i64>,
-    /// Measurements that were returned although they are later.
+    /// The number of measurements returned beyond the required earliest matches and their ties.
     surplus: u32,
 }
 
@@ -95,7 +101,7 @@ impl Measurements {
         }
     }
 
-    /// One part of a larger scan of `scan_bytes`.
+    /// A scan of the keys from `from` to `to`, as one part of a larger scan of `scan_bytes` bytes.
     pub fn part_of(scan_bytes: u64, plan: &SeriesScan, from: Vec<u8>, to: Vec<u8>) -> Measurements {
         Measurements {
             spans: [(from, to)].into(),
@@ -104,12 +110,12 @@ impl Measurements {
         }
     }
 
-    /// Its plan, without the spans.
+    /// The scan's plan. Its `spans` are empty, because `new` has taken them.
     pub fn plan(&self) -> &SeriesScan {
         &self.plan
     }
 
-    /// Whether its parts can be read independently.
+    /// Whether the scan can be split into key ranges that are read in parallel.
     pub fn is_divisible(&self) -> bool {
         self.piece_end.is_some() && self.plan.ends.is_none() && !self.plan.offers_columns
     }
@@ -127,8 +133,8 @@ impl Measurements {
         (self.pieces, self.piece_end) = (None, Some(Vec::new()));
     }
 
-    /// The ends of the first ranges into which the keys between `from` and `to` divide, each at the
-    /// end of a piece and with about `rows` rows to read.
+    /// Splits the keys between `from` and `to` into ranges of about `rows` rows, aligned to piece
+    /// boundaries. Returns the end keys of the first ranges, at most `ranges_max`.
     pub fn range_ends(
         &self,
         state: &dyn ReadableState,
@@ -178,7 +184,8 @@ impl Measurements {
             self.is_included = self.plan.includes_series_of(measurement);
             self.series = series.to_vec();
             self.steps = 0;
-            // The series of null also holds the measurements without a meta value.
+            // The series with a null meta value also holds the measurements without one, and a
+            // filter or a group may distinguish the two, so its middle cannot be skipped.
             let is_uniform = || parts.series != key_encoding::id_key(RawBsonRef::Null);
             self.beginning = self
                 .plan
@@ -217,18 +224,19 @@ impl Measurements {
         }
     }
 
-    /// The documents that it has read without returning them, since the last call.
+    /// The number of documents examined but not returned since the last call.
     pub fn take_probed(&mut self) -> u64 {
         std::mem::take(&mut self.probed)
     }
 
-    /// The column block that the scan has just reached, and the key from which its rows are next.
-    /// They follow as items unless the caller goes on with [`Measurements::finish_piece`].
+    /// Takes the column block that the scan has just reached, and the key at which its unread rows
+    /// start. The scan returns those rows as items, unless the caller consumes the block itself and
+    /// calls [`Measurements::finish_piece`].
     pub fn take_offered(&mut self) -> Option<(ColumnBlock, Vec<u8>)> {
         self.offered.take()
     }
 
-    /// Continues after the current piece, or else after the current span.
+    /// Advances past the current piece or, if the scan does not use pieces, past the current span.
     pub fn finish_piece(&mut self) {
         self.rows = None;
         match (self.plan.direction, &self.piece_end, self.spans.front_mut()) {
@@ -254,7 +262,7 @@ impl Measurements {
             Some(Rows::Block(rows)) => rows.memory_bytes(),
             None => 0,
         };
-        // A key shares the memory of its block.
+        // Copy the key, which would otherwise pin its whole block.
         self.last_key = self.last_key.as_deref().map(Slice::new);
         self.pieces = None;
         decoded_bytes + self.spans.capacity() * size_of::<(Vec<u8>, Vec<u8>)>()
@@ -293,7 +301,8 @@ impl Measurements {
                 self.cross_gap(state)?;
                 return Ok(ScanStep::Skipped);
             }
-            // A block without items must not delay the interrupt check.
+            // Return after each block, so that a series of blocks without items cannot delay the
+            // interrupt check.
             let was_block = matches!(self.rows, Some(Rows::Block(_)));
             self.finish_piece();
             if was_block {
@@ -302,8 +311,9 @@ impl Measurements {
         }
     }
 
-    /// Moves from an empty piece to the next measurement with one scan. The engine then remembers
-    /// deleted measurements as one range, which later scans cross with a seek.
+    /// Skips from an empty piece to the next measurement with a single range scan. That lets the
+    /// engine record the deleted measurements in between as one range, which later scans cross with
+    /// a seek.
     fn cross_gap(&mut self, state: &dyn ReadableState) -> Result<(), QueryError> {
         if let (Some((from, to)), Some(end)) = (self.spans.front(), &mut self.piece_end)
             && *end < *to
@@ -322,7 +332,8 @@ impl Measurements {
         Ok(())
     }
 
-    /// Sets `piece_end`, and `rows` if it decodes a block. False if the piece is a column block that it has passed or offers.
+    /// Opens the piece at `from`: sets `piece_end`, and also `rows` if it decodes a column block.
+    /// Returns false if the piece is a column block that was skipped, or is offered to the caller.
     fn find_piece(
         &mut self,
         state: &dyn ReadableState,
@@ -367,7 +378,8 @@ impl Measurements {
         Ok(true)
     }
 
-    /// Where the scan continues if the header of a block shows that it has no match.
+    /// The key at which to continue if the block's header shows that the block has no match; `None`
+    /// if the block must be read.
     fn skip_to(&self, block: &ColumnBlock) -> Option<Vec<u8>> {
         let (times, wanted) = (block.time_range(), &self.plan.times);
         if times.start() > wanted.end() || !self.plan.includes_series_of_block(block) {
@@ -379,7 +391,8 @@ impl Measurements {
         }
     }
 
-    /// Moves from `current` to the latest matches of its series that are wanted, if it finds them.
+    /// Skips from the key `current` to the required number of latest matches of its series. Does
+    /// nothing if a bounded backward search cannot find them.
     fn jump_to_latest(
         &mut self,
         state: &dyn ReadableState,
@@ -390,7 +403,7 @@ impl Measurements {
         let end = key_at(&self.series, *self.plan.times.end(), u64::MAX);
         let mut position = span_of(&self.series).1;
         let wanted = self.plan.ends.map_or(0, |ends| ends.latest);
-        // A larger search could not be interrupted.
+        // The backward search cannot be interrupted, so it must stay short.
         if wanted > PROBED_MISMATCHES_MAX {
             return Ok(());
         }
@@ -460,7 +473,8 @@ fn key_at(series: &[u8], time_ms: i64, record_id: u64) -> Vec<u8> {
     .encode()
 }
 
-/// The row that the search of a write returns for a measurement: its [`Candidate`] as `_id`.
+/// The row that a write's search returns for a measurement: a document whose `_id` is the
+/// measurement's encoded [`Candidate`].
 pub(super) fn candidate_row(id_part: &[u8]) -> Result<RawDocumentBuf, DocumentError> {
     Ok(rawdoc! { "_id": Candidate::At(parse(id_part)?).encode() })
 }

@@ -45,7 +45,7 @@ use union::Union;
 /// Keys examined between two interrupt checks.
 const STEPS_PER_CHECK: u32 = 64;
 
-/// A running access.
+/// A running scan of one access path.
 pub(crate) struct Scan {
     state: Arc<dyn ReadableState>,
     collection_id: u32,
@@ -55,18 +55,19 @@ pub(crate) struct Scan {
     /// Set for a covered scan, whose rows are built from entries and need no filter.
     covering: Option<Covering>,
     source: Source,
-    /// Entries still to skip.
+    /// The number of rows still to be skipped without fetching their documents.
     skip: u64,
-    /// Set where rows are the keys of measurements: the id part of the last one that was read.
+    /// Set if the scan returns measurement keys instead of documents, as for a write. Holds the id
+    /// part of the last key read.
     measurement_key: Option<Vec<u8>>,
-    /// Whether its rows are only counted, and so may be empty.
+    /// Whether the rows are only counted, so that empty documents may be returned in their place.
     pub is_count: bool,
     pub interrupt: Interrupt,
     steps: u32,
     pub counts: ScanCounts,
     /// The part of `counts` already reported to the owner.
     reported: ScanCounts,
-    /// Set where workers may read ahead.
+    /// Set if the scan may run in parallel.
     parallel: Option<Box<parallel::Parallel>>,
 }
 
@@ -295,8 +296,8 @@ impl Scan {
         }
     }
 
-    /// [`Scan::advance`], except that a filtered collection scan tests documents in place until one
-    /// matches, or an interrupt check or the workers are due.
+    /// Like [`Scan::advance`], but a filtered collection scan tests documents in place, without
+    /// copying, until one matches, an interrupt check is due, or it is time to try a parallel scan.
     #[inline]
     fn search_documents(&mut self) -> Result<ScanStep<Row>, QueryError> {
         let until_check = u64::from(self.steps.wrapping_neg() % STEPS_PER_CHECK);
@@ -353,7 +354,8 @@ impl Scan {
             return Ok(ScanStep::Skipped);
         }
         if self.covering.is_none() {
-            // Reading a block already allocates, before the document's size is known.
+            // Ask for admission with the average size, because reading a block allocates memory
+            // before the document's size is known.
             crate::large_rows::admit(self.average_document_bytes)?;
         }
         let document = match self.step()? {
@@ -516,7 +518,8 @@ fn documents_of(
 fn document_bounds(state: &dyn ReadableState, collection_id: u32) -> (Vec<u8>, Option<Vec<u8>>) {
     let prefix = keyspace::documents_prefix(collection_id);
     let end = crate::plan::bounds::end_of(&prefix);
-    // The engine reports a fault to its host, and the prefix is a correct start in any case.
+    // A read error can be ignored here: the engine reports the fault to its host, and starting at
+    // the prefix is always correct.
     let collection = state.catalog().collection_by_id(collection_id);
     let start = collection.and_then(|it| it.scan_start(|key| state.get_key(key)).ok());
     (start.unwrap_or_else(|| prefix.to_vec()), end)

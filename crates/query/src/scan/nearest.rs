@@ -1,10 +1,11 @@
 //! The documents of a geospatial index, nearest first: a best-first search (Hjaltason and Samet,
 //! "Distance Browsing in Spatial Databases", 1999).
 //!
-//! One queue holds cells, index entries and documents by the least distance that they can lead to,
-//! so the search expands in a ring around the center. A cell is replaced by its first entries and,
-//! if it has more, by its children. An entry is replaced by its document's exact distance, and a
-//! document at the head of the queue is the next result. The queue holds only the ring.
+//! One priority queue holds cells, index entries and documents, ordered by the minimum distance of
+//! any result that they can produce, so the search expands in a ring around the center. A dequeued
+//! cell is replaced by its first entries and, if it has more, by its child cells. A dequeued entry
+//! is replaced by its document at the exact distance. A document at the head of the queue is the
+//! next result. The queue holds only the items on the ring.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
@@ -24,11 +25,12 @@ use super::step::{ScanCounts, ScanStep};
 use crate::error::QueryError;
 use crate::plan::{IndexScan, NearScan, geo_bounds};
 
-/// Keys read from a cell before the rest of it is left to its children.
+/// The number of keys read from a cell before the cell is split into its children.
 const BATCH_KEYS: usize = 24;
 /// Keys read to estimate the density around the center.
 const PROBE_KEYS: usize = 6;
-/// The density estimate stops here, because many documents at one point would make it infinite.
+/// The upper limit of the estimated start level. Many documents at one point would otherwise give
+/// an infinite density estimate.
 const START_LEVEL_MAX: u8 = 22;
 
 /// A running search.
@@ -37,24 +39,26 @@ pub(super) struct Nearest {
     index: Arc<IndexEntry>,
     space: Space,
     collection_id: u32,
-    /// The bits of a distance, which order as it does because it is not negative.
+    /// The priority queue, keyed by the bits of an `f64` distance. Distances are not negative, so
+    /// their bits sort in numeric order.
     queue: BinaryHeap<Reverse<(u64, Item)>>,
     /// Heap memory owned by the queued items.
     item_bytes: usize,
-    /// Documents that were read; `None` when none has several entries.
+    /// The ids of the documents already read; `None` if no document can have several entries.
     seen: Option<BTreeSet<Vec<u8>>>,
     memory: MemoryShare,
 }
 
-/// At equal distances documents come last, and so in the order of their ids.
+/// An element of the queue. The variant order makes documents sort last at equal distances, so that
+/// ties are returned in id order.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
-    /// The position of a prefix whose search has not begun.
+    /// A key prefix whose search has not begun, by its position in `NearScan::prefixes`.
     Prefix(usize),
     Cell(UnreadCell),
-    /// The id of a document that is at least this far.
+    /// The document id of an index entry. Its queued distance is a lower bound.
     Entry(Vec<u8>),
-    /// The id of a document that is exactly this far.
+    /// The id of a document whose queued distance is exact.
     Document(Vec<u8>),
 }
 
@@ -63,11 +67,12 @@ enum Item {
 struct UnreadCell {
     prefix: usize,
     cell: CellId,
-    /// False for only the entries of the cell itself.
+    /// Whether the entries of descendant cells are included, or only those of the cell itself.
     has_descendants: bool,
-    /// The last key that was read from it.
+    /// The last key read from the cell.
     after: Option<Vec<u8>>,
-    /// Cells above this level that are close to the center are expected to exceed a batch.
+    /// Cells near the center that are coarser than this level are expected to exceed a batch, and
+    /// are split without being read.
     start_level: u8,
 }
 
@@ -135,8 +140,9 @@ impl Nearest {
         Ok(())
     }
 
-    /// The level at which a cell near the center has a few keys. Ids are proportional to area, so
-    /// the span of the keys that follow the center gives the density.
+    /// Estimates the level at which a cell near the center holds only a few keys. The width of a
+    /// cell id range is proportional to its area, so the id span of the first keys after the center
+    /// gives the density.
     fn start_level(
         &self,
         state: &dyn ReadableState,
@@ -222,7 +228,8 @@ impl Nearest {
         Ok(None)
     }
 
-    /// Returns the document if it is the next result, and otherwise queues it.
+    /// Fetches a document and computes its exact distance. Returns the document if it is the next
+    /// result, and otherwise queues it.
     fn measure(
         &mut self,
         state: &dyn ReadableState,
@@ -256,7 +263,7 @@ impl Nearest {
                 document: stored,
             }));
         }
-        // Keeping the document would pin the block that it lies in.
+        // Queue only the id: keeping the document would pin its whole block.
         self.push(distance, Item::Document(id));
         Ok(None)
     }
@@ -269,7 +276,7 @@ impl Nearest {
         let Some(parts) = keyspace::index_entry_parts(self.index.unique, key, value) else {
             return;
         };
-        // The end of a long key is not stored; the filter will test its document.
+        // A truncated key cannot be checked, so leave its document to the filter.
         let check = self
             .scan
             .check
@@ -303,7 +310,8 @@ impl Nearest {
         self.queue.push(Reverse((distance.abs().to_bits(), item)));
     }
 
-    /// The least distance of anything in `cell`; `None` if all of it is too near or too far.
+    /// The minimum distance from the center to `cell`; `None` if the whole cell is outside the
+    /// query's distance range.
     fn distance(&self, cell: CellId) -> Option<f64> {
         let near = &self.scan.near;
         let (min, max) = (*near.distances().start(), *near.distances().end());
@@ -313,11 +321,12 @@ impl Nearest {
         (nearest <= max && !is_too_near).then_some(nearest)
     }
 
-    /// Whether `cell` is one of the few of its level around the center.
+    /// Whether `cell` is among the few cells of its level that are nearest to the center.
     fn is_close(&self, cell: CellId, distance: f64) -> bool {
         let center = self.scan.near.center();
         if center.is_on_sphere() && self.space != Space::Sphere {
-            // Near a pole, a whole row of the grid is within the width of a cell.
+            // Near a pole, a whole row of the grid is within one cell width of the center, so only
+            // the cell that contains the center counts as close.
             return self
                 .space
                 .leaf(center)
@@ -354,7 +363,8 @@ impl Nearest {
         Ok(())
     }
 
-    /// See [`crate::Suspend`]. No iterator outlives a step, and the queue is counted in its share.
+    /// See [`crate::Suspend`]. No iterator outlives a step, and the queue is already charged to
+    /// `memory`, so only `seen` is reported.
     pub fn suspend(&self) -> usize {
         self.seen.as_ref().map_or(0, id_set_bytes)
     }
@@ -371,7 +381,7 @@ impl Item {
 }
 
 impl UnreadCell {
-    /// The first and the last cell id.
+    /// The inclusive range of cell ids to read.
     fn ids(&self) -> (u64, u64) {
         if self.has_descendants {
             (self.cell.range_min().bits(), self.cell.range_max().bits())

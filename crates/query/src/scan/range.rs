@@ -1,7 +1,8 @@
 //! A key range scan that can release its engine iterator and resume later.
 //!
-//! An engine iterator pins memtables, SSTables and a block per level, which an idle cursor must
-//! not do. Resuming is exact because a [`ReadableState`] never changes.
+//! An engine iterator pins memtables, SSTables and a block per level, which an idle cursor must not
+//! hold on to. The scan resumes at exactly the same position, because a [`ReadableState`] never
+//! changes.
 
 use std::ops::Bound;
 
@@ -67,7 +68,8 @@ impl RangeScan {
         self.next_where(state, &mut |_, _| true)
     }
 
-    /// The next entry that `is_wanted` accepts. The others cost less than with [`RangeScan::next`].
+    /// The next entry that `is_wanted` accepts. Skipping entries this way is cheaper than calling
+    /// [`RangeScan::next`] for each.
     pub fn next_where(
         &mut self,
         state: &dyn ReadableState,
@@ -77,7 +79,7 @@ impl RangeScan {
         Ok(entry.inspect(|(key, _)| self.last_key = Some(key.clone())))
     }
 
-    /// Like [`RangeScan::next_where`], without the cost of sharing the key.
+    /// Like [`RangeScan::next_where`], but returns only the value, which saves cloning the key.
     pub fn next_value(
         &mut self,
         state: &dyn ReadableState,
@@ -121,7 +123,8 @@ impl RangeScan {
         self.last_key.as_deref()
     }
 
-    /// Its bounds; the one that it moves away from may be outdated.
+    /// The scan's key bounds; `None` without an upper bound. The bound at which the scan started
+    /// does not necessarily reflect its progress.
     pub fn bounds(&self) -> Option<(&[u8], &[u8])> {
         match (&self.from, &self.to) {
             (Bound::Included(from) | Bound::Excluded(from), Bound::Excluded(to)) => {

@@ -23,9 +23,9 @@ pub(crate) struct RowOptions {
 
 /// Builds result rows.
 pub(crate) struct RowTransform {
-    /// Includes the filter, which the positional operator needs.
+    /// The projection, and the filter that its positional operator needs.
     pub projection: Option<(Projection, Filter)>,
-    /// Set when keys are wanted instead of documents.
+    /// Set for `returnKey`, which returns index keys instead of documents.
     pub key: Option<ReturnedKey>,
     /// Set to add `$recordId`; holds the state and collection to look it up in.
     pub record_id: Option<(Arc<dyn ReadableState>, Arc<CollectionEntry>)>,
@@ -52,7 +52,7 @@ impl ReturnedKey {
         }
     }
 
-    /// The first key of `document`, its fields under their paths.
+    /// The first index key of `document`, as a document with one field per indexed path.
     fn of(&self, document: &RawDocument) -> Result<RawDocumentBuf, QueryError> {
         let mut key = RawDocumentBuf::new();
         match self {
@@ -70,7 +70,7 @@ impl ReturnedKey {
                     if index_kind::is_terms(index, position)
                         || index_kind::is_cells(index, position)
                     {
-                        continue; // several, of which no one stands for the document
+                        continue; // no single term or cell represents the document
                     }
                     if let Some(path) = index_kind::given_path(index, position) {
                         append(&mut key, "$_path", RawBsonRef::String(path));
@@ -89,14 +89,14 @@ impl ReturnedKey {
 }
 
 fn append(document: &mut RawDocumentBuf, name: &str, value: RawBsonRef<'_>) {
-    // A path came from a document, whose names have no zero byte.
+    // The conversion cannot fail: the path came from BSON field names, which contain no zero byte.
     if let Ok(name) = CString::try_from(name) {
         document.append(name, value);
     }
 }
 
 impl RowTransform {
-    /// The projection, if there is nothing else to do.
+    /// The projection, if it is the only transformation.
     pub fn only_projection(&self) -> Option<&(Projection, Filter)> {
         let is_alone = self.key.is_none() && self.record_id.is_none();
         self.projection.as_ref().filter(|_| is_alone)

@@ -9,7 +9,7 @@ use super::Scan;
 use crate::error::QueryError;
 
 /// Returns the sorted rows of `scan`, only the first `keep` if that is set, and whether the sort
-/// spilled. With `needed`, the rows may lack all other fields.
+/// spilled. If `needed` is set, the rows may contain only those fields.
 pub(crate) fn sort(
     scan: &mut Scan,
     sort: &SortSpec,

@@ -21,7 +21,7 @@ pub(crate) struct Union {
     /// A stack of the branches that must be advanced. Exhausted branches are neither here nor in
     /// the merge.
     waiting: Vec<usize>,
-    /// `None` takes the branches one after the other.
+    /// The state of the merge sort; `None` if the branches are concatenated.
     merge: Option<Merge>,
     /// Ids of the documents already returned.
     seen: BTreeSet<Vec<u8>>,
@@ -52,8 +52,8 @@ impl Union {
         }
     }
 
-    /// Like [`Union::next`], with the document. The caller counts it. For a count, there is none
-    /// where the entry proves a match.
+    /// Like [`Union::next`], but also fetches the document, which the caller must add to `counts`.
+    /// With `is_count`, the item is `None` if the entry alone proves a match.
     pub fn next_document(
         &mut self,
         state: &dyn ReadableState,
@@ -110,7 +110,7 @@ impl Union {
         Ok(ScanStep::Skipped)
     }
 
-    /// Reads the entries of the branch at `position`.
+    /// The sort key extractor for the branch at `position`.
     pub(super) fn order(&self, position: usize) -> &EntryOrder {
         &self.branches[position].0
     }

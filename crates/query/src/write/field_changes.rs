@@ -9,7 +9,7 @@ use bson::{RawBson, RawBsonRef, RawDocument};
 pub(super) enum FieldChanges<'u> {
     /// A replacement, which keeps the old `_id`.
     Document(&'u RawDocument),
-    /// Fields by their paths, with the value if it does not depend on the document.
+    /// The paths that are written, each with its new value if that does not depend on the document.
     Fields(Vec<(&'u str, Option<RawBsonRef<'u>>)>),
     /// Any field may change.
     Anything,
@@ -107,7 +107,7 @@ fn by_modifiers(update: &RawDocument) -> Option<Fields<'_>> {
     Some(fields)
 }
 
-/// `None` unless every stage names the fields that it writes.
+/// The fields that an update pipeline writes; `None` unless every stage names them.
 fn by_stages(stages: &RawArray) -> Option<Fields<'_>> {
     let mut fields = Vec::new();
     for stage in stages {

@@ -1,5 +1,5 @@
 //! Turns a client's write into commands that identify their documents, on the leader.
-//! `state_machine` evaluates those: on the leader or, below feature level 9, in apply.
+//! `state_machine` evaluates the commands: on the leader or, below feature level 9, in apply.
 //!
 //! A [`WritePlanner`] is a pure state machine the server drives:
 //!
@@ -13,14 +13,15 @@
 //! }
 //! ```
 //!
-//! Commands name the documents they may touch. Inserts and statements that name their `_id`s need
-//! no read. For others the documents are searched in a snapshot that shows the effects of all
-//! earlier commands of this write, and named as candidates; evaluation tests the filter on each.
+//! Commands name the documents that they may touch. Inserts and statements that list their `_id`s
+//! (*direct* statements) need no read. Any other statement is searched in a snapshot that includes
+//! all earlier commands of this write. The command names the matches as *candidates*, and
+//! evaluation tests the filter on each again.
 //!
 //! # Which statements share a command
 //!
-//! A command costs a replication round and a search a ReadIndex round, so as many statements as
-//! possible are searched on one snapshot and proposed together. They are still applied
+//! A command costs a replication round, and a search costs a ReadIndex round, so as many statements
+//! as possible are searched on one snapshot and proposed together. They are still applied
 //! sequentially. The only hazard is that a statement would have found other documents if it had
 //! been searched after its predecessors were applied:
 //!
@@ -30,31 +31,33 @@
 //! - An earlier statement changes the *order* of a sorted search, or of the index in which a
 //!   statement finds its first match.
 //! - An earlier statement invalidates *all* candidates. Evaluation detects that
-//!   ([`StatementResult::Stale`]), and an ordered command ends there; in an unordered one the
-//!   statement would run after later ones.
+//!   ([`StatementResult::Stale`]), and an ordered command ends there; in an unordered command the
+//!   stale statement would be retried after later statements.
 //!
 //! In each of these cases the statement is deferred to the next command and its newer snapshot.
-//! `pending` detects them: for the paths that the write's filters fix to a value (`{k: 5}`,
+//! `pending` detects the cases: for the paths that the write's filters fix to a value (`{k: 5}`,
 //! `{k: {$in: [5, 6]}}`), it tracks the values that each found, changed or inserted document may
 //! have after the statements so far. A value that depends on the old document (`$inc`, pipelines)
-//! counts as any. If one of a filter's fixed conditions holds for no such document other than its
-//! own candidates, nothing more can match. A filter that fixes nothing may follow updates of other
-//! fields, and deletions. The first statement of a command is never deferred, so a write always
-//! makes progress.
+//! is assumed to match anything. A statement can have no new matches if one of its filter's fixed
+//! conditions holds for no tracked document except its own candidates. A statement whose filter
+//! fixes no path can still share a command with earlier deletions, and updates of other fields. The
+//! first statement of a command is never deferred, so a write always makes progress.
 //!
-//! The remaining races also affect a single search. Other clients write between the snapshot and
-//! apply: candidates that no longer match are skipped, and if none is left the statement is
-//! searched again; a new match may be missed, as if that client had written later. An upsert whose
-//! document another client has inserted meanwhile fails on the unique index and is searched again.
-//! Duplicate keys, validators and expression errors are checked when the command runs, in statement
-//! order.
+//! The remaining races come from other clients that write between the snapshot and apply, and
+//! affect even a single statement. Candidates that no longer match are skipped, and if none is left
+//! the statement is searched again. A new match may be missed, as if the other client had written
+//! later. An upsert whose document another client has inserted meanwhile fails on the unique index
+//! and is searched again. Duplicate keys, validators and expression errors are checked when the
+//! command runs, in statement order.
 //!
-//! A *claim*, which changes the first match in a sort order, misses nothing: its command carries the
-//! sort and the snapshot's position, and evaluation also ranks the documents written since.
+//! A *claim* is a statement that changes the first match in a sort order. It never misses a new
+//! match: its command carries the sort and the snapshot's log position, and evaluation also ranks
+//! the documents written since.
 //!
-//! Retryable writes keep their statement ids across commands, and every statement is proposed, even
-//! one without a match, because a retry has to reach the session's record. A reply may have fewer
-//! results than its command has statements; the others are planned again.
+//! Retryable writes keep their statement ids across commands. Every statement is proposed, even
+//! without a match, because a retry must be answered from the session's record of the first
+//! attempt. A reply may have fewer results than its command has statements; the statements without
+//! a result are planned again.
 //!
 //! [`StatementResult::Stale`]: state_machine::StatementResult::Stale
 

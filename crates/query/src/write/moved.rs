@@ -1,5 +1,6 @@
-//! Follows the measurements that another client's update moved while a statement on all matches
-//! was under way. Without that, two concurrent updates of one series could each miss a part of it.
+//! Tracks the time series measurements that another client's update moved to a new key while a
+//! multi-document statement was running. Without this, two concurrent updates of one series could
+//! each miss a part of it.
 
 use std::collections::BTreeSet;
 
@@ -7,17 +8,19 @@ use bson::{RawBson, RawDocument};
 use document::raw;
 use state_machine::catalog::time_series::Candidate;
 
-/// The statement searches in rounds: first for all matches, then for those that vanished in the
-/// round before. Each measurement is written at most once.
+/// The state of a statement that searches in rounds: first for all matches, then for the matches
+/// that had vanished from their keys in the previous round. Each measurement is written at most
+/// once.
 #[derive(Debug, Default)]
 pub(super) struct MovedMeasurements {
-    /// The record ids of this round; `None` in the first.
+    /// The record ids to search for in this round; `None` in the first round.
     wanted: Option<BTreeSet<u64>>,
     vanished: BTreeSet<u64>,
 }
 
 impl MovedMeasurements {
-    /// Takes the vanished measurements out of the candidates that a command returned.
+    /// Moves the measurements marked as vanished from `remaining`, the candidates that a command
+    /// returned, to the next round.
     pub fn collect(&mut self, remaining: &mut Vec<RawBson>) {
         remaining.retain(|candidate| {
             let Candidate::Vanished(record_id) = Candidate::parse(candidate.as_raw_bson_ref())

@@ -10,11 +10,11 @@ pub enum StatementOutcome {
     Inserted,
     /// An update ran.
     Updated {
-        /// Documents the filter matched; 0 when one was upserted.
+        /// The number of documents that the filter matched; 0 after an upsert.
         matched: u64,
         /// Documents that changed.
         modified: u64,
-        /// The `_id` of the document that was inserted instead.
+        /// The `_id` of the upserted document, if any.
         upserted: Option<Bson>,
     },
     /// A delete ran.
@@ -30,9 +30,10 @@ pub enum StatementOutcome {
 /// The outcome of a whole write command.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WriteOutcome {
-    /// In statement order. Shorter than the request when an ordered one stopped at a failure.
+    /// The outcome of each statement, in order. Shorter than the request if an ordered write
+    /// stopped at a failure.
     pub statements: Vec<StatementOutcome>,
-    /// `findAndModify`: the document before or after, projected.
+    /// The projected pre-image or post-image that `findAndModify` returns.
     pub value: Option<RawDocumentBuf>,
 }
 

@@ -1,9 +1,9 @@
 //! Tracks the changes of the statements already in a draft command, to decide whether a later
 //! statement's search result from the snapshot will still hold when it runs.
 //!
-//! For each path that the write's filters fix to a value, it records which documents may have which
-//! value. This is an overapproximation: all candidates of a statement count as changed, and a value
-//! that depends on the old document counts as any.
+//! For each path that the write's filters fix to a value, this module records which documents may
+//! have which value. This is an overapproximation: all candidates of a statement count as changed,
+//! and a value that depends on the old document is assumed to match anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,11 +32,11 @@ pub(super) fn id_of(document: &RawDocument) -> Result<Option<Id>, DocumentError>
         .map(|id| keyspace::id_part_of(id).into()))
 }
 
-/// The changes of the statements before the next one.
+/// The expected changes of the statements already in the draft command.
 #[derive(Debug)]
 pub(super) struct PendingChanges {
     collation: Option<Collation>,
-    /// Fields that the collection adds to a new document that lacks them.
+    /// Fields that the collection's rules fill in when an inserted document lacks them.
     generated: Vec<String>,
     /// The field in which the collection records the time of each update.
     updated_at: Option<String>,
@@ -70,20 +70,22 @@ pub(super) struct Question<'q> {
     pub filter_document: &'q RawDocument,
     /// Documents that match in the snapshot, in the order in which they are taken.
     pub found: &'q [Id],
-    /// The snapshot has more than one match, or may have.
+    /// Whether the snapshot may have more than one match.
     pub has_several: bool,
-    /// Whether their order comes from a sort, or from an index in which documents may have moved.
+    /// Whether the order of the matches comes from a sort, or from an index in which earlier
+    /// statements may have moved documents.
     pub is_sorted: bool,
     /// Whether all matches are written, not just the first that still matches.
     pub takes_all: bool,
 }
 
-/// A point condition: the position of its path, and the keys that satisfy it.
+/// An equality or `$in` condition: the position of its path in `PendingChanges::paths`, and the
+/// keys that satisfy it.
 type Point = (usize, Vec<Vec<u8>>);
 
 impl PendingChanges {
-    /// Starts with no changes. `paths` are those that filters fix; strings are compared by
-    /// `collation`.
+    /// Starts with no changes. `paths` are the paths that the write's filters fix to a value;
+    /// strings are compared by `collation`.
     pub(super) fn new(
         paths: &[String],
         collation: Option<Collation>,
@@ -117,7 +119,7 @@ impl PendingChanges {
     pub(super) fn foresee(&self, question: &Question<'_>) -> Option<Vec<Id>> {
         let (points, are_all) = self.points(question.filter);
         let is_apart = self.is_apart(question);
-        // A document that is deleted and inserted again loses its position among the others.
+        // A document that is deleted and inserted again changes its position among the matches.
         let is_in_place = |id: &Id| {
             question.found.contains(id) && !(question.has_several && self.inserted.contains(id))
         };
@@ -173,12 +175,12 @@ impl PendingChanges {
         Ok(())
     }
 
-    /// An upsert inserts a document if an earlier statement or another client has deleted its
-    /// match. `None` if that document is not known.
+    /// Records that an upsert may insert `document`, which happens if an earlier statement or
+    /// another client has deleted its match. `None` means that the document is not known.
     pub(super) fn may_insert(&mut self, document: Option<&RawDocument>) {
         match document.and_then(|it| Some((id_of(it).ok()??, it))) {
             Some((id, document)) => drop(self.hold_inserted(&id, document)),
-            // No stored document has the empty key.
+            // The empty id is a safe placeholder, because no stored document has it.
             None => self.hold_unknown(&Id::default()),
         }
     }
@@ -204,7 +206,8 @@ impl PendingChanges {
         self.paths.iter_mut().map(hold).collect()
     }
 
-    /// Records an update of one or all of `documents`, most likely of `taken`.
+    /// Records an update that may affect any of `documents`, and is expected to affect those in
+    /// `taken`.
     pub(super) fn update<'d>(
         &mut self,
         documents: impl Iterator<Item = (&'d Id, &'d RawDocument)>,
@@ -272,7 +275,8 @@ impl PendingChanges {
         self.inserted.is_empty() && (fields.is_empty() || looks_elsewhere())
     }
 
-    /// The conditions that fix a path, and whether there are no others.
+    /// The filter's point conditions on tracked paths, and whether they are equivalent to the whole
+    /// filter.
     fn points(&self, filter: &Filter) -> (Vec<Point>, bool) {
         let bounds = filter.conjunct_bounds();
         let count = filter.conjunct_count();
@@ -343,7 +347,7 @@ fn keys_of(
     Some(keys)
 }
 
-/// A document that has just this value, and the path to it.
+/// Wraps `value` in a one-field document, whose field `alone_path` selects.
 fn alone(value: RawBsonRef<'_>) -> RawDocumentBuf {
     rawdoc! { "v": RawBson::from(value) }
 }

@@ -31,7 +31,8 @@ use claims::PreviousSearch;
 const COMMAND_STATEMENTS_MAX: usize = 10_000;
 /// Maximum retries of an upsert that lost a race on a unique index.
 const UPSERT_RACES_MAX: u32 = 16;
-/// This many consecutive statements without a search are proposed without waiting for a snapshot.
+/// If at least this many leading statements need no search, they are proposed without waiting for a
+/// snapshot.
 const DIRECT_STATEMENTS_MIN: usize = 100;
 
 /// The next action for the caller of a planner.
@@ -49,48 +50,53 @@ pub enum Step {
     Finished,
 }
 
-/// Plans one write command, statement by statement.
+/// Plans one write command, statement by statement. A statement is *open* until it has an outcome.
+/// The parent module defines *candidates*, *direct* statements and *claims*.
 #[derive(Debug)]
 pub struct WritePlanner {
     options: WriteOptions,
     work: Vec<Work>,
-    /// Whether any statement has values of its own for its pipeline.
+    /// Whether any statement has its own constants for its update pipeline.
     has_constants: bool,
     /// Paths that filters fix to a value.
     fixed_paths: Vec<String>,
-    /// In statement order; `None` while a statement is open.
+    /// The outcome of each statement, in order; `None` while the statement is open.
     outcomes: Vec<Option<StatementOutcome>>,
-    /// All statements before this one have an outcome.
+    /// The position of the first open statement.
     first_open: usize,
-    /// Reflects every command so far; valid until the next one.
+    /// The snapshot for searches. It includes every command so far, and is dropped when the next
+    /// command is proposed.
     snapshot: Option<Arc<dyn ReadableState>>,
     in_flight: InFlight,
     search: Option<Search>,
-    /// Statements that apply suspended, by position. Each continues as `search` once it is the first
-    /// open one.
+    /// Statements that apply suspended before their last candidate, by position. Each resumes as
+    /// `search` once it is the first open statement.
     suspended: BTreeMap<usize, Search>,
     /// Index entries and documents that searches have examined.
     examined: Arc<AtomicU64>,
-    /// Drops below [`COMMAND_STATEMENTS_MAX`] after a command that left statements unfinished, as
-    /// conflicting writes cause.
+    /// The current limit on statements per command. It drops below [`COMMAND_STATEMENTS_MAX`] after
+    /// a command leaves statements unfinished, which happens with conflicting writes.
     statements_max: usize,
     stopped: bool,
-    /// Inserted documents get neither an `_id` nor timestamps.
+    /// Set for a time series, whose inserted documents get neither a generated `_id` nor
+    /// timestamps.
     inserts_measurements: bool,
-    /// Commands in a row that left the first open statement open.
+    /// The number of consecutive commands after which the first open statement was still open.
     stale_attempts: u32,
-    /// Including this one; 0 if unknown.
+    /// The number of claims in progress on the collection, including this write's; 0 if unknown.
     competing_claims: usize,
-    /// Kept while the first open statement is a claim whose search was expensive.
+    /// The last search result of the first open statement, kept for a retry if that statement is a
+    /// claim and its search was expensive.
     previous_search: Option<PreviousSearch>,
     /// Whether any statement changes all of its matches.
     has_multi: bool,
     /// Whether any statement has a sort order.
     has_claims: bool,
-    /// The collection on which the next command is planned, or the one in flight was.
+    /// The id of the collection on which the next command, or the command in flight, is planned.
     collection_id: Option<u32>,
     projection: Option<Projection>,
-    /// Its specification, if the projection depends on the time, the collation or the filter.
+    /// The source of `projection`, kept for reparsing if the projection may depend on the time, the
+    /// collation or the filter.
     unbound_projection: Option<RawDocumentBuf>,
     /// The filter that the returned document matched, if its projection needs it.
     matched_by: Option<Filter>,
@@ -111,11 +117,12 @@ enum InFlight {
 #[derive(Debug, Default)]
 struct Search {
     pub rows: Option<FindCursor>,
-    /// The collection on which the statement began.
+    /// The id of the collection on which the statement began.
     pub collection_id: Option<u32>,
     /// Candidates that the last command did not reach; they come before `rows`.
     pub remaining: Vec<RawBson>,
-    /// A command did not reach all of its candidates, perhaps because `rows` are outdated.
+    /// Whether a command stopped before its last candidate, which may mean that `rows` are
+    /// outdated.
     pub was_suspended: bool,
     /// There are no candidates besides `remaining`.
     pub is_complete: bool,
@@ -127,7 +134,7 @@ struct Search {
 }
 
 impl Search {
-    /// Whether its next step is to search a snapshot.
+    /// Whether the search still has to be started on a snapshot.
     fn is_unopened(&self) -> bool {
         self.rows.is_none() && !self.is_complete
     }
@@ -193,11 +200,11 @@ impl WritePlanner {
         Self::new(options, work)
     }
 
-    /// Plans a `findAndModify`. Its document comes out as [`WriteOutcome::value`].
+    /// Plans a `findAndModify`. The document to return is in [`WriteOutcome::value`].
     pub fn find_and_modify(options: WriteOptions, request: FindAndModifyRequest) -> WritePlanner {
         let mut context = checking(&options.terms).without_random();
         let specification = request.projection.clone();
-        // A projection may ask for the distance.
+        // With `$near`, the projection may use `$meta` to return the distance.
         if specification.is_some()
             && let Ok(filter) = Filter::parse_in(&request.filter, &checking(&options.terms))
             && filter.near().is_some()
@@ -299,7 +306,8 @@ impl WritePlanner {
         self.stopped || self.first_open == self.work.len()
     }
 
-    /// Whether any statement has its outcome. One that matches nothing gets it without a command.
+    /// Whether any statement has finished. A statement that matches nothing can finish without a
+    /// command.
     pub fn has_results(&self) -> bool {
         self.outcomes.iter().any(Option::is_some)
     }
@@ -309,15 +317,17 @@ impl WritePlanner {
         &self.options.namespace
     }
 
-    /// If the next statement is a claim, the number of its stale attempts. It is guaranteed to
-    /// succeed only if the collection is not written between its snapshot and its log entry.
+    /// If the next statement is a claim, the number of its attempts that were stale. A claim is
+    /// guaranteed to succeed only if the collection is not written between the claim's snapshot and
+    /// its log entry.
     pub fn stale_claim_attempts(&self) -> Option<u32> {
         let next = self.work.get(self.first_open).filter(|_| !self.stopped);
         matches!(next, Some(Work::Change(change)) if change.is_claim())
             .then_some(self.stale_attempts)
     }
 
-    /// Sets how many claims on the collection are in progress; more of them need more candidates.
+    /// Sets the number of claims in progress on the collection. With more competitors, a claim
+    /// names more candidates.
     pub fn set_competing_claims(&mut self, count: usize) {
         self.competing_claims = count;
     }
@@ -327,7 +337,7 @@ impl WritePlanner {
         self.has_claims
     }
 
-    /// Seeds `$rand`. Call before the first step, with a number that other requests do not have.
+    /// Seeds `$rand`. Call before the first step, with a seed that is unique to this request.
     pub fn seed_random_numbers(&mut self, seed: u64) {
         self.options.terms.random_seed = seed;
         for place in 0..self.work.len() {
@@ -338,15 +348,18 @@ impl WritePlanner {
         }
     }
 
-    /// Sets the edition in which the next command will be evaluated. A search with other math
-    /// functions could propose, again and again, a candidate that then does not match.
+    /// Sets the edition (version of the query language) in which the next command will be
+    /// evaluated. The search must use the same edition: with different math functions, it could
+    /// keep proposing a candidate that evaluation rejects.
     pub fn set_edition(&mut self, edition: Edition) {
-        // Index scans do not implement the first edition, whose math is that of the second.
+        // Index scans do not implement the first edition. The second edition has the same math
+        // functions, so it is used instead.
         self.options.edition = edition.max(Edition::Second);
     }
 
-    /// Declares that the collection is a time series, where `_id` is an ordinary field. If that is
-    /// wrong, apply rejects or returns the statements.
+    /// Declares that the collection is a time series, where `_id` is an ordinary field. If the
+    /// collection turns out not to be one, apply rejects the statements or returns them to be
+    /// planned again.
     pub fn expect_time_series(&mut self) {
         self.inserts_measurements = true;
         for work in &mut self.work {
@@ -356,9 +369,10 @@ impl WritePlanner {
         }
     }
 
-    /// For a blocked statement, at `position` in the proposed command, of which nothing is applied.
-    /// Returns true if it names every `_id` of its filter and will now be searched for, to name
-    /// only matches. The reply must then end before this statement.
+    /// Call when the statement at `position` in the proposed command is blocked by a locked or
+    /// latched document, and none of it has been applied. If it is a direct statement on several
+    /// `_id`s, it is converted to a searched one, which names only the documents that match, and
+    /// the result is true. The reply must then end before this statement.
     pub fn require_search(&mut self, position: usize) -> bool {
         let InFlight::Statements(places) = &self.in_flight else {
             return false;
@@ -423,13 +437,14 @@ impl WritePlanner {
         Ok(())
     }
 
-    /// Whether it is a `delete` command.
+    /// Whether all statements are deletes that return no document, as in a `delete` command.
     pub fn only_deletes(&self) -> bool {
         self.work.iter().all(Work::is_plain_delete)
     }
 
-    /// Ends the write early: open statements fail with `error`, in an ordered write only the first.
-    /// The outcome of a partially applied write then shows which statements completed.
+    /// Ends the write early. All open statements fail with `error`; in an ordered write, only the
+    /// first open statement does. The outcome of a partially applied write then shows which
+    /// statements completed.
     pub fn give_up(&mut self, error: &CommandError) {
         self.in_flight = InFlight::Nothing;
         while !self.stopped && self.first_open < self.work.len() {
@@ -445,7 +460,7 @@ impl WritePlanner {
         }
     }
 
-    /// Whether a statement of the next command has to be searched for.
+    /// Whether any statement of the next command needs a search, and therefore a snapshot.
     fn needs_snapshot(&self) -> bool {
         let open = (self.first_open..self.work.len()).filter(|at| self.outcomes[*at].is_none());
         for index in open.take(DIRECT_STATEMENTS_MIN) {
@@ -523,9 +538,9 @@ impl WritePlanner {
         true
     }
 
-    /// A direct statement is stale only if the collection's collation equates one of its `_id`s
-    /// with a stored one of another spelling. From then on statements are searched for, so that
-    /// they do not each take a command to find that out.
+    /// Handles a stale statement. A direct statement is stale only if the collection's collation
+    /// makes one of its `_id`s equal to a differently spelled stored `_id`. All later statements
+    /// are then searched too, so that each does not waste a command on the same discovery.
     fn note_stale(&mut self, index: usize) {
         let Work::Change(change) = &mut self.work[index] else {
             return;
@@ -547,7 +562,8 @@ impl WritePlanner {
         matches!(&self.work[index], Work::Change(change) if change.multi && change.upsert && !change.is_direct())
     }
 
-    /// Whether an upsert failed only because a concurrent one inserted first. Counts the race.
+    /// Whether an upsert failed only because a concurrent upsert inserted first. If so, counts the
+    /// attempt toward `UPSERT_RACES_MAX`.
     fn is_lost_race(&mut self, index: usize, error: &CommandError) -> bool {
         let CommandError::DuplicateKey { key_value, .. } = error else {
             return false;
@@ -570,7 +586,8 @@ impl WritePlanner {
         };
         let mut search = change.search(None, &self.options, now_ms);
         search.projection = Some(fields.clone());
-        // If this fails, so does the statement. That would not hold for a lack of memory or time.
+        // A parse error can be ignored, because the statement fails with it too. That would not be
+        // true of a memory or time limit error, which `outside_operation` rules out.
         if let Ok(parsed) = outside_operation(|| parse_find(state, search)) {
             self.projection = parsed.projection;
             self.matched_by = Some(parsed.filter);
@@ -602,7 +619,7 @@ fn work_of(change: Result<Change, CommandError>, retryable: bool) -> Work {
     }
 }
 
-/// The first few paths that filters fix.
+/// The paths that the statements' filters fix to a value, at most `PATHS_MAX`.
 fn fixed_paths(work: &[Work]) -> Vec<String> {
     let mut paths: Vec<String> = Vec::new();
     for one in work {

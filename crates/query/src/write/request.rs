@@ -20,7 +20,7 @@ pub struct Environment<'a> {
 pub struct WriteOptions {
     /// The collection.
     pub namespace: Namespace,
-    /// Set for retryable writes: makes each statement happen at most once.
+    /// Set for a retryable write, so that each statement is executed at most once.
     pub session: Option<SessionStamp>,
     /// The client's `stmtIds`, one per statement; empty means 0, 1, 2 …
     pub statement_ids: Vec<i32>,
@@ -30,9 +30,9 @@ pub struct WriteOptions {
     pub keeps_empty_timestamps: bool,
     /// Further settings for all statements.
     pub terms: WriteTerms,
-    /// Polled during the search for candidates.
+    /// The interrupt handle, polled during the search for candidates.
     pub interrupt: Interrupt,
-    /// The rules by which candidates are searched.
+    /// The edition (version of the query language) used to search for candidates.
     pub edition: Edition,
 }
 
@@ -74,7 +74,7 @@ pub struct UpdateStatement {
     pub upsert: bool,
     /// `hint`.
     pub hint: Option<Hint>,
-    /// `sort`: which document a single update takes first.
+    /// `sort`: the order whose first match a single-document update changes.
     pub sort: Option<RawDocumentBuf>,
     /// `collation`; the collection's own when missing or empty.
     pub collation: Option<RawDocumentBuf>,
@@ -85,7 +85,7 @@ pub struct UpdateStatement {
 pub struct DeleteStatement {
     /// `q`.
     pub filter: RawDocumentBuf,
-    /// `limit: 0` is true, `limit: 1` is false.
+    /// True for `limit: 0` (delete all matches), false for `limit: 1`.
     pub multi: bool,
     /// `hint`.
     pub hint: Option<Hint>,
@@ -93,12 +93,12 @@ pub struct DeleteStatement {
     pub collation: Option<RawDocumentBuf>,
 }
 
-/// One of several statements of any kind on one collection.
+/// One statement of a bulk write on a single collection.
 #[derive(Debug, Clone)]
 pub enum BulkStatement {
     /// Inserts a document.
     Insert(RawDocumentBuf),
-    /// Changes documents; with values for its pipeline, empty for none.
+    /// An update, and the constants for its pipeline (empty if there are none).
     Update(UpdateStatement, RawDocumentBuf),
     /// Removes documents.
     Delete(DeleteStatement),
@@ -127,7 +127,7 @@ pub enum FindAndModifyOperation {
 pub struct FindAndModifyRequest {
     /// `query`.
     pub filter: RawDocumentBuf,
-    /// `sort`: which of several matches is taken.
+    /// `sort`: the order whose first match is modified.
     pub sort: Option<RawDocumentBuf>,
     /// `fields`: a projection of the returned document.
     pub projection: Option<RawDocumentBuf>,

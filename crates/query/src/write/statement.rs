@@ -33,17 +33,17 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// Whether it changes all of its matches.
+    /// Whether the statement changes all of its matches.
     pub(super) fn is_multi(&self) -> bool {
         matches!(self, Work::Change(change) if change.multi)
     }
 
-    /// Whether it changes the first match in a sort order.
+    /// Whether the statement changes the first match in a sort order.
     pub(super) fn is_sorted(&self) -> bool {
         matches!(self, Work::Change(change) if change.sort.is_some())
     }
 
-    /// The collation it names; empty for none.
+    /// The statement's own collation; empty if it has none.
     pub(super) fn collation(&self) -> RawDocumentBuf {
         match self {
             Work::Change(change) => change.collation.clone(),
@@ -57,7 +57,7 @@ impl Work {
             if matches!(change.action, Action::Delete) && change.image == Image::None)
     }
 
-    /// Whether this is an update with values of its own for its pipeline.
+    /// Whether this is an update with its own constants for its pipeline.
     pub(super) fn has_constants(&self) -> bool {
         matches!(self, Work::Change(change) if !change.constants.is_empty())
     }
@@ -67,19 +67,19 @@ impl Work {
 #[derive(Debug)]
 pub(super) struct Change {
     pub filter: RawDocumentBuf,
-    /// The filter names its `_id`s: the command needs no candidates, and nothing has to be
-    /// searched.
+    /// Whether the statement is *direct*: its filter lists the `_id`s that can match, so it needs
+    /// neither a search nor candidates.
     direct: bool,
-    /// How many `_id`s the filter lists; 0 if it can match any.
+    /// The number of `_id`s that the filter lists; 0 if it does not restrict `_id` to a list.
     listed_ids: usize,
-    /// Paths the filter fixes by equality; if there are none, those it fixes to one of several
-    /// values.
+    /// The paths that the filter fixes by equality or, if there are none, the paths that it
+    /// restricts to a list of values.
     pub fixed_paths: Vec<String>,
     /// Seeds `$rand` in the filter.
     pub random_seed: u64,
     /// How often this upsert has lost a race to insert its document.
     pub races: u32,
-    /// All matching documents instead of one.
+    /// Whether all matching documents are changed, instead of one.
     pub multi: bool,
     /// Insert when nothing matches.
     pub upsert: bool,
@@ -87,16 +87,17 @@ pub(super) struct Change {
     pub sort: Option<RawDocumentBuf>,
     /// The index to search with.
     pub hint: Option<Hint>,
-    /// Values for the update's pipeline; empty for none.
+    /// The constants for the update's pipeline; empty if there are none.
     pub constants: RawDocumentBuf,
-    /// As the client gave it; empty for none.
+    /// The collation as the client sent it; empty if there is none.
     pub collation: RawDocumentBuf,
-    /// Which document the reply carries.
+    /// Whether the reply carries the pre-image, the post-image or no document.
     image: Image,
     action: Action,
     /// The `_id` for an upserted document; generated once, so that replanning reuses it.
     generated_id: Option<ObjectId>,
-    /// Whether its latest operation was allowed to insert.
+    /// Whether the upsert is *armed*: the operation last built for this statement was allowed to
+    /// insert.
     is_armed: bool,
 }
 
@@ -117,7 +118,7 @@ impl Change {
         Self::from_update_with(statement, terms, RawDocumentBuf::new())
     }
 
-    /// An update with values for its pipeline.
+    /// Like `from_update`, with constants for the update's pipeline.
     pub(super) fn from_update_with(
         statement: UpdateStatement,
         terms: &WriteTerms,
@@ -253,7 +254,8 @@ impl Change {
         self.direct
     }
 
-    /// Turns a direct statement on several `_id`s into a searched one. False for any other.
+    /// Converts a direct statement that lists several `_id`s into a searched one. Returns false,
+    /// and changes nothing, for any other statement.
     pub(super) fn require_search(&mut self) -> bool {
         self.listed_ids > 1 && std::mem::take(&mut self.direct)
     }
@@ -263,16 +265,17 @@ impl Change {
         self.direct = false;
     }
 
-    /// Evaluation looks up listed `_id`s whatever the hint, so a search through a sparse or partial
-    /// index could stay stale forever.
+    /// Drops the hint if the filter lists `_id`s. Evaluation looks up those `_id`s regardless of
+    /// the hint, so a search through a sparse or partial index could miss a match and be stale on
+    /// every retry.
     pub(super) fn drop_hint_if_by_id(&mut self) {
         if self.listed_ids > 0 && !self.is_claim() {
             self.hint = None;
         }
     }
 
-    /// Below feature level 9, rejects what apply would not parse, which keeps it out of the log:
-    /// newer syntax, and statements that exceed the work limit.
+    /// Below feature level 9, rejects a statement that apply could not parse, to keep it out of the
+    /// log: one that uses newer syntax or exceeds the work limit.
     pub(super) fn check_edition(&self, options: &WriteOptions) -> Result<(), CommandError> {
         if options.edition == Edition::CURRENT {
             return Ok(());
@@ -302,7 +305,7 @@ impl Change {
         Ok(())
     }
 
-    /// Rejects what a time series collection does not allow.
+    /// Rejects operations that a time series collection does not support.
     pub(super) fn check_on(&self, series: &TimeSeries) -> Result<(), DocumentError> {
         if self.sort.is_some() {
             return Err(DocumentError::new(
@@ -321,13 +324,15 @@ impl Change {
         )
     }
 
-    /// Whether it is an upsert that may insert although it has candidates. If those are all the
-    /// `_id`s that the filter lists, evaluation takes a miss as final and does not report it as stale.
+    /// Whether this is an upsert that may insert even though it has candidates. If the candidates
+    /// are all the `_id`s that the filter lists, evaluation treats "no match" as final instead of
+    /// reporting the statement as stale.
     pub(super) fn upserts_by_id(&self) -> bool {
         self.upsert && self.listed_ids > 0 && !self.multi && !self.is_claim()
     }
 
-    /// Whether it changes the first of several possible matches in a sort order.
+    /// Whether this is a *claim*: a statement that changes the first of several possible matches in
+    /// a sort order.
     pub(super) fn is_claim(&self) -> bool {
         self.sort.is_some() && !self.direct
     }
@@ -374,9 +379,10 @@ impl Change {
             .all(|field| field.is_ok_and(|(path, value)| is_asked_for(path.as_str(), value)))
     }
 
-    /// The replicated operation over `candidates`; none for a direct one. An upsert is armed only
-    /// when none are named, so that vanished candidates are searched again before anything is
-    /// inserted. The exception is [`Change::upserts_by_id`].
+    /// Builds the operation to replicate. `candidates` is empty for a direct statement. An upsert
+    /// is armed (allowed to insert) only if there are no candidates, so that a statement whose
+    /// candidates have vanished is searched again before it inserts. The exception is
+    /// [`Change::upserts_by_id`].
     pub(super) fn operation(
         &mut self,
         candidates: Vec<RawBson>,
@@ -464,7 +470,8 @@ impl Change {
         update.upsert(filter, Some(id), &UpdateContext::default())
     }
 
-    /// The evaluation context for its filter. `own` is the collection's collation.
+    /// The evaluation context for the statement's filter. `own` is the collection's default
+    /// collation.
     pub(super) fn context(
         &self,
         options: &WriteOptions,
@@ -586,8 +593,8 @@ fn with_id_first(
     Ok(ordered)
 }
 
-/// Whether the filter names the few `_id`s that can match, and nothing but the `_id` decides which
-/// comes first.
+/// Whether a statement can skip the search: its filter lists the few `_id`s that can match, and no
+/// sort, hint or `$near` affects which of them comes first.
 fn is_direct(
     filter: &Filter,
     hint: &Option<Hint>,
@@ -598,7 +605,7 @@ fn is_direct(
         return false;
     };
     let one_of_several_sorted = ids.len() > 1 && !multi && sort.is_some();
-    // `$near` needs its index, and decides which comes first.
+    // `$near` requires a geospatial index, and orders the matches by distance.
     hint.is_none()
         && filter.near().is_none()
         && ids.len() <= DIRECT_IDS_MAX
@@ -646,7 +653,8 @@ fn check_sort(sort: Option<&RawDocument>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A statement's own collation, empty for none, and `context` with it.
+/// Returns the statement's own collation document (empty if it has none), and `context` with that
+/// collation applied.
 fn collated(
     given: Option<RawDocumentBuf>,
     context: Context,

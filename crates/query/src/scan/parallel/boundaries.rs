@@ -1,12 +1,13 @@
 //! Splits the rest of a scan into adjacent key ranges without reading it.
 //!
-//! Keys are treated as big-endian numbers, and each range is as wide as a sample that the scan has
-//! just passed. That is exact for record ids without gaps and an estimate otherwise. A wrong
-//! estimate costs time only: the ranges always cover every remaining key once.
+//! Keys are treated as big-endian numbers, and each range is as wide as a sample range that the
+//! scan has just read. That gives equal document counts for record ids without gaps, and is an
+//! estimate otherwise. A wrong estimate only costs time: the ranges always cover every remaining
+//! key once.
 
 use crate::request::ScanDirection;
 
-/// Bytes of a boundary after those that the two keys of the sample share.
+/// The number of bytes that a boundary has beyond the common prefix of the two sample keys.
 const PRECISION_BYTES: usize = 4;
 
 /// The keys from `from` (inclusive) to `to` (exclusive).
@@ -17,7 +18,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Those that a scan reaches after `key`.
+    /// The part of this range that a scan reaches after `key`.
     pub fn after(&self, key: &[u8], direction: ScanDirection) -> Keys {
         match direction {
             ScanDirection::Forward => self.rest_at(&[key, &[0]].concat(), direction),
@@ -25,7 +26,7 @@ impl Keys {
         }
     }
 
-    /// Those that a scan reaches after `range`.
+    /// The part of this range that a scan reaches after `range`.
     pub fn following(&self, range: &Keys, direction: ScanDirection) -> Keys {
         match direction {
             ScanDirection::Forward => self.rest_at(&range.to, direction),
@@ -33,7 +34,7 @@ impl Keys {
         }
     }
 
-    /// `range` and those that a scan reaches after it.
+    /// The part of this range from the start of `range` on, in scan order.
     pub fn starting_with(&self, range: &Keys, direction: ScanDirection) -> Keys {
         match direction {
             ScanDirection::Forward => self.rest_at(&range.from, direction),
@@ -53,7 +54,7 @@ impl Keys {
 /// Adjacent ranges in the order of the scan.
 pub(super) type Ranges = Box<dyn Iterator<Item = Keys> + Send>;
 
-/// The ascending ranges from `from` to each of `ends`.
+/// Adjacent ascending ranges: the first starts at `from`, and each ends at the next key of `ends`.
 pub(super) fn listed(mut from: Vec<u8>, ends: Vec<Vec<u8>>) -> Ranges {
     Box::new(ends.into_iter().map(move |to| Keys {
         from: std::mem::replace(&mut from, to.clone()),
@@ -71,8 +72,9 @@ pub(super) struct Boundaries {
 }
 
 impl Boundaries {
-    /// The ranges of `bounds` after `last`, for a scan that came there from `earlier`. There is at
-    /// least one.
+    /// Splits the part of `bounds` after the key `last` into ranges as wide as the sample from
+    /// `earlier` to `last`. `None` if no keys remain or the sample has no width; otherwise there is
+    /// at least one range.
     pub fn new(
         bounds: &Keys,
         earlier: &[u8],

@@ -1,14 +1,16 @@
-//! Collection scans, time series scans, and index scans that fetch documents, on idle cores.
+//! Runs collection scans, time series scans, and index scans that fetch documents, in parallel on
+//! idle cores.
 //!
 //! A scan starts serially. Once it has examined two ranges' worth of documents in one batch of its
-//! cursor, it knows how dense the keys are and splits what follows into key ranges
-//! ([`boundaries`]); a time series is split at the ends of its column blocks. Workers and the query's own thread filter and reduce those ranges
-//! ([`preparation`]), and the scan returns their rows in key order ([`read_ahead`]).
+//! cursor, it can estimate the key density, and splits the remaining keys into ranges
+//! ([`boundaries`]); a time series is split at the ends of its column blocks. Workers and the
+//! query's own thread filter and reduce those ranges ([`preparation`]), and the scan returns their
+//! rows in key order ([`read_ahead`]).
 //!
 //! Rows, their order, errors and examined counts are those of a serial scan:
 //!
-//! - Whatever depends on order, such as accumulators, `skip` and `limit`, stays on the query's
-//!   thread. Sums of doubles could not be merged exactly.
+//! - Order-dependent work, such as accumulators, `skip` and `limit`, stays on the query's thread.
+//!   Partial sums of doubles could not be merged exactly.
 //! - A range that fails or is too large is discarded, and the scan continues serially from its
 //!   start. Errors therefore never cross threads.
 //! - Documents count as examined when the scan reaches them, not when a worker does.
@@ -39,15 +41,17 @@ pub(crate) use preparation::Preparation;
 use preparation::{Batch, Job, Refusal};
 use read_ahead::ReadAhead;
 
-/// The stored bytes that a range should have.
+/// The target size of a range, in stored bytes.
 const RANGE_BYTES: usize = 512 << 10;
 /// Collections of larger documents are scanned serially: their cost is copying, not evaluation.
 const AVERAGE_DOCUMENT_BYTES_MAX: usize = 64 << 10;
-/// A smaller collection, in ranges, ends before a worker could contribute.
+/// The minimum collection size, in ranges, for a parallel scan. A smaller scan would end before a
+/// worker could contribute.
 const COLLECTION_RANGES_MIN: u64 = 5;
-/// Ranges after which a split has paid for its threads and for the read-ahead that it discards.
+/// The number of ranges after which a split has paid for starting its threads and for the
+/// read-ahead that it discards.
 const PAYING_RANGES: u64 = 8;
-/// The longest serial stretch, in ranges, after splits that did not pay.
+/// The maximum backoff, in serially scanned ranges, after splits that ended before `PAYING_RANGES`.
 const PAUSE_RANGES_MAX: u64 = 64;
 /// Consecutive nearly empty ranges after which the density of keys is measured again.
 const SPARSE_RANGES_MAX: u32 = 2;
@@ -59,25 +63,27 @@ pub(super) struct Parallel {
     resources: QueryResources,
     /// Set for an index scan.
     entries: Option<EntryLayout>,
-    /// Whether each document counts as a key too.
+    /// Whether each examined document is also counted as an examined key.
     counts_keys: bool,
     direction: ScanDirection,
-    /// The documents that a range should have.
+    /// The target number of documents per range.
     range_documents: u64,
     collection_bytes: u64,
     /// The count of examined documents at which the serial scan calls [`Scan::next_of_ranges`].
     due_at: u64,
-    /// The key at which the serial scan was one range before `due_at`.
+    /// The scan's key one range before `due_at`. Its distance from the key at `due_at` gives the
+    /// width of a range.
     sample: Option<Vec<u8>>,
     pause_ranges: u64,
     split: Option<Split>,
 }
 
-/// A stretch of the scan that is read in ranges.
+/// A part of the scan that is split into ranges and read in parallel.
 struct Split {
-    /// All keys of the scan, or of the range of the index that it is in.
+    /// The key range of the whole scan or, for an index scan, of its current index range.
     bounds: Keys,
-    /// The end of the last range, if the ranges cover only some of the rest.
+    /// The end key of the last range, if the ranges may not cover the rest of the scan, as for a
+    /// time series.
     listed_end: Option<Vec<u8>>,
     read_ahead: ReadAhead,
     /// The range whose rows are being returned.
@@ -86,8 +92,8 @@ struct Split {
 }
 
 impl Scan {
-    /// Lets workers read ahead, if this scan may be large and its owner has any. Call it
-    /// before the first row; a later call replaces the preparation.
+    /// Allows a parallel scan, if this scan may be large and the operation's owner provides
+    /// workers. Call before the first row; a later call replaces `preparation`.
     pub fn allow_workers(
         &mut self,
         preparation: impl FnOnce() -> Preparation,
@@ -124,7 +130,7 @@ impl Scan {
             return;
         }
         let preparation = preparation();
-        // Workers would do nothing but copy.
+        // With no filter, fetch or transformation to run, workers would only copy documents.
         if self.filter.is_none()
             && series.is_none()
             && entries.is_none_or(|it| it.is_id)
@@ -155,7 +161,7 @@ impl Scan {
         parallel.is_some_and(|it| self.counts.documents >= it.due_at)
     }
 
-    /// How many more documents the serial scan may examine before that.
+    /// How many more documents the serial scan may examine before `is_parallel_due` becomes true.
     #[inline]
     pub(super) fn documents_until_parallel(&self) -> u64 {
         let parallel = self.parallel.as_ref();
@@ -193,7 +199,8 @@ impl Scan {
             let last = split.current.as_ref()?.1.last_key()?;
             Some(split.bounds.after(last, parallel.direction))
         });
-        // Rows without keys go to a blocking stage, which reads all of them in one batch.
+        // A split cannot be resumed from a row without a key, so it is left running. Such rows feed
+        // a blocking stage, which consumes all of them within one cursor batch.
         if split.is_none() || rest.is_some() {
             if let Some(rest) = rest {
                 self.continue_with(rest, &parallel);
@@ -224,8 +231,8 @@ impl Parallel {
         self.entries.map_or(self.collection_bytes, |_| 0)
     }
 
-    /// Takes a sample of the keys. If it is the second and a core is idle, returns the keys of the
-    /// scan and the ranges of the rest.
+    /// Samples the scan's current key. If there is an earlier sample and a core is idle, returns
+    /// the scan's key bounds and the ranges into which the remaining keys are split.
     fn sampled_ranges(&mut self, current: &RangeScan) -> Option<(Keys, Ranges)> {
         let earlier = std::mem::replace(&mut self.sample, current.last_key().map(<[u8]>::to_vec))?;
         let last = self
@@ -239,8 +246,8 @@ impl Parallel {
         Some((bounds, Box::new(boundaries)))
     }
 
-    /// The same for a time series, with the end of the last range. Few ranges are listed at first,
-    /// because a limit may end the scan.
+    /// The equivalent of `sampled_ranges` for a time series; also returns the end key of the last
+    /// range. Only a few ranges are listed at first, because a limit may end the scan early.
     fn listed_ranges(
         &self,
         measurements: &Measurements,
@@ -251,7 +258,7 @@ impl Parallel {
             .filter(|_| self.workers.has_idle_core())?;
         let ranges_max = PAYING_RANGES * (1 + scan.counts.documents / self.range_documents);
         let sizes = (self.range_documents, ranges_max);
-        // The serial scan reports a failure when it gets there.
+        // A read error can be ignored here: the serial scan reports it on reaching the same keys.
         let ends = measurements
             .range_ends(&*scan.state, (&from, &to), sizes)
             .ok()?;

@@ -25,29 +25,32 @@ use crate::scan::step::{ScanCounts, ScanStep};
 
 /// Maximum size of a range's output, and of the documents held for it.
 pub(super) const BATCH_BYTES_MAX: usize = 2 << 20;
-/// How many times denser than expected a range may be.
+/// A range is abandoned if it has more than this multiple of the expected number of documents.
 const DENSITY_MAX: u64 = 4;
-/// Documents between two checks whether the range is still wanted.
+/// The number of documents between two checks for cancellation.
 const DOCUMENTS_PER_CHECK: u64 = 16;
-/// A sort that keeps more rows discards too few of a range.
+/// The largest sort limit for which workers preselect rows. With a larger limit they would discard
+/// too few rows of a range.
 const TOP_ROWS_MAX: usize = 512;
 
-/// How workers transform matching documents. Their rows are [`Row::is_prepared`].
+/// How workers transform matching documents. [`Row::is_prepared`] is true for the resulting rows.
 pub(crate) enum Preparation {
-    /// A copy of each.
+    /// Copies each document unchanged.
     Whole,
-    /// Some top-level fields of each.
+    /// Keeps only these top-level fields of each document.
     Fields(TopLevelFields),
-    /// The projection of each, with the filter for the positional operator.
+    /// Applies a projection. The filter is needed by the positional operator.
     Projected(Projection, Filter),
-    /// Those of each range that sort first, in the order of the scan.
+    /// Keeps this many documents of each range, those that sort first, and returns them in scan
+    /// order.
     Top(SortSpec, usize),
-    /// The output of per-document stages.
+    /// Runs a pipeline's leading per-document stages.
     Stages(Arc<Stages>),
 }
 
 impl Preparation {
-    /// For a sort that keeps the first `keep` rows, or all.
+    /// The preparation for a sort that keeps the first `keep` rows, or all rows if `keep` is
+    /// `None`.
     pub fn for_sort(sort: &SortSpec, keep: Option<usize>) -> Preparation {
         match keep {
             Some(keep) if keep <= TOP_ROWS_MAX => Preparation::Top(sort.clone(), keep),
@@ -55,7 +58,7 @@ impl Preparation {
         }
     }
 
-    /// For a consumer that reads only these top-level fields.
+    /// The preparation for a consumer that reads only these top-level fields.
     pub fn for_fields<'n>(names: impl IntoIterator<Item = &'n str>) -> Preparation {
         let names = names.into_iter().map(str::to_owned).collect();
         TopLevelFields::new(&names).map_or(Preparation::Whole, Preparation::Fields)
@@ -65,9 +68,10 @@ impl Preparation {
 /// Why a range is left to the serial scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It exceeds [`BATCH_BYTES_MAX`]; smaller ranges may not.
+    /// The range's output exceeds [`BATCH_BYTES_MAX`]; a smaller range might fit.
     TooManyBytes,
-    /// It failed, was interrupted, is too dense, or has a document that needs [`large_rows`].
+    /// The range failed, was interrupted, is too dense, or has a document that needs admission by
+    /// [`large_rows`].
     Other,
 }
 
@@ -87,9 +91,9 @@ impl From<QueryError> for Refusal {
 pub(super) struct Job {
     pub state: Arc<dyn ReadableState>,
     pub collection_id: u32,
-    /// Set if the keys are those of an index.
+    /// Set for an index scan.
     pub entries: Option<EntryLayout>,
-    /// Set if the keys are those of measurements.
+    /// Set for a time series scan.
     pub series: Option<SeriesScan>,
     pub direction: ScanDirection,
     pub filter: Option<Filter>,
@@ -165,7 +169,7 @@ struct Evaluation<'a> {
     output: Output,
     counts: ScanCounts,
     visits: u64,
-    /// The input of [`Preparation::Stages`].
+    /// The matching documents, buffered as the input of [`Preparation::Stages`].
     held: Vec<Row>,
     held_bytes: usize,
     top: TopRows,
@@ -237,7 +241,8 @@ fn check_size(bytes: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Where a row's document and the key after it end, and the range's counts up to that row.
+/// The end offsets of a row's document and of its key, which follows the document in the output
+/// buffer, and the range's scan counts up to that row.
 #[derive(Clone, Copy, Default)]
 struct RowEnd {
     document: u32,
@@ -295,14 +300,14 @@ impl Output {
 pub(super) struct Batch {
     bytes: Arc<Vec<u8>>,
     rows: std::vec::IntoIter<RowEnd>,
-    /// Of the row that was returned last.
+    /// The offsets and counts of the last row returned.
     last: RowEnd,
     total: ScanCounts,
 }
 
 impl Batch {
-    /// The next row. Adds to `counts` what a serial scan examines up to it, or to the end of the
-    /// range. Must not be called again after `None`.
+    /// The next row. Adds to `counts` the documents that a serial scan would have examined to reach
+    /// that row or, if no row is left, the end of the range. Must not be called again after `None`.
     pub fn next_row(&mut self, counts: &mut ScanCounts) -> Option<Row> {
         let Some(end) = self.rows.next() else {
             counts.documents += self.total.documents - u64::from(self.last.examined);
@@ -318,13 +323,14 @@ impl Batch {
         ))
     }
 
-    /// The key of the last row's document, if rows and matches correspond one to one.
+    /// The storage key of the last row returned; `None` for `Top` and `Stages`, whose rows do not
+    /// correspond one to one to matches.
     pub fn last_key(&self) -> Option<&[u8]> {
         let key = &self.bytes[self.last.document as usize..self.last.key as usize];
         (!key.is_empty()).then_some(key)
     }
 
-    /// The documents in the range.
+    /// The number of documents examined in the range.
     pub fn examined(&self) -> u64 {
         self.total.documents
     }

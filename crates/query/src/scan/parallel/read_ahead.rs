@@ -20,8 +20,8 @@ use crate::workers::Workers;
 const WINDOW_RANGES_MIN: usize = 2;
 const WINDOW_RANGES_MAX: usize = 32;
 const WINDOW_RANGES_PER_THREAD: usize = 3;
-/// Consecutive ranges after which a worker finds the machine busy before it exits. A heartbeat or
-/// a wakeup is enough to make one observation busy.
+/// A worker exits once it has found the machine busy after this many consecutive ranges. One
+/// observation is not enough, because a heartbeat or a wakeup can cause it.
 const BUSY_RANGES_MAX: u32 = 3;
 /// The value of [`Shared::taken`] once no range is wanted.
 const CLOSED: u64 = u64::MAX;
@@ -31,7 +31,7 @@ type Outcome = Result<Batch, Refusal>;
 /// The query's end of the window. Dropping it stops the workers without waiting for them.
 pub(super) struct ReadAhead {
     shared: Arc<Shared>,
-    /// Covers the window and the range whose rows are being returned.
+    /// The memory reserved for the window and for the range whose rows are being returned.
     share: MemoryShare,
 }
 
@@ -40,7 +40,8 @@ struct Shared {
     workers: Arc<dyn Workers>,
     window: Mutex<Window>,
     has_room: Condvar,
-    /// Held from finding the window full until waiting, so that no notification is lost.
+    /// The mutex for `has_room`. A worker holds it from finding the window full until it waits, so
+    /// that no notification is lost.
     waiting: Mutex<()>,
     /// The number of the first range in the window. Changes under the lock of `window`.
     taken: AtomicU64,
@@ -55,7 +56,7 @@ struct Window {
 }
 
 impl ReadAhead {
-    /// `None` if there is no memory or no worker for it.
+    /// Starts the first worker; `None` if no memory or no worker is available.
     pub fn start(
         job: Job,
         boundaries: Ranges,
@@ -87,8 +88,8 @@ impl ReadAhead {
         self.shared.taken.load(Ordering::Relaxed)
     }
 
-    /// Widens the window and adds a worker where that is due. False if no worker is left and
-    /// nothing was read ahead, so that a serial scan is faster.
+    /// Grows the window and adds a worker when appropriate. Returns false if no worker is left and
+    /// nothing was read ahead, in which case a serial scan is faster.
     pub fn is_staffed(&mut self) -> bool {
         let running = self.shared.running_workers.load(Ordering::Relaxed);
         let wanted = (WINDOW_RANGES_MIN + self.taken() as usize / 2)
@@ -106,7 +107,7 @@ impl ReadAhead {
         is_added || running > 0 || has_ranges
     }
 
-    /// The next range, of which there must be one.
+    /// Takes the next range and its outcome. The scan must have a range left.
     pub fn next(&mut self, should_stop: &dyn Fn() -> bool) -> (Keys, Outcome) {
         let shared = &*self.shared;
         loop {
@@ -146,7 +147,8 @@ impl Drop for ReadAhead {
 }
 
 impl Shared {
-    /// The next range and its number, if the window has room for it.
+    /// Claims the next range for evaluation and returns it with its number; `None` if the window is
+    /// full or closed, or no range is left.
     fn claim(&self, window: &mut Window) -> Option<(u64, Keys)> {
         let taken = self.taken.load(Ordering::Relaxed);
         if taken == CLOSED || window.slots.len() >= window.capacity {
@@ -157,7 +159,7 @@ impl Shared {
         Some((number, keys))
     }
 
-    /// Drops the outcome if the query has already passed the range.
+    /// Stores the outcome of a range, or drops it if the query has already moved past that range.
     fn store(&self, number: u64, outcome: Outcome) {
         let mut window = self.window.lock();
         if let Some(position) = number.checked_sub(self.taken.load(Ordering::Relaxed)) {
@@ -166,7 +168,8 @@ impl Shared {
     }
 }
 
-/// Counts as running until it is dropped, which also happens if it panics or never starts.
+/// A worker. It counts in `running_workers` until it is dropped, which also happens if it panics or
+/// never starts.
 struct Worker(Arc<Shared>);
 
 impl Worker {
@@ -188,13 +191,14 @@ impl Worker {
         }
     }
 
-    /// `None` if the scan has ended, or its reader is too slow to need a worker.
+    /// Waits for room in the window and claims a range. `None` if the scan has ended, or the query
+    /// consumes ranges too slowly to need this worker.
     fn wait_for_range(&self) -> Option<(u64, Keys)> {
         let shared = &*self.0;
         let mut waiting = shared.waiting.lock();
         loop {
             let mut window = shared.window.lock();
-            // Closing empties the window.
+            // Closing empties the window, so a closed window takes this branch too.
             if window.slots.len() < window.capacity {
                 return shared.claim(&mut window);
             }
@@ -212,7 +216,8 @@ impl Drop for Worker {
     }
 }
 
-/// A range that a worker evaluates.
+/// A worker's claim on a range. The evaluation is cancelled once the query has moved past the
+/// range.
 struct Claim {
     shared: Arc<Shared>,
     number: u64,

@@ -1,4 +1,4 @@
-//! The per-document stages of a pipeline, as any thread can run them on a group of documents.
+//! A pipeline's per-document stages, in a form that any thread can run on a batch of documents.
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
@@ -7,7 +7,8 @@ use query_language::projection::TopLevelFields;
 
 use crate::row::Row;
 
-/// Per-document stages, and the fields that matter before and after them.
+/// Per-document stages, with the input fields that they read (`needed`) and the output fields that
+/// the next stage reads (`kept`).
 pub(crate) struct Stages {
     pub pipeline: Pipeline,
     pub needed: Option<TopLevelFields>,
@@ -15,7 +16,7 @@ pub(crate) struct Stages {
 }
 
 impl Stages {
-    /// The output for these stored documents.
+    /// Runs the stages on `rows`.
     pub fn run(&self, rows: Vec<Row>) -> DocumentStream {
         let rows = Box::new(HeldRows {
             rows: rows.into_iter(),
@@ -25,7 +26,7 @@ impl Stages {
             .run_borrowed(BorrowedDocuments::new(rows, self.needed.clone()))
     }
 
-    /// A copy of a stored document for [`Stages::run`].
+    /// Copies the needed fields of a stored document, as input for [`Stages::run`].
     pub(super) fn input(&self, document: &RawDocument) -> RawDocumentBuf {
         self.needed
             .as_ref()
@@ -56,7 +57,8 @@ impl LendDocuments for HeldRows {
     }
 }
 
-/// A copy of the fields `needed`; `None` for all.
+/// Converts a row to an owned document that has at least the fields `needed`, or all fields for
+/// `None`.
 pub(crate) fn owned(row: Row, needed: Option<&TopLevelFields>) -> RawDocumentBuf {
     match needed {
         Some(needed) => row.into_narrow_document(needed),

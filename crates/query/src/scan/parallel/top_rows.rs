@@ -1,15 +1,17 @@
-//! Keeps the documents of a range that sort first, and copies few of the others.
+//! Top-k selection within one range: keeps the documents that sort first, and avoids copying most
+//! of the others.
 
 use bson::{RawDocument, RawDocumentBuf};
 use document::DocumentError;
 use query_language::sort::SortSpec;
 
-/// Candidates in the order of the scan. Of equal keys the earlier wins, as in the sorter.
+/// The candidates for the top k, in scan order. Among equal sort keys the earlier document wins, as
+/// in the final sort.
 #[derive(Default)]
 pub(super) struct TopRows {
     rows: Vec<(Vec<u8>, RawDocumentBuf)>,
     bytes: usize,
-    /// A later document needs a lower key than this.
+    /// The cutoff: a further document becomes a candidate only if its sort key is below this one.
     threshold: Option<Vec<u8>>,
     key: Vec<u8>,
 }
@@ -33,7 +35,7 @@ impl TopRows {
         Ok(())
     }
 
-    /// The size of the candidates.
+    /// The total size of the candidates, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

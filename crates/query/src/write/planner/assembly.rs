@@ -26,7 +26,8 @@ use crate::write::statement::{Change, Work, checking, prepare_insert};
 
 /// A multi-document statement is batched with others only if it has at most this many candidates.
 const FEW_CANDIDATES_MAX: usize = 100;
-/// Statements are added to a command until their documents reach this; one document may exceed it.
+/// Statements are added to a command until their total size reaches this limit; the last statement
+/// may exceed it.
 const COMMAND_BYTES_MAX: usize = 4 << 20;
 /// A command is closed once its searches have examined this many index entries and documents.
 const COMMAND_EXAMINED_MAX: u64 = 50_000;
@@ -41,10 +42,11 @@ struct Draft {
     statements: Vec<Statement>,
     /// The positions of `statements` in the write.
     places: Vec<usize>,
-    /// The claims among them, by position in the write.
+    /// The sort order of each claim (sorted single-document write) in `statements`, by its position
+    /// in the write.
     claims: BTreeMap<usize, ClaimOrder>,
     bytes: usize,
-    /// The size of the documents that are most likely to be changed.
+    /// The total size of the documents that the statements are expected to change.
     rewritten_bytes: usize,
     /// The planner's examined count when the draft was started.
     examined: u64,
@@ -112,7 +114,8 @@ impl WritePlanner {
                 .iter()
                 .map(|place| draft.claims.remove(place))
                 .collect(),
-            // A hinted index may be sparse or partial, and so leave out a document that matches.
+            // A hinted index may be sparse or partial and omit a matching document, so with a hint
+            // evaluation must choose among the candidates only.
             may_pick_unnamed: matches!(last, Some(Work::Change(it)) if it.hint.is_none()),
         }))
     }
@@ -149,7 +152,8 @@ impl WritePlanner {
         })
     }
 
-    /// The first open statement that needs a search. Its collation is used to compare the others.
+    /// The first open statement that needs a search. `PendingChanges` compares the values of all
+    /// statements in the draft by this statement's collation.
     fn first_searched(&self) -> Option<&Change> {
         self.work[self.first_open..]
             .iter()
@@ -167,8 +171,8 @@ impl WritePlanner {
             || self.examined.load(Ordering::Relaxed) - draft.examined > COMMAND_EXAMINED_MAX
     }
 
-    /// Adds a statement, or finishes it without a command; false when it has to wait for the next
-    /// one.
+    /// Adds a statement to the draft, or finishes it without a command. Returns false if the
+    /// statement must wait for the next command.
     fn add(
         &mut self,
         place: usize,
@@ -205,7 +209,8 @@ impl WritePlanner {
         }
     }
 
-    /// Fails a statement, unless an earlier one might still stop the ordered write before it.
+    /// Fails a statement and returns true. Returns false instead if the write is ordered and the
+    /// draft has earlier statements, because one of those might fail first.
     fn refuse(&mut self, place: usize, draft: &Draft, error: CommandError) -> bool {
         let is_its_turn = !self.options.ordered || draft.is_empty();
         if is_its_turn {
@@ -301,7 +306,8 @@ impl WritePlanner {
             self.first_matches(place, snapshot, request, SINGLE_CANDIDATES_MAX)
         };
         let mut found = match found {
-            // A retry is answered from the session's record, even if its index has been dropped.
+            // A retry is answered from the session's record, even if the index that its search
+            // needs has since been dropped.
             Err(QueryError::Command(_)) if self.is_recorded(place, snapshot)? => {
                 collect(std::iter::empty(), 0)?
             }
@@ -317,7 +323,8 @@ impl WritePlanner {
             }
             return Ok(false);
         }
-        // A retry must reach the session's record even when the documents no longer match.
+        // A statement of a retryable write is proposed even without a match, because a retry must
+        // be answered from the session's record.
         let needs_no_command = found.ids.is_empty()
             && !change.upsert
             && self.options.session.is_none()
@@ -334,7 +341,8 @@ impl WritePlanner {
             self.finish(place, outcome);
             return Ok(true);
         }
-        // Whether the upsert must insert is known only after the command is applied.
+        // Whether the upsert must insert is known only after the command is applied, so no later
+        // statement of an ordered write may join the command.
         draft.is_closed |=
             self.options.ordered && change.multi && change.upsert && !found.ids.is_empty();
         let bytes = change.bytes() + found.ids.len() * CANDIDATE_BYTES + found.id_bytes;
@@ -527,7 +535,7 @@ fn note_direct(
 }
 
 impl Work {
-    /// Values for its pipeline; empty for none.
+    /// The constants for the statement's update pipeline; empty if there are none.
     fn constants(&self) -> RawDocumentBuf {
         match self {
             Work::Change(change) => change.constants.clone(),

@@ -13,12 +13,14 @@ use crate::{QueryError, Row, find};
 
 /// Maximum candidates per command.
 const CHUNK_CANDIDATES_MAX: usize = 1_000;
-/// Bytes of documents that one command may rewrite; one document may exceed it.
+/// The maximum total size of the documents that one command rewrites; the last document may exceed
+/// it.
 pub(super) const REWRITTEN_BYTES_MAX: usize = 64 << 20;
-/// Bytes of the `_id`s that one statement names; one `_id` may exceed it.
+/// The maximum total size of the `_id`s that one statement names; the last `_id` may exceed it.
 pub(super) const CANDIDATE_ID_BYTES_MAX: usize = 4 << 20;
-/// Bytes of documents that a command keeps for its evaluation. Rereading larger ones costs little
-/// compared with changing them.
+/// The maximum total size of the documents that a command carries from the search to its
+/// evaluation, to save a second read. For larger documents, rereading costs little compared with
+/// changing them.
 const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// The candidates of one command.
@@ -93,7 +95,8 @@ impl WritePlanner {
             none => {
                 let snapshot = self.snapshot.as_ref().expect("asked for before");
                 let request = change.search(None, &self.options, environment.now_ms);
-                // A time series is searched again for the measurements that have moved.
+                // A time series is searched again for measurements that have moved, so check that
+                // the name still refers to the same collection.
                 if let Some(id) = search.collection_id {
                     snapshot.catalog().check_identity(&request.namespace, id)?;
                 }

@@ -1,8 +1,9 @@
 //! The candidates of a *claim*: a statement that changes the first match in a sort order.
 //!
-//! Below feature level 9, apply checks a claim against few later writes, and a long search beside
-//! busy writers would exceed that limit every time. So the next attempt does not search again: it
-//! merges the collection's write journal into the previous result.
+//! Below feature level 9, apply checks a claim against only a limited number of later writes, and a
+//! long search under heavy write load would exceed that limit on every attempt. A retry therefore
+//! does not repeat the search. It updates the previous result from the collection's write journal,
+//! which lists the documents written since.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -17,11 +18,12 @@ use crate::find::parse_find;
 use crate::write::pending::Id;
 use crate::{FindRequest, QueryError, Row};
 
-/// Candidates of a claim with many competitors.
+/// The maximum number of candidates of a claim, reached with many competing claims.
 const CANDIDATES_MAX: usize = 128;
-/// Candidates of a first attempt beyond one for each running claim.
+/// The number of spare candidates on a first attempt, in addition to one for each running claim.
 const CANDIDATES_MARGIN: usize = 3;
-/// A claim gets extra candidates only while documents of average size fit in this.
+/// A claim gets extra candidates only while their total size, estimated from the average document
+/// size, stays within this limit.
 const CANDIDATES_BYTES_MAX: u64 = 1 << 20;
 /// A search that examines no more index entries and documents than this is simply repeated.
 const CHEAP_SEARCH_EXAMINED_MAX: u64 = 4 * CANDIDATES_MAX as u64;
@@ -40,7 +42,8 @@ impl WritePlanner {
         let is_reusable = place == self.first_open && request.hint.is_none();
         let refreshed = match self.previous_search.take_if(|_| is_reusable) {
             Some(previous) => match previous.refresh(state, request.clone(), limit) {
-                // A search through an index might never evaluate the offending document.
+                // Fall back to a full search: through an index, it might never evaluate the
+                // document that caused the error.
                 Err(QueryError::Command(_)) => None,
                 found => found?.map(|found| (found, previous.examined)),
             },
@@ -68,7 +71,8 @@ impl WritePlanner {
         Ok(found)
     }
 
-    /// How many candidates a claim names, so that one is left after its competitors have taken theirs.
+    /// The number of candidates that a claim should name, so that one is still left after each
+    /// competing claim has taken a document.
     fn candidate_limit(&self, state: &dyn ReadableState) -> usize {
         let competitors = self.competing_claims;
         let wanted = if competitors == 0 || self.stale_attempts > 0 {
@@ -115,8 +119,8 @@ pub(super) struct PreviousSearch {
 }
 
 impl PreviousSearch {
-    /// Up to `limit` first matches in `state`; `None` if that needs a full search, or a full search
-    /// is cheaper.
+    /// Computes the first `limit` matches in `state` from the previous candidates and the write
+    /// journal. `None` if a full search is required, or cheaper.
     fn refresh(
         &self,
         state: &dyn ReadableState,
@@ -141,7 +145,8 @@ impl PreviousSearch {
             unchanged.extend(key.filter(|key| !written.contains(key)));
         }
         let mut first = BTreeMap::new();
-        // The matches that the previous search left out all rank behind its unchanged candidates.
+        // Matches that the previous search cut off all rank after its last unchanged candidate, so
+        // the result is known to be complete only up to that rank.
         let mut bound = None;
         for (place, key) in unchanged.iter().chain(&written).enumerate() {
             let Some(stored) = state.get_key(key)? else {

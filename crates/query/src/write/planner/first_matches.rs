@@ -1,8 +1,8 @@
 //! The search of a statement that changes one document.
 //!
-//! The first match is required. Later ones are *spares*, which save a second attempt if another
-//! client takes the first. They are worth a few more steps of the scan, but not the rest of the
-//! collection, unless competition is expected.
+//! Only the first match is required. Later matches are *spares*, which save a second attempt if
+//! another client changes the first match concurrently. Spares are worth a few more scan steps, but
+//! not a scan of the rest of the collection, unless competing writes are expected.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
@@ -23,7 +23,8 @@ use crate::{FindRequest, PlanSummary, QueryError, Row};
 /// Maximum candidates for a single-document statement: enough that one survives a few competing
 /// writes.
 pub(super) const SINGLE_CANDIDATES_MAX: usize = 16;
-/// Interrupt checks that a scan passes after the first match. It makes one every few dozen steps.
+/// The number of interrupt checks that a scan may pass after its first match before it is stopped.
+/// A scan makes one check every few dozen steps.
 const SPARE_CHECKS_MAX: u32 = 1;
 
 impl WritePlanner {
@@ -70,7 +71,8 @@ impl WritePlanner {
 struct SpareBudget {
     owner: Interrupt,
     has_match: AtomicBool,
-    /// Checks since the first match at which the owner had no reason to stop.
+    /// The number of interrupt checks since the first match, excluding those that `owner` answered
+    /// with a reason to stop.
     checks: AtomicU32,
 }
 

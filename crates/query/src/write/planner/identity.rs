@@ -1,9 +1,11 @@
-//! Keeps a statement that changes all of its matches on the collection on which it began.
+//! Keeps a multi-document statement on the collection on which it began, even if the name is reused
+//! for another collection.
 //!
-//! Its commands carry the collection's id. If that is gone before the statement has changed
-//! anything, the statement is planned again; afterwards it fails. As in MongoDB, each later
-//! statement of the write goes to the collection that has the name then. A statement on one
-//! document needs no id, since apply checks its filter and asks for a new search otherwise.
+//! The statement's commands carry the collection's id. If that collection is gone before the
+//! statement has changed anything, the statement is planned again; otherwise it fails. As in
+//! MongoDB, each later statement of the write uses whichever collection has the name at that time.
+//! A single-document statement needs no id, since apply rechecks its filter and requests a new
+//! search if no candidate matches.
 
 use std::sync::Arc;
 
@@ -13,8 +15,9 @@ use super::{InFlight, Search, WritePlanner};
 use crate::write::outcome::StatementOutcome;
 
 impl WritePlanner {
-    /// Offers the latest catalog before a step, for statements that list their `_id`s and are
-    /// planned without a snapshot. Not for a transaction, whose catalog is its own.
+    /// Supplies the latest catalog before a step, so that statements that list their `_id`s, and
+    /// are planned without a snapshot, get a collection id. Do not call it in a transaction, which
+    /// has its own catalog.
     pub fn note_latest_catalog(&mut self, catalog: impl FnOnce() -> Arc<Catalog>) {
         if self.has_multi && self.snapshot.is_none() {
             self.note_collection(&catalog());
@@ -36,13 +39,15 @@ impl WritePlanner {
         self.collection_id.filter(|_| has_multi())
     }
 
-    /// Handles a command that was rejected, without any effect, for its collection's id.
+    /// Handles a command that was rejected, without any effect, because its collection id no longer
+    /// matches the namespace.
     pub(super) fn collection_gone(
         &mut self,
         in_flight: &InFlight,
         error: CommandError,
     ) -> Result<(), CommandError> {
-        // The caller has asked for this collection and no other.
+        // The caller required this specific collection id, so the write cannot be planned again on
+        // another collection.
         if self.options.terms.collection_id.is_some() {
             return Err(error);
         }

@@ -15,10 +15,10 @@ use crate::field_list::FieldList;
 use crate::resources::MEMORY_BYTES_MAX;
 use crate::resources::TransientMemory;
 
-/// No stage passes on a larger document, so writing one can stop early.
+/// The maximum size of a stage's output document. Writing fails as soon as it is exceeded.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 2 * MEMORY_BYTES_MAX;
 
-/// Writing this many assignments at one level needs no allocation.
+/// The maximum number of assignments at one level that `write` tracks without allocating.
 const INLINE_FIELDS: usize = 32;
 
 /// A tree of paths with the assigned values at its leaves.
@@ -63,7 +63,8 @@ impl<L> Assignments<L> {
         }
     }
 
-    /// Orders the fields like those of `tree`, whose nested levels `children` returns.
+    /// Sorts the fields at every level into their order in `tree`. `children` returns the next
+    /// level below a node of `tree`.
     pub fn order_like<N>(
         &mut self,
         tree: &FieldList<N>,
@@ -221,7 +222,8 @@ impl<L> Assignment<L> {
     }
 }
 
-/// An assignment below an array is repeated for each member, which multiplies its size.
+/// Fails if the output has grown too large. It can grow quickly, because an assignment below an
+/// array is repeated for each member.
 fn check_output(bytes: usize) -> Result<(), DocumentError> {
     if work::is_metered() {
         budget::check_bytes(bytes)?;

@@ -3,8 +3,8 @@
 use document::number::Numeric;
 use document::number::decimal::{self, Rounding};
 
-/// A double is truncated and a decimal rounded half to even. NaN becomes 0, and a number out of
-/// range the nearest bound.
+/// Converts a number to an integer. A double is truncated, and a decimal is rounded half to even.
+/// NaN becomes 0, and a number that is out of range saturates.
 pub fn to_integer(number: Numeric) -> i64 {
     let number = match number {
         Numeric::Decimal(exact) => {

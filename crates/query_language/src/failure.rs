@@ -9,7 +9,7 @@ use document::DocumentError;
 
 thread_local! {
     static FAILURE: Cell<Option<DocumentError>> = const { Cell::new(None) };
-    /// Whether `FAILURE` is set. Reading this is cheaper, because it has no destructor.
+    /// Whether `FAILURE` is set. This flag is cheaper to read, because it has no destructor.
     static HAS_FAILURE: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -32,7 +32,7 @@ fn replace(failure: Option<DocumentError>) -> Option<DocumentError> {
     FAILURE.replace(failure)
 }
 
-/// Fails the enclosing [`checked`].
+/// Records `error`, which the enclosing [`checked`] will return.
 pub(crate) fn give_up(error: DocumentError) {
     replace(Some(error));
 }

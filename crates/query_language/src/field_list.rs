@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// Up to this length a linear search is fastest.
+/// The maximum length for which a linear search is used instead of the `places` map.
 const SHORT: usize = 16;
 
 /// Entries with unique names, in insertion order.

@@ -14,8 +14,8 @@ pub fn check_path(path: &str) -> Result<(), DocumentError> {
     check_names(path)
 }
 
-/// Like `check_path`, for paths that apply parses again: the first edition skips the field name
-/// check.
+/// Like `check_path`, for paths that are parsed again when a log entry is applied. `Edition::First`
+/// skips the field name check.
 pub(crate) fn check_path_in(path: &str, edition: Edition) -> Result<(), DocumentError> {
     match edition {
         Edition::First => check_names(path),

@@ -1,9 +1,9 @@
 //! Cooperative interruption of long evaluations.
 //!
 //! A client can make one evaluation arbitrarily long, with thousands of groups in a regular
-//! expression or arrays of millions of members. Such code counts steps here, which periodically
-//! polls the requester that the caller installed with [`during`]. Apply must be deterministic, so
-//! it has no requester and is never interrupted.
+//! expression or arrays of millions of members. Such code counts its steps here, and this module
+//! periodically polls the requester that the caller installed with [`during`]. Applying a log entry
+//! must be deterministic, so it has no requester and is never interrupted.
 //!
 //! Code that cannot return the error may stop with any answer: the interruption also fails the
 //! enclosing `try_matches`, `validates` or update.
@@ -24,7 +24,8 @@ pub trait Requester: Send + Sync {
 
 /// Steps between two polls. A step is roughly the cost of reading a small value.
 const STEPS_PER_QUESTION: u32 = 1 << 14;
-/// Bytes of a value for each step of [`count_bytes`]. Most operations read only a part of it.
+/// The bytes that [`count_bytes`] counts as one step. The figure is high because most operations
+/// read only part of a value.
 const BYTES_PER_STEP: usize = 256;
 
 thread_local! {
@@ -43,7 +44,7 @@ impl Drop for Restore {
 
 /// Runs `work` on this thread, interruptible by `requester`.
 pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
-    // A pending poll belongs to the previous work on this thread.
+    // A poll that is due was caused by earlier work on this thread, so reset the counter.
     if STEPS.get() >= STEPS_PER_QUESTION {
         STEPS.set(0);
     }
@@ -51,7 +52,8 @@ pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Runs `work` as apply would, for an answer that must not depend on the client.
+/// Runs `work` without a requester, as when a log entry is applied, so that its result does not
+/// depend on the client.
 pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
     let _restore = Restore(REQUESTER.take());
     work()

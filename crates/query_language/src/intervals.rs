@@ -66,8 +66,9 @@ impl Interval {
     }
 }
 
-/// The bounds for equality with `value`. An array is looked up by its first member (undefined if it
-/// is empty), because an index stores members, and as a whole, because it may be a member itself.
+/// The bounds for equality with `value`. An array gets two points: its first member (undefined if
+/// it is empty), because an index stores members, and the whole array, because it may itself be a
+/// member of another array.
 pub(crate) fn equal_to(value: RawBsonRef<'_>) -> IndexBounds {
     match value {
         RawBsonRef::Null => IndexBounds {
@@ -109,9 +110,10 @@ pub(crate) fn union(mut intervals: Vec<Interval>, exact: bool) -> IndexBounds {
     }
 }
 
-/// Bounds for the negation of a predicate with these bounds: a superset, or `None` if there are
-/// none. `below_arrays` means that the path may traverse arrays. An index stores null for members
-/// in which the path ends early, although a filter ignores them.
+/// The bounds for the negation of a predicate that has `bounds`. They may be a superset; `None` if
+/// none can be derived. `below_arrays` means that the path may traverse arrays. This matters for
+/// null: an index stores null for members in which the path ends early, but a filter ignores those
+/// members.
 pub(crate) fn outside(bounds: IndexBounds, below_arrays: bool) -> Option<IndexBounds> {
     let holds_null = |interval: &Interval| interval.contains(RawBsonRef::Null);
     if !bounds.exact {
@@ -171,16 +173,16 @@ fn is_void(lower: &Bound<RawBson>, upper: &Bound<RawBson>) -> bool {
             Ordering::Equal => !matches!((lower, upper), (Bound::Included(_), Bound::Included(_))),
             Ordering::Greater => true,
         },
-        // A first interval without a beginning leaves nothing below it.
+        // The gap below a first interval that has no lower bound is empty.
         (None, None) => true,
         _ => false,
     }
 }
 
-/// Whether every value of `inner` lies in `outer`; both ascending and disjoint.
+/// Whether every value of `inner` lies in `outer`. Both lists must be ascending and disjoint.
 pub(crate) fn lie_in(inner: &[Interval], outer: &[Interval]) -> bool {
     inner.iter().all(|inner| {
-        // Only the last outer interval that starts no later can contain it.
+        // The only candidate is the last outer interval that starts at or before `inner`.
         let begun =
             outer.partition_point(|outer| compare_lower(&outer.lower, &inner.lower).is_le());
         begun > 0 && compare_upper(&inner.upper, &outer[begun - 1].upper).is_le()
@@ -195,8 +197,9 @@ fn compare_upper(left: &Bound<RawBson>, right: &Bound<RawBson>) -> Ordering {
     compare_bounds(left, right, Ordering::Greater)
 }
 
-/// `unbounded` is how an open end compares to any value. An excluded bound sorts on the opposite
-/// side of the same value included.
+/// Compares two lower bounds or two upper bounds. `unbounded` is the ordering of `Unbounded`
+/// against any value. At equal values, `Excluded` is the tighter bound, so it sorts farther from
+/// `Unbounded` than `Included` does.
 fn compare_bounds(left: &Bound<RawBson>, right: &Bound<RawBson>, unbounded: Ordering) -> Ordering {
     match (value_of(left), value_of(right)) {
         (None, None) => Ordering::Equal,
@@ -237,7 +240,7 @@ fn value_of(bound: &Bound<RawBson>) -> Option<RawBsonRef<'_>> {
     }
 }
 
-/// From the start of the class of `value` to `value`.
+/// The interval from the start of the type class of `value` up to `value`.
 pub(crate) fn below(value: RawBsonRef<'_>, inclusive: bool) -> Option<IndexBounds> {
     let (start, _) = class_range(value)?;
     Some(IndexBounds {
@@ -249,7 +252,7 @@ pub(crate) fn below(value: RawBsonRef<'_>, inclusive: bool) -> Option<IndexBound
     })
 }
 
-/// From `value` to the end of its class.
+/// The interval from `value` to the end of its type class.
 pub(crate) fn above(value: RawBsonRef<'_>, inclusive: bool) -> Option<IndexBounds> {
     let (_, end) = class_range(value)?;
     Some(IndexBounds {
@@ -269,7 +272,8 @@ fn end_at(value: RawBsonRef<'_>, inclusive: bool) -> Bound<RawBson> {
     }
 }
 
-/// A superset of the values of these types; `None` if an index does not keep them together.
+/// Bounds that contain all values of these types, and possibly others; `None` if the values of a
+/// type are not contiguous in an index.
 pub(crate) fn of_types(types: &[ElementType]) -> Option<IndexBounds> {
     use ElementType as T;
     let of_type = |kind: &ElementType| {
@@ -332,8 +336,9 @@ fn prefix_end(prefix: &str) -> Option<String> {
     None
 }
 
-/// The bounds of a class, without NaN among the numbers, which satisfies no inequality. None for
-/// classes that are not worth supporting or that arrays make inexact in both directions.
+/// The bounds of the type class of `value`. The range of numbers excludes NaN, which satisfies no
+/// inequality. `None` for classes that are not worth supporting, or whose bounds arrays would make
+/// neither a superset nor a subset of the matches.
 fn class_range(value: RawBsonRef<'_>) -> Option<(Bound<RawBson>, Bound<RawBson>)> {
     use Bound::{Excluded, Included};
     let (least, end) = match type_class(value) {

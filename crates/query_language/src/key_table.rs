@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 /// The number of slots probed before a key goes to the ordered map.
 const PROBES_MAX: usize = 24;
-/// A power of two.
+/// The initial number of slots; must be a power of two.
 const SLOTS_MIN: usize = 32;
 
 /// Maps distinct byte strings to their insertion numbers.
@@ -17,7 +17,7 @@ pub struct KeyTable {
     bytes: Vec<u8>,
     /// Where each key ends in `bytes`.
     ends: Vec<usize>,
-    /// Open addressing with linear probing; at most half are in use.
+    /// The hash table: open addressing with linear probing, at most half full.
     slots: Vec<Slot>,
     overflow: BTreeMap<Vec<u8>, usize>,
 }
@@ -72,7 +72,8 @@ impl KeyTable {
 
     /// The numbers of all keys, in the byte order of the keys.
     pub fn in_key_order(&self) -> Vec<usize> {
-        // Most comparisons are decided by the first bytes, without a cache miss.
+        // Sort with a copy of each key's first 8 bytes, which decides most comparisons without a
+        // cache miss.
         let head = |number: usize| {
             let key = self.key(number);
             let mut head = [0; 8];

@@ -16,6 +16,10 @@
 //!
 //! This crate knows nothing of indexes on disk, log positions or wire error numbers other than the
 //! names in [`document::ErrorKind`].
+//!
+//! Older log formats hold statements, which every member evaluates when it applies the entry
+//! ("apply"). Each such format has a frozen *edition* of the language (`document::Edition`), whose
+//! results, errors and charges to the work *meter* (`document::work`) must never change.
 #![forbid(unsafe_code)]
 
 mod accumulators;

@@ -1,8 +1,9 @@
 //! Floating-point functions whose results IEEE 754 leaves to the platform.
 //!
-//! Every member must compute the same bits, so these come from the pinned `libm` crate, and a computed
-//! NaN gets one fixed sign and payload. Log entries of the first two editions still use the system's
-//! library, as the older members that apply them do. No other file may call it.
+//! Every member must compute the same bits, so these functions come from the pinned `libm` crate,
+//! and a computed NaN gets one fixed sign and payload. Log entries of the first two editions (see
+//! `document::Edition`) still use the system's math library, to agree with older members that apply
+//! them. No other file may call the system's library.
 
 use bson::RawBson;
 use document::Edition;
@@ -71,7 +72,8 @@ impl Math {
     }
 }
 
-/// `libm` is one unit in the last place off at 1, and `{$exp: 1}` is the usual way to write e.
+/// e^x. `libm::exp(1)` is off by one unit in the last place, which matters because `{$exp: 1}` is
+/// the usual way to write e.
 fn portable_exp(x: f64) -> f64 {
     if x == 1.0 {
         std::f64::consts::E

@@ -1,16 +1,17 @@
-//! The metadata of a row: the values of `$meta`, and how they travel with the row.
+//! Row metadata: the values of `$meta`, and their representation within a pipeline's rows.
 //!
-//! Metadata is a document, stored as binary data in the *first* field of its row, so it sorts and
-//! spills with the row. Where rows carry metadata, every row that may have arbitrary field names
-//! has that field, even if it is empty. A stored field of the same name therefore never comes
-//! first: it is neither read as metadata nor removed with it. Rows that a stage such as `$group`
-//! creates lack the field, and none of their names starts with `$`.
+//! Metadata is a document, stored as binary data in the *first* field of its row, so it stays with
+//! the row through sorting and spilling. In a pipeline that uses metadata, every row that may have
+//! arbitrary field names has this field, even if the metadata is empty. A user's field of the same
+//! name is therefore never first, and is neither read as metadata nor removed with it. Rows that a
+//! stage such as `$group` creates lack the field, which is safe because none of their field names
+//! starts with `$`.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use document::raw::{self, DocumentWriter};
 
-/// No field path can name this field.
+/// The name of the metadata field. It starts with `$`, so no field path can refer to it.
 const FIELD: &str = "$metadata";
 
 /// An entry of the metadata.
@@ -68,29 +69,29 @@ impl Meta {
         )
     }
 
-    /// The value in a row that carries metadata.
+    /// The value of this entry in `row`, which must come from a pipeline that uses metadata.
     pub fn of(self, row: &RawDocument) -> Option<RawBsonRef<'_>> {
         raw::field(of(row)?, self.name())
     }
 }
 
-/// The metadata of a row that carries metadata.
+/// The metadata document of `row`, which must come from a pipeline that uses metadata.
 pub(crate) fn of(row: &RawDocument) -> Option<&RawDocument> {
     let first = raw::elements(row).next().filter(|it| it.name == FIELD)?;
     RawDocument::from_bytes(first.value().as_binary()?.bytes).ok()
 }
 
-/// A row with all fields of `document`, which must not carry metadata yet.
+/// Prepends the metadata field to `document`, which must not have one yet.
 pub(crate) fn attach(document: &RawDocument, metadata: Option<&RawDocument>) -> RawDocumentBuf {
     write(raw::elements(document), document, metadata)
 }
 
-/// Replaces the metadata of a row that carries metadata.
+/// Replaces the metadata of `row`, which must come from a pipeline that uses metadata.
 pub(crate) fn replace(row: &RawDocument, metadata: &RawDocument) -> RawDocumentBuf {
     write(visible_fields(row), row, Some(metadata))
 }
 
-/// The document of a row that carries metadata.
+/// Removes the metadata field of `row`, which must come from a pipeline that uses metadata.
 pub(crate) fn detach(row: &RawDocument) -> RawDocumentBuf {
     let mut out = DocumentWriter::with_capacity(row.as_bytes().len());
     visible_fields(row).for_each(|field| out.copy(&field));

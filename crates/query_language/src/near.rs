@@ -16,7 +16,8 @@ const OPERATORS: &[&str] = &["$geoNear", "$near", "$nearSphere"];
 pub struct Near {
     path: Path,
     center: Center,
-    /// A GeoJSON center measures in meters, a legacy pair in radians or coordinate units.
+    /// Whether the center was given as GeoJSON. Distances are then in meters, and otherwise in
+    /// radians or coordinate units.
     is_geojson: bool,
     distances: RangeInclusive<f64>,
 }
@@ -24,9 +25,9 @@ pub struct Near {
 /// The location in a document that is nearest to the center.
 #[derive(Debug, Clone, Copy)]
 pub struct NearestLocation<'d> {
-    /// In the unit of the query.
+    /// The distance from the center, in the unit of the query.
     pub distance: f64,
-    /// As it is stored.
+    /// The location as it is stored in the document.
     pub location: RawBsonRef<'d>,
 }
 
@@ -107,7 +108,8 @@ impl Near {
         }
     }
 
-    /// The nearest location of `document`, the first of equally near ones; `None` if it has none.
+    /// The location in `document` that is nearest to the center; the first one wins a tie. `None`
+    /// if the document has no location.
     pub fn nearest<'d>(&self, document: &'d RawDocument) -> Option<NearestLocation<'d>> {
         let mut nearest: Option<NearestLocation<'d>> = None;
         let mut measure = |location: RawBsonRef<'d>| {
@@ -135,7 +137,7 @@ pub(crate) fn is_operator(name: &str) -> bool {
     OPERATORS.contains(&name)
 }
 
-/// The error for `$near` where not every match has to satisfy it.
+/// The error for a `$near` that is not a top-level conjunct, such as one below `$or`.
 pub(crate) fn not_top_level() -> DocumentError {
     DocumentError::bad_value(
         "geo $near must be top-level expr, and the first operator on its field",
@@ -143,7 +145,8 @@ pub(crate) fn not_top_level() -> DocumentError {
 }
 
 impl Arguments {
-    /// `{$near: point, $maxDistance: …}`. Leaves the center out if the operand is not a point.
+    /// Parses `{$near: point, $maxDistance: …}`. `center` stays `None` if the operand is not a
+    /// point.
     fn parse_legacy(operators: &RawDocument) -> Result<Arguments, DocumentError> {
         let mut arguments = Arguments::default();
         for element in raw::elements(operators) {
@@ -185,7 +188,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// `{$geometry: point, $maxDistance: …}`.
+    /// Parses `{$geometry: point, $maxDistance: …}`.
     fn parse_geojson(
         operand: RawBsonRef<'_>,
         edition: Edition,
@@ -226,7 +229,8 @@ impl Arguments {
     }
 }
 
-/// A legacy pair or a GeoJSON point, whose `type` is optional here; and whether it is the latter.
+/// Parses a legacy pair or a GeoJSON point, whose `type` is optional here. Also returns whether it
+/// was GeoJSON.
 fn parse_point(value: RawBsonRef<'_>) -> Result<(FlatPoint, bool), DocumentError> {
     let is_geojson = |object: &&RawDocument| {
         let first = raw::elements(object).next();

@@ -1,6 +1,6 @@
-//! What the stages `$search`, `$searchMeta` and `$vectorSearch` ask of a search engine, through
-//! [`Collections::search`](crate::context::Collections::search). This crate does not interpret
-//! their specifications.
+//! The requests and results that the stages `$search`, `$searchMeta` and `$vectorSearch` exchange
+//! with a search engine, through [`Collections::search`](crate::context::Collections::search). This
+//! crate does not interpret the stages' specifications.
 
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::DocumentError;
@@ -53,19 +53,19 @@ pub struct SearchRequest {
 pub struct SearchRow {
     /// The document to return.
     pub document: RawDocumentBuf,
-    /// `searchScore` or `vectorSearchScore`, and `score`.
+    /// The metadata value `searchScore` or `vectorSearchScore`, and also `score`.
     pub score: f64,
-    /// `searchHighlights`.
+    /// The metadata value `searchHighlights`.
     pub highlights: Option<RawArrayBuf>,
-    /// `searchScoreDetails` and `scoreDetails`.
+    /// The metadata values `searchScoreDetails` and `scoreDetails`.
     pub score_details: Option<RawDocumentBuf>,
-    /// `searchSequenceToken`.
+    /// The metadata value `searchSequenceToken`.
     pub sequence_token: Option<String>,
 }
 
 /// The results of a search.
 pub struct SearchResults {
-    /// The rows, in their final order. An error ends them.
+    /// The rows, in their final order. No row follows an error.
     pub rows: Box<dyn Iterator<Item = Result<SearchRow, DocumentError>> + Send>,
     /// The value of `$$SEARCH_META`, and the only row of `$searchMeta`.
     pub meta: Option<RawDocumentBuf>,

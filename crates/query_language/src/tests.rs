@@ -38,7 +38,7 @@ fn evaluate(expression: RawDocumentBuf, edition: Edition) -> Option<f64> {
     parsed.evaluate(&nothing).ok()??.as_ref().as_f64()
 }
 
-/// The first two planes, which hold all scripts with case, marks or digits.
+/// The first two Unicode planes, which hold all scripts with case, marks or digits.
 fn characters() -> impl Iterator<Item = char> {
     '\u{1}'..='\u{1ffff}'
 }
@@ -208,7 +208,8 @@ fn text_index_fingerprint() {
     assert_eq!(fingerprint(digest), "46759e1a5eec1af7376380c34ef6d500");
 }
 
-/// The charges decide which entries fail and where an entry stops, so an optimization must keep them.
+/// The `document::work` charges decide which log entries fail and where an entry stops, so an
+/// optimization must not change them.
 #[test]
 fn work_charges_of_the_third_edition() {
     let member = |n: i32| rawdoc! { "n": n, "s": "x".repeat(100), "l": [{ "v": 2 }, { "v": 1 }] };

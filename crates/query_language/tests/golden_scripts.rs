@@ -1,13 +1,15 @@
 //! Golden scripts of updates, projections, sorts, expressions and pipelines: `tests/golden/<subject>/*.txt`.
 //!
-//! The first line is a comment that states the claim. `doc DOCUMENT` sets the documents to this
-//! one, `and DOCUMENT` adds one; `filter DOCUMENT` is the query of upserts and of `$`. `edition
-//! First` and `collation DOCUMENT` apply to the updates that follow; `edition Current` and
-//! `collation {}` reset them. `syntax strict` parses expressions as a client's query does, and
-//! `syntax stored` as a view does. The other lines are `COMMAND ARGUMENT -> ANSWER`, where the
-//! answer of a failed command is `error CODE MESSAGE`. Values are Extended JSON; int64 is always
-//! explicit. `CSTORE_ACCEPT=1` replaces the answers with the actual results, to be reviewed as a
-//! diff. `collection` is `aggregate` with the documents as a collection: see [`Documents`].
+//! The first line of a script is a comment that states its claim. `doc DOCUMENT` replaces the input
+//! documents with `DOCUMENT`, and `and DOCUMENT` adds one. `filter DOCUMENT` sets the query for
+//! upserts and for the positional `$`. `edition First` and `collation DOCUMENT` apply to the
+//! updates that follow; `edition Current` and `collation {}` reset them. `syntax strict` parses
+//! expressions as for a client's query, and `syntax stored` as for a view.
+//!
+//! The other lines are `COMMAND ARGUMENT -> ANSWER`, where the answer of a failed command is
+//! `error CODE MESSAGE`. The command `collection` is like `aggregate`, but treats the documents as
+//! a collection; see [`Documents`]. Values are Extended JSON; int64 is always explicit.
+//! `CSTORE_ACCEPT=1` replaces the answers with the actual results, to be reviewed as a diff.
 
 use bson::raw::{RawArrayBuf, RawBson, RawDocumentBuf};
 use bson::{Bson, Document};
@@ -76,7 +78,7 @@ fn show_all(documents: &[RawDocumentBuf]) -> String {
     documents.iter().map(show_raw).collect::<Vec<_>>().join(" ")
 }
 
-/// A fixed time and seed.
+/// A context with a fixed time and random seed.
 fn context() -> Context {
     Context::at(NOW_MS, 1)
 }

@@ -30,7 +30,8 @@ impl Collections for Documents {
         Ok(Pipeline::parse(pipeline, context)?.run(input))
     }
 
-    /// `{by: name}` finds the documents in which that field is a double, which is their score.
+    /// The stand-in search: `{by: name}` returns the documents whose field `name` is a double, with
+    /// that value as their score.
     fn search(&self, request: &SearchRequest) -> Result<SearchResults, DocumentError> {
         let by = request.specification.get_str("by")?;
         let has_details = request.specification.get_bool("scoreDetails").is_ok();

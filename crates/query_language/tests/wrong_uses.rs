@@ -95,7 +95,7 @@ const FILTERS: &[(&str, i32)] = &[
     ),
 ];
 
-/// Rejected during parsing or evaluation.
+/// Expressions that are rejected during parsing or evaluation.
 const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$nope": 1}"#, 168),
     (r#"{"$abs": 1, "$add": []}"#, 15983),
@@ -505,7 +505,7 @@ const EXPRESSIONS: &[(&str, i32)] = &[
     (r#"{"$meta": "nope"}"#, 17308),
 ];
 
-/// The only field of a `$group`.
+/// Invalid accumulators, each tested as the only field of a `$group`.
 const ACCUMULATORS: &[(&str, i32)] = &[
     ("5", 40234),
     ("{}", 40234),

@@ -10,12 +10,12 @@ pub(crate) trait Accumulator: Send {
     /// Adds the value of the next document; `None` is a missing value.
     fn add(&mut self, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError>;
 
-    /// [`Accumulator::add`] for each, with one virtual call.
+    /// Calls [`Accumulator::add`] for each value of the column, at the cost of one virtual call.
     fn add_all(&mut self, values: Column<'_>) -> Result<(), DocumentError> {
         values.try_for_each(|value| self.add(value))
     }
 
-    /// [`Accumulator::add`] with the document's `sortBy` key.
+    /// Like [`Accumulator::add`], for accumulators with `sortBy`; `key` is the document's sort key.
     fn add_at(&mut self, key: Vec<u8>, value: Option<RawBsonRef<'_>>) -> Result<(), DocumentError> {
         drop(key);
         self.add(value)
@@ -26,7 +26,7 @@ pub(crate) trait Accumulator: Send {
         None
     }
 
-    /// The result.
+    /// Returns the final result.
     fn finish(self: Box<Self>) -> RawBson;
 
     /// Memory usage, including the accumulator itself.

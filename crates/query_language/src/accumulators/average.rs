@@ -1,4 +1,4 @@
-//! `$avg`: over the numbers among the values; null when there are none.
+//! `$avg`: the mean of the numeric values, or null if there are none.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;

@@ -10,12 +10,12 @@ pub enum Column<'a> {
     Integers(&'a [i32]),
     /// Every document has a double.
     Doubles(&'a [f64]),
-    /// `None` where a document lacks the field.
+    /// Values of any of the types; `None` where a document lacks the field.
     Mixed(&'a [Option<RawBsonRef<'static>>]),
 }
 
 impl Column<'_> {
-    /// The first value, of which there must be one.
+    /// The first value. The column must not be empty.
     pub fn first(self) -> Option<RawBsonRef<'static>> {
         match self {
             Column::Integers(values) => Some(RawBsonRef::Int32(values[0])),

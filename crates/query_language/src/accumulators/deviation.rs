@@ -1,4 +1,4 @@
-//! `$stdDevPop` and `$stdDevSamp` over the numbers among the values (Welford's method).
+//! `$stdDevPop` and `$stdDevSamp` of the numeric values, by Welford's method.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;

@@ -1,4 +1,4 @@
-//! `$mergeObjects`: the fields of all objects, the latest value of each.
+//! `$mergeObjects`: combines the fields of all objects; the last value of each field wins.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;

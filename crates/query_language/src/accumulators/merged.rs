@@ -9,7 +9,7 @@ use crate::field_list::FieldList;
 /// Fields in order of first occurrence, each with its latest value.
 #[derive(Debug, Default)]
 pub(crate) struct MergedObject {
-    /// Each value with the size of its field in bytes.
+    /// Each field's value, and the encoded size of the field in bytes.
     fields: FieldList<(RawBson, usize)>,
     /// The total size of the fields.
     pub bytes: usize,

@@ -11,7 +11,7 @@ use super::column::Column;
 
 struct MinMax {
     order: ValueOrder,
-    /// How a value must compare to the best one to replace it.
+    /// The ordering of a new value against `best` at which the new value replaces it.
     replaces_when: Ordering,
     best: Option<RawBson>,
 }
@@ -62,7 +62,8 @@ impl Accumulator for MinMax {
                     true => values.iter().copied().fold(f64::INFINITY, f64::min),
                     false => values.iter().copied().fold(f64::NEG_INFINITY, f64::max),
                 };
-                // Of 0.0 and -0.0, the first is kept.
+                // 0.0 and -0.0 are equal, so search for the one that comes first, which `add` would
+                // keep.
                 self.add(
                     values
                         .iter()

@@ -1,4 +1,4 @@
-//! The registry of accumulators of `$group` and of window functions: one entry each.
+//! The registry of the accumulators for `$group` and window functions.
 
 mod accumulator;
 mod add_to_set;
@@ -35,7 +35,7 @@ type Start = fn(&ValueOrder) -> Box<dyn Accumulator>;
 pub(crate) enum Kind {
     /// One expression.
     Unary(Start),
-    /// `{}`.
+    /// An empty document, `{}`.
     Count,
     /// `{n, input}`.
     Some(Which),
@@ -50,7 +50,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// A new accumulator; `n` and `percentiles` are for those that take them.
+    /// Creates an accumulator. Kinds that have no such parameter ignore `n` and `percentiles`.
     pub fn start(self, order: &ValueOrder, n: usize, percentiles: &[f64]) -> Box<dyn Accumulator> {
         match self {
             Kind::Unary(start) => start(order),
@@ -124,7 +124,7 @@ pub(crate) fn deviation_of_sample() -> Box<dyn Accumulator> {
     deviation::start_sample()
 }
 
-/// Returns an array with one value per requested percentile.
+/// Creates a `$percentile` accumulator, whose result has one value per requested percentile.
 pub(crate) fn percentile(asked: Vec<f64>) -> Box<dyn Accumulator> {
     percentile::start(asked, false)
 }

@@ -9,10 +9,10 @@ use super::accumulator::{Accumulator, value_bytes};
 /// Which values are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Which {
-    /// In the order of arrival.
+    /// The values that arrive first.
     First,
     Last,
-    /// In the order of the key; the least first.
+    /// The values with the least keys, in ascending order.
     Least,
     /// The greatest values: descending if ordered by value, in sort order under `sortBy`.
     Greatest,
@@ -24,12 +24,12 @@ struct SomeOf {
     n: usize,
     sorted: bool,
     single: bool,
-    /// In the order of the key, then of arrival.
+    /// The retained values with their keys, ordered by key and then by arrival.
     kept: Vec<(Vec<u8>, RawBson)>,
     bytes: usize,
 }
 
-/// `{n, input}`.
+/// Creates an accumulator whose argument is `{n, input}`.
 pub(super) fn start(order: &ValueOrder, which: Which, n: usize) -> Box<dyn Accumulator> {
     Box::new(SomeOf {
         order: order.clone(),
@@ -42,7 +42,8 @@ pub(super) fn start(order: &ValueOrder, which: Which, n: usize) -> Box<dyn Accum
     })
 }
 
-/// `{n, sortBy, output}`, or `{sortBy, output}` for a single value.
+/// Creates an accumulator whose argument is `{n, sortBy, output}`, or `{sortBy, output}` if
+/// `single` is set.
 pub(super) fn start_sorted(which: Which, n: usize, single: bool) -> Box<dyn Accumulator> {
     Box::new(SomeOf {
         // Unused: the caller supplies the sort keys.

@@ -1,5 +1,5 @@
-//! `$median` and `$percentile` over the numbers among the values: exact, each result is one of the
-//! values.
+//! `$median` and `$percentile` of the numeric values. They are computed exactly and without
+//! interpolation, so each result is one of the inputs.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::number::Numeric;
@@ -22,7 +22,7 @@ pub(super) fn start(asked: Vec<f64>, single: bool) -> Box<dyn Accumulator> {
     })
 }
 
-/// Only one `method` is supported.
+/// Validates the option `method`, for which only `approximate` is supported.
 pub(crate) fn check_percentile_method(method: RawBsonRef<'_>) -> Result<(), DocumentError> {
     match method {
         RawBsonRef::String("approximate") => Ok(()),

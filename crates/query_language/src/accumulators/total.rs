@@ -1,10 +1,11 @@
-//! A running sum of numbers of all types, with MongoDB's promotion.
+//! A running sum of numbers of all types, with MongoDB's type promotion.
 //!
-//! Integers add up exactly; doubles with a compensation term, so that rounding errors do not
-//! accumulate; decimals as decimals. The widest type seen decides the type of the result; integers
-//! that overflow int64 become a double. Integers join the compensated sum in their order of
-//! arrival, which reproduces MongoDB's last bits. Before the third edition they joined it at the
-//! end.
+//! Integers are summed exactly, and decimals as decimals. Doubles use compensated summation, so
+//! that rounding errors do not accumulate. The widest type seen decides the type of the result; an
+//! integer sum that overflows int64 becomes a double.
+//!
+//! Each integer is also added to the compensated sum as it arrives, which reproduces MongoDB's
+//! result to the last bit. Before `Edition::Third`, the total of the integers is added at the end.
 
 use std::convert::Infallible;
 
@@ -75,7 +76,7 @@ impl Total {
             }
         };
         if let (false, Some(integer)) = (self.is_legacy(), number.as_integer()) {
-            // In two halves, each of which a double holds exactly.
+            // Add the integer in two halves, each of which a double represents exactly.
             let low = integer % (1 << 32);
             self.doubles.add_with_carry(low as f64);
             if width == Widest::Int64 {
@@ -85,10 +86,10 @@ impl Total {
         self.widest = self.widest.max(width);
     }
 
-    /// [`Total::add`] for each number of the column; returns how many there are.
+    /// Calls [`Total::add`] for each number in the column, and returns the count of numbers.
     pub fn add_column(&mut self, column: Column<'_>) -> u64 {
         match column {
-            // While no partial sum is rounded, the order of the additions does not matter.
+            // No partial sum will be rounded, so summing the integers first gives the same result.
             Column::Integers(values) if self.stays_exact(values.len()) => {
                 let sum: i64 = values.iter().map(|it| i64::from(*it)).sum();
                 self.integers += i128::from(sum);
@@ -111,7 +112,8 @@ impl Total {
         }
     }
 
-    /// Whether the compensated sum is an integer that `count` more 32-bit integers keep below 2^53.
+    /// Whether the compensated sum is an integer and will stay below 2^52, and thus exact, when
+    /// `count` more 32-bit integers are added.
     fn stays_exact(&self, count: usize) -> bool {
         let CompensatedSum { sum, carry, .. } = self.doubles;
         let reach = sum.abs() + count as f64 * (1_u64 << 31) as f64;
@@ -150,7 +152,7 @@ impl Total {
         }
     }
 
-    /// [`Total::sum`] as a result.
+    /// [`Total::sum`] as a BSON value.
     pub fn value(&self) -> RawBson {
         self.sum().to_bson(self.edition)
     }
@@ -214,7 +216,8 @@ fn double_to_decimal(double: f64) -> Decimal {
     decimal::round_to(nearest, places.unwrap_or(0), decimal::Rounding::HalfEven)
 }
 
-/// Converts in two halves. Exact up to 34 digits, which 2^64 int64 additions do not exceed by much.
+/// Converts an integer to a decimal, in two halves. The result is exact up to 34 digits; even a sum
+/// of 2^64 int64 values is not much longer.
 fn integer_to_decimal(integer: i128) -> Decimal {
     const HALF: i128 = 1_000_000_000_000_000_000;
     let high = Decimal::from_integer((integer / HALF) as i64);

@@ -10,7 +10,7 @@ use document::order::Decimal;
 use num_bigint::{BigInt, Sign};
 
 const BITS: u64 = 384;
-/// Additional bits of pi for reducing the largest decimal, which is below 2^20414.
+/// The additional bits of pi needed to reduce the largest decimal (below 2^20414) modulo 2π.
 const REDUCTION_BITS: u64 = 20_480;
 
 pub(super) static PI: LazyLock<BigInt> = LazyLock::new(|| pi(BITS));
@@ -130,7 +130,7 @@ fn taylor_terms(x: BigInt) -> impl Iterator<Item = BigInt> {
 fn odd_series(z: &BigInt, sign: i32) -> BigInt {
     let ratio = multiply(z, z) * sign;
     let (mut sum, mut power, mut n) = (BigInt::ZERO, z.clone(), 1u32);
-    // A negative power ends at -1, not at 0, because shifts round down.
+    // A negative `power` converges to -1, not to 0, because shifts round down.
     while power.bits() > 1 {
         sum += &power / n;
         power = multiply(&power, &ratio);

@@ -15,12 +15,13 @@ use crate::interruption;
 use fixed::{PI, divide, multiply, one, root, to_decimal};
 
 const EXPONENT_MIN: i32 = -6176;
-/// Below 10^this, f(x) equals x in all digits for the odd functions.
+/// If |x| is below 10 to this power, odd functions such as sin return x in all 34 digits.
 const TINY_EXPONENT: i32 = -40;
-/// The charge for one function call.
+/// The steps that one function call is charged.
 const STEPS: usize = 4096;
 
-/// Charges the work meter for one function of this module.
+/// Charges one function call of this module to `document::work`, and counts it towards the next
+/// interruption check.
 pub(crate) fn charge() -> Result<(), DocumentError> {
     work::charge_steps(STEPS)?;
     interruption::count(STEPS)
@@ -170,7 +171,7 @@ pub(crate) fn atan2(edition: Edition, y: Decimal, x: Decimal) -> Decimal {
     let angle = match (slope, y, x) {
         _ if is_flat => BigInt::ZERO,
         (Infinity { .. }, ..) => &*PI >> 1,
-        // The slope has been rounded, so divide again.
+        // `slope` has been rounded to 34 digits, so divide again at full precision.
         (
             _,
             Finite {
@@ -243,8 +244,8 @@ pub(crate) fn radians_to_degrees(x: Decimal) -> Decimal {
     decimal::multiply(x, to_decimal(&divide(&(one() * 180), &PI), 0))
 }
 
-/// An odd function with slope 1 at the origin, given by its values for positive arguments.
-/// `zero_shift` is added to the exponent of a zero.
+/// Evaluates an odd function that has slope 1 at the origin; `positive` computes it for positive
+/// arguments. If x is zero, `zero_shift` is added to its exponent.
 fn odd(
     x: Decimal,
     zero_shift: i32,
@@ -276,7 +277,7 @@ fn exponentials(x: &BigInt) -> (BigInt, BigInt, i32) {
     (rising, falling, tens)
 }
 
-/// For x in [0, 1].
+/// The arc sine of x, which must be in [0, 1].
 fn arc_sine(x: &BigInt) -> BigInt {
     let cosine = root(&(one() - multiply(x, x)));
     fixed::atan(&divide(x, &(one() + cosine))) << 1
@@ -293,7 +294,7 @@ fn area(x: &BigInt, offset: i32) -> Decimal {
     to_decimal(&fixed::ln(&(x + root)), 0)
 }
 
-/// For a finite x other than zero.
+/// ln |x|, for a finite x other than zero.
 fn ln_of_magnitude(x: Decimal) -> BigInt {
     let (coefficient, exponent) = parts(x);
     fixed::ln(&fixed::scaled(coefficient, 0)) + &*fixed::LN_10 * exponent

@@ -1,4 +1,5 @@
-//! Without the work meter, a write ends with its operation, and never with a wrong result.
+//! Tests that a write without a `document::work` limit stops when its operation is interrupted, and
+//! never returns a wrong result.
 
 use std::sync::Arc;
 
@@ -103,7 +104,8 @@ fn a_failed_expression_fails_validation_but_not_the_operation() {
 
 #[test]
 fn a_search_over_its_limit_fails_the_update_or_validator() {
-    // The back-reference on a long text leaves the search few steps.
+    // A back-reference on a long text makes each backtrack expensive, so the search soon exceeds
+    // its limit.
     let condition = doc! { "$regex": r"^(a+)+\1b", "$options": "i" };
     let document = raw(doc! { "_id": 1, "texts": ["a".repeat(1 << 20)] });
     let pull = raw(doc! { "$pull": { "texts": &condition } });

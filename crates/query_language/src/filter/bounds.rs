@@ -1,7 +1,7 @@
 //! Derives index bounds from the conditions of a filter.
 //!
 //! Bounds are derived on request from the parsed filter and never change how it is evaluated, so
-//! they have no effect on the work that apply charges.
+//! they do not affect the `document::work` charges for applying a log entry.
 
 use std::ops::Bound;
 
@@ -17,22 +17,23 @@ use crate::intervals::{self, Interval};
 /// The bounds of conditions that must all hold.
 #[derive(Debug, Clone)]
 pub struct FilterBounds<'a> {
-    /// Entries for the same path may be intersected only if it holds no arrays.
+    /// The bounds of each condition. Entries for the same path may be intersected only if the path
+    /// has no arrays.
     pub paths: Vec<PathBounds<'a>>,
-    /// From `$exists` and `$ne: null`.
+    /// The paths that must be present, because of `$exists` or `$ne: null`.
     pub present: Vec<Presence<'a>>,
-    /// Whether every condition has bounds. If these are exact too, index keys alone decide a match.
+    /// Whether every condition has bounds. If they are also exact, index keys alone decide a match.
     pub is_complete: bool,
     /// Whether there is a disjunction that `paths` does not express.
     pub has_disjunction: bool,
 }
 
-/// A path at which every match has some value.
+/// A path at which every matching document has a value.
 #[derive(Debug, Clone, Copy)]
 pub struct Presence<'a> {
     /// The dotted path.
     pub path: &'a str,
-    /// False if a document with an array above the path can match without a value.
+    /// False if a document with an array along the path can match without having a value there.
     pub holds_below_arrays: bool,
 }
 
@@ -113,7 +114,8 @@ impl<'a> FilterBounds<'a> {
     }
 }
 
-/// The negation of a predicate that null satisfies. Only arrays keep it from being exact.
+/// The bounds for the negation of a predicate that matches null, such as `$ne: null`. They are
+/// exact, but valid only for documents without arrays on the path.
 fn not_null<'a>(path: &'a Path, predicate: &dyn Predicate) -> Option<PathBounds<'a>> {
     if !predicate.matches(None) {
         return None;
@@ -128,7 +130,8 @@ fn not_null<'a>(path: &'a Path, predicate: &dyn Predicate) -> Option<PathBounds<
     })
 }
 
-/// A disjunction of tests on one path, such as `$or` of equalities or of ranges.
+/// The merged bounds of a disjunction whose branches all test the same path, such as an `$or` of
+/// equalities or of ranges.
 fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
     let mut merged: Option<PathBounds<'_>> = None;
     let mut may_compare_bytes = false;
@@ -159,16 +162,19 @@ fn on_one_path(branches: &[Node]) -> Option<PathBounds<'_>> {
             merged.on_arrays = next.on_arrays;
         }
     }
-    // No index orders strings both by a collation and, as a regular expression needs, by bytes.
+    // A regular expression needs strings in byte order, and a collated test needs them in collation
+    // order. No index has both.
     let mut merged = merged.filter(|merged| !(merged.collated && may_compare_bytes))?;
     merged.intervals = intervals::union(merged.intervals, merged.exact).intervals;
     Some(merged)
 }
 
-/// Two tests on one path. In an array, each could be satisfied by another member.
+/// The intersection of the bounds of two tests on one path. It is invalid for arrays, where a
+/// different member could satisfy each test.
 fn both<'a>(first: PathBounds<'a>, second: PathBounds<'a>) -> Option<PathBounds<'a>> {
     let intervals = intervals::intersection([first.intervals, second.intervals]);
-    // Without intervals, a planner would conclude that nothing matches.
+    // An empty intersection would make the planner conclude that nothing matches, although an array
+    // still could.
     let is_usable =
         first.path == second.path && first.collated == second.collated && !intervals.is_empty();
     is_usable.then_some(PathBounds {
@@ -179,8 +185,9 @@ fn both<'a>(first: PathBounds<'a>, second: PathBounds<'a>) -> Option<PathBounds<
     })
 }
 
-/// Adds the bounds that one member of the array at `path` lies in. `outermost` is the path of the
-/// `$elemMatch` that this one is or is nested in; parsing has bounded that nesting.
+/// Adds the bounds that an `$elemMatch` places on a single member of the array at `path`.
+/// `outermost` is the path of the outermost enclosing `$elemMatch`, or `path` if there is none. The
+/// parser limits the nesting, and with it this recursion.
 fn add_member<'a>(
     outermost: &'a Path,
     path: &Path,
@@ -197,12 +204,12 @@ fn add_member<'a>(
         };
         let whole = match form {
             ValueForm::Operators => path.clone(),
-            // A member that is not a document has neither the field nor an index key for its
-            // absence.
+            // A member that is not a document lacks the field too, but the index has no null key
+            // for that member, so bounds could miss it.
             ValueForm::Fields if predicate.matches(None) => continue,
             ValueForm::Fields => Path::parse(format!("{}.{}", path.as_str(), below.as_str())),
         };
-        // An index does not enter an array that is directly in another.
+        // An index has no keys for the members of an array that is directly inside another array.
         if let Some(nested) = predicate
             .member_condition()
             .filter(|_| form == ValueForm::Fields)
@@ -214,7 +221,8 @@ fn add_member<'a>(
         };
         let collated = predicate.collation().is_some();
         match all.last_mut() {
-            // Operators test one value. A field of the member could be an array again.
+            // Operators all test the same value, so their bounds can be intersected. Bounds on a
+            // field of the member cannot, because that field could be an array too.
             Some(last) if form == ValueForm::Operators && last.collated == collated => {
                 let both = [std::mem::take(&mut last.intervals), bounds.intervals];
                 last.intervals = intervals::intersection(both);

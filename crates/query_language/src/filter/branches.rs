@@ -12,7 +12,7 @@ use document::path::{LeafArrays, Path};
 
 use super::node::{Node, Predicate};
 
-/// Fewer branches are tested sequentially.
+/// The minimum number of branches for which they are indexed by value instead of tested in turn.
 const INDEXED_BRANCHES_MIN: usize = 16;
 
 /// Conditions of which at least one must hold.
@@ -26,7 +26,7 @@ pub(super) struct Branches {
 #[derive(Debug)]
 struct ByValue {
     path: Path,
-    /// Branch positions by the collation key of each value.
+    /// The positions of the branches that each value can satisfy, keyed by the collated value.
     positions: BTreeMap<Vec<u8>, Vec<usize>>,
     collation: Option<Collation>,
     /// Branches that are not indexed and must always be tested.

@@ -30,7 +30,7 @@ pub struct Disjunct<'a> {
 #[derive(Debug)]
 struct Beside<'a> {
     nodes: Vec<&'a Node>,
-    /// The first few of `nodes` that have geospatial conditions.
+    /// The first few `nodes` that have geospatial conditions.
     geo: Vec<&'a Node>,
     branch_count: usize,
     bounds: OnceLock<FilterBounds<'a>>,
@@ -42,8 +42,9 @@ impl Filter {
         self.disjunctions().next()
     }
 
-    /// For each disjunction among the conjuncts (those in `$expr` last), the whole filter as one
-    /// conjunction per branch. Every matching document matches at least one.
+    /// For each disjunction among the conjuncts, yields the whole filter split into one conjunction
+    /// per branch. Every matching document matches at least one of these conjunctions. Disjunctions
+    /// inside `$expr` come last.
     pub fn disjunctions(&self) -> impl Iterator<Item = Vec<Disjunct<'_>>> {
         let of_operators = self.conjuncts().into_iter().filter_map(|node| {
             let Node::Or(_) = node else {
@@ -72,7 +73,8 @@ impl Filter {
 }
 
 impl<'a> Disjunct<'a> {
-    /// As [`Filter::bounds`], and how many of the first paths are the branch's own.
+    /// Like [`Filter::bounds`]. Also returns how many leading entries of `paths` come from the
+    /// branch itself rather than from its sibling conditions.
     pub fn bounds(&self, collation: Option<&Collation>) -> (FilterBounds<'a>, usize) {
         let mut all = FilterBounds::of(self.own.iter().copied(), collation);
         if let Some(expression) = self.expression {

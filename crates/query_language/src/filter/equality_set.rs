@@ -14,14 +14,15 @@ const MANY: usize = 8;
 pub(super) struct EqualitySet {
     path: Path,
     order: ValueOrder,
-    /// Ascending, distinct.
+    /// The encoded operands, ascending and distinct.
     keys: Vec<Vec<u8>>,
     /// One test per value, for the planner and for upserts.
     pub tests: Vec<Node>,
 }
 
 impl EqualitySet {
-    /// The conjunction of these equalities on `path`, whose operands `order` compares.
+    /// Builds the conjunction of `tests`, which are equalities on `path`. `order` compares their
+    /// operands.
     pub fn of(path: &Path, order: ValueOrder, tests: Vec<Node>) -> Node {
         if tests.len() < MANY {
             return Node::all(tests);

@@ -1,8 +1,8 @@
 //! Index bounds for the comparisons of a path with constants in `$expr`.
 //!
-//! Unlike query operators, these compare across types, take an array as one value, and order a
-//! missing field as undefined, below null. The values that satisfy them are worked out in that
-//! order first, and only then mapped to index keys, where a missing field is null.
+//! Unlike query operators, these comparisons work across types, treat an array as one value, and
+//! sort a missing field as undefined, below null. The satisfying values are first computed under
+//! those rules, and only then mapped to index keys, where a missing field is null.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -59,7 +59,8 @@ fn is_disjunction(expression: &Expression) -> bool {
     matches!(expression.as_operator(), Some(("$or", [_, _, ..])))
 }
 
-/// The operands of nested `operator`s, or the expression itself. Parsing has bounded the depth.
+/// Flattens nested uses of `operator` into a list of operands; any other expression is its own only
+/// operand. The parser limits the depth of the recursion.
 fn operands_of<'a>(operator: &str, expression: &'a Expression) -> Vec<&'a Expression> {
     match expression.as_operator() {
         Some(("$and" | "$or", [only])) => operands_of(operator, only),
@@ -129,8 +130,8 @@ fn comparison<'a>(
     })
 }
 
-/// The value of an expression that reads no field; undefined if it is missing. An expression that
-/// fails has no bounds, and fails again on the first document.
+/// The value of an expression that reads no field; a missing value becomes undefined. If the
+/// evaluation fails, there are no bounds, and the query reports the error at its first document.
 fn constant(expression: &Expression) -> Option<RawBson> {
     let mut fields = BTreeSet::new();
     if !expression.add_needs(&mut fields) || !fields.is_empty() {
@@ -141,7 +142,7 @@ fn constant(expression: &Expression) -> Option<RawBson> {
     Some(value.map_or(RawBson::Undefined, Value::into_owned))
 }
 
-/// `$and` or `$or` of the parts, if they all refer to the same path.
+/// Intersects (`$and`) or unites (`$or`) the parts; `None` unless they all refer to the same path.
 fn combined<'a>(operator: &str, parts: Vec<Satisfying<'a>>) -> Option<Satisfying<'a>> {
     let path = parts.first()?.path;
     if parts.iter().any(|part| part.path != path) {
@@ -168,7 +169,8 @@ fn index_bounds(values: Satisfying<'_>) -> Option<PathBounds<'_>> {
     let mut keys = values.intervals;
     let holds = |value| keys.iter().any(|interval| interval.contains(value));
     let (holds_missing, holds_null) = (holds(RawBsonRef::Undefined), holds(RawBsonRef::Null));
-    // An array anywhere on the path makes the value an array, which equals no other type.
+    // An array anywhere on the path makes the value an array, which never equals a scalar. So
+    // bounds that consist of scalar points miss no match on a multikey index.
     let is_scalar = |interval: &Interval| {
         let value = interval.as_point();
         value.is_some_and(|value| !matches!(value, RawBsonRef::Array(_)))

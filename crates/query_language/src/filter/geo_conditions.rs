@@ -18,8 +18,8 @@ pub(super) fn conditions_of<'n>(
         };
         let mut inner = Vec::new();
         on_members.collect_conjuncts(&mut inner);
-        // A nested `$elemMatch` on the member itself looks into an array of arrays; a path does
-        // not.
+        // Skip an `$elemMatch` that is nested directly on the member: it descends into an array of
+        // arrays, which a dotted path cannot express.
         inner.retain(|node| match node {
             Node::Test(_, test) => form == ValueForm::Fields || test.geo_condition().is_some(),
             _ => false,
@@ -28,7 +28,8 @@ pub(super) fn conditions_of<'n>(
             let first = condition.path.split('.').next().unwrap_or_default();
             condition.path = match form {
                 ValueForm::Operators => path.as_str().to_owned(),
-                // In a joined path, a number would select a member instead of a field of one.
+                // In the joined path, a numeric name would mean an array position instead of a
+                // field of the member.
                 ValueForm::Fields if array_position(first).is_some() => continue,
                 ValueForm::Fields => format!("{}.{}", path.as_str(), condition.path),
             };

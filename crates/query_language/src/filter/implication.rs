@@ -54,7 +54,7 @@ fn needs(node: &Node, path: &str) -> bool {
     }
 }
 
-/// Parsing has bounded the nesting of both filters.
+/// Whether `left` provably implies `right`. The parser limits the depth of the recursion.
 fn implies(left: &Node, right: &Node) -> bool {
     if matches!(right, Node::Always(true)) || matches!(left, Node::Always(false)) {
         return true;

@@ -106,9 +106,9 @@ impl Filter {
         })
     }
 
-    /// Whether `document` satisfies the query as a validator: it does not if an expression fails
-    /// over it. Fails only if there is no answer, because the operation was interrupted, lacks
-    /// memory, or a regular expression exceeds its step limit.
+    /// Whether `document` passes the query as a validator; an expression error counts as no match.
+    /// Fails only if the answer is unknown: the operation was interrupted or ran out of memory, or
+    /// a regular expression exceeded its step limit.
     pub fn validates(&self, document: &RawDocument) -> Result<bool, DocumentError> {
         failure::checked(|| match self.root.matches(document) {
             Err(error) if error.kind == ErrorKind::ExceededMemoryLimit => Err(error),
@@ -150,18 +150,18 @@ impl Filter {
         conjuncts.into_iter().filter_map(Node::bounds).collect()
     }
 
-    /// The `$geoWithin` and `$geoIntersects` conjuncts, including those inside `$elemMatch`. Every
-    /// match has a geometry at each one's path that satisfies it.
+    /// The `$geoWithin` and `$geoIntersects` conjuncts, including those inside `$elemMatch`. For
+    /// each condition, every matching document has a geometry at its path that satisfies it.
     pub fn geo_conditions(&self) -> Vec<GeoCondition> {
         geo_conditions::conditions_of(self.conjuncts())
     }
 
-    /// Its `$near` or `$nearSphere`.
+    /// The filter's `$near` or `$nearSphere` condition.
     pub fn near(&self) -> Option<&Arc<Near>> {
         self.near.as_ref()
     }
 
-    /// Rejects `$near` where no planner orders the documents.
+    /// Rejects `$near`, for callers that have no planner to order the documents by distance.
     pub fn check_no_near(&self) -> Result<(), DocumentError> {
         if self.near.is_none() {
             return Ok(());
@@ -185,7 +185,8 @@ impl Filter {
         self.equality_fields_in(Edition::Second)
     }
 
-    /// Like `equality_fields`, in `edition`. The first edition uses only explicit equalities.
+    /// Like `equality_fields`, under the rules of `edition`. The first edition does not count `$in`
+    /// with one value.
     pub fn equality_fields_in(&self, edition: Edition) -> Vec<(&str, RawBsonRef<'_>)> {
         let value = match edition {
             Edition::First => Predicate::equality,

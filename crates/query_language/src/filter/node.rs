@@ -34,10 +34,10 @@ pub struct GeoCondition {
 
 /// A condition on one value.
 pub trait Predicate: std::fmt::Debug + Send + Sync {
-    /// Whether `value` (None: missing) satisfies it.
+    /// Whether `value` satisfies the predicate; `None` is a missing value.
     fn matches(&self, value: Option<RawBsonRef<'_>>) -> bool;
 
-    /// Its precedence for the positional operator.
+    /// The predicate's precedence in choosing the array member for the positional operator.
     fn rank(&self) -> Rank;
 
     /// Whether the members of an array at the end of the path are tested.
@@ -75,8 +75,8 @@ pub trait Predicate: std::fmt::Debug + Send + Sync {
         false
     }
 
-    /// All values that can satisfy it, ascending and distinct under `order::compare`, if they can
-    /// be enumerated.
+    /// All values that can satisfy the predicate, ascending and distinct under `order::compare`, if
+    /// they can be enumerated.
     fn one_of(&self) -> Option<Vec<RawBsonRef<'_>>> {
         self.equality().map(|value| vec![value])
     }
@@ -210,7 +210,8 @@ impl Node {
             },
             _ => return None,
         };
-        // An index has no entry for a missing array position, but a filter can match one.
+        // An index has no entry for a missing array position, but this condition matches such a
+        // position, so an index scan would miss documents.
         if path.has_positions() && predicate.matches(None) != negated {
             return None;
         }
@@ -218,7 +219,8 @@ impl Node {
         if negated {
             bounds = intervals::outside(bounds, path.as_str().contains('.'))?;
         }
-        // A null key can come from an array member that the filter ignores.
+        // A null key can come from an array member that the filter ignores, so bounds that may
+        // contain null are not exact on arrays.
         let is_found = !negated && !path.has_positions() && !predicate.matches(None);
         let on_arrays = match bounds.exact && is_found {
             true => OnArrays::Exact,
@@ -271,8 +273,8 @@ impl Node {
     }
 }
 
-/// Accounts for one test of `value`. False once the work limit or an interruption has failed the
-/// whole evaluation.
+/// Charges one test of `value` to `document::work` and checks for an interruption. Returns false
+/// once either has failed the whole evaluation.
 pub(super) fn may_test(value: RawBsonRef<'_>) -> bool {
     let bytes = work::value_bytes(value);
     work::charge(bytes).is_ok() && interruption::count_bytes(bytes).is_ok()

@@ -47,7 +47,7 @@ fn unknown_top_level(name: &str) -> DocumentError {
     ))
 }
 
-/// `name: value` in a document of conditions.
+/// Parses one `name: value` entry of a document of conditions.
 fn field(
     name: &str,
     value: RawBsonRef<'_>,
@@ -77,7 +77,7 @@ fn unknown_operator(name: &str, edition: Edition) -> DocumentError {
     }
 }
 
-/// A document of operators on one path.
+/// Parses a document of operators on one path.
 pub(super) fn field_operators(
     path: &Path,
     conditions: &RawDocument,
@@ -101,7 +101,7 @@ pub(super) fn field_operators(
     Ok(Node::all(conjuncts))
 }
 
-/// A condition on a single value.
+/// Parses a condition on a single value, as in `$pull` and `$elemMatch`.
 pub(super) fn value_condition(
     condition: RawBsonRef<'_>,
     collation: Option<&Collation>,
@@ -116,7 +116,8 @@ pub(super) fn value_condition(
         RawBsonRef::Document(conditions) => {
             let place = Place {
                 level: Level::Member,
-                // The first edition parses conditions on members like the second.
+                // Conditions on members follow the rules of `Edition::Second` even in the first
+                // edition.
                 context: &Context::none()
                     .with_collation(collation.cloned())
                     .in_edition(edition.max(Edition::Second)),

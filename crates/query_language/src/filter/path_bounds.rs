@@ -16,18 +16,20 @@ use crate::pattern::Pattern;
 pub struct PathBounds<'a> {
     /// The dotted path.
     pub path: Cow<'a, str>,
-    /// Ascending, disjoint: every document that matches has an index value in one of them.
+    /// Ascending, disjoint intervals. Every matching document has an index value in one of them.
     pub intervals: Vec<Interval>,
-    /// On an index that is not multikey, every document with its value in the intervals matches
-    /// this conjunct.
+    /// Whether, on an index that is not multikey, every document whose value lies in the intervals
+    /// matches this conjunct.
     pub exact: bool,
-    /// Strings in the intervals are sort keys of the filter's collation.
+    /// Whether the strings in the intervals are sort keys of the filter's collation.
     pub collated: bool,
     /// The validity of the intervals on a multikey index.
     pub on_arrays: OnArrays<'a>,
-    /// Makes inexact intervals exact when it is tested on the values in them.
+    /// A regular expression that gives an exact result when it is tested on the index keys within
+    /// inexact intervals.
     pub pattern: Option<KeyPattern>,
-    /// Other bounds of the same conjunct are at least as tight, so a scan need not enforce these.
+    /// Whether other bounds of the same conjunct are at least as tight, so that a scan need not
+    /// enforce these.
     pub is_redundant: bool,
 }
 
@@ -72,7 +74,7 @@ impl KeyPattern {
         KeyPattern(Arc::new(pattern.clone()))
     }
 
-    /// Fails if the regular expression exceeds its step limit.
+    /// Whether `value` matches. Fails if the regular expression exceeds its step limit.
     pub fn matches(&self, value: RawBsonRef<'_>) -> Result<bool, DocumentError> {
         failure::checked(|| Ok(self.0.matches(value)))
     }

@@ -21,9 +21,9 @@ pub(super) struct Operand<'a> {
 /// The nesting level of a document of conditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Level {
-    /// Its conditions are on the document that is matched.
+    /// The conditions apply to the top-level document.
     Document,
-    /// Its conditions are on documents inside an array.
+    /// The conditions apply to documents inside an array.
     Member,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Place<'c> {
 }
 
 impl<'c> Place<'c> {
-    /// A query on documents.
+    /// The place of a top-level query.
     pub fn document(context: &'c Context) -> Place<'c> {
         Place {
             level: Level::Document,
@@ -44,8 +44,8 @@ impl<'c> Place<'c> {
     }
 }
 
-/// Whether the first field is an operator and the document is not a DBRef. With
-/// `partial_references`, any one DBRef field makes it a DBRef.
+/// Whether the first field is an operator and the document is not a DBRef. A DBRef needs both
+/// `$ref` and `$id`, or, with `partial_references`, any one of `$ref`, `$id` and `$db`.
 pub(super) fn is_operator_document(document: &RawDocument, partial_references: bool) -> bool {
     if !first_name(document).is_some_and(|name| name.starts_with('$')) {
         return false;

@@ -1,12 +1,13 @@
 //! Finds the array member that a document matched by, for the positional operator `$` of updates
 //! and projections.
 //!
-//! The position comes from the last condition that matched by traversing an array; for nested
-//! arrays, from the outermost. Explicit positions in a path and negated conditions yield none, and
-//! neither do disjunctions, unless all branches test one path for equality.
+//! The position comes from the last condition that matched by traversing an array; with nested
+//! arrays, it is the position in the outermost one. Explicit positions in a path and negated
+//! conditions yield no position. Neither do disjunctions, unless all branches test one path for
+//! equality.
 //!
 //! As in MongoDB, conditions are ordered by [`Rank`], then by path, and then as they were written.
-//! The frozen editions use only the written order.
+//! The frozen editions (see `document::Edition`) use only the written order.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{LeafArrays, Path, array_position, field_to_match};
@@ -40,7 +41,7 @@ impl Filter {
 }
 
 impl Node {
-    /// `None` for a conjunct that yields no position.
+    /// The key by which conjuncts are ordered; `None` for a conjunct that yields no position.
     fn precedence(&self) -> Option<(Rank, &str)> {
         match self {
             Node::Test(path, predicate) => Some((predicate.rank(), path.as_str())),
@@ -94,14 +95,15 @@ fn choice(branches: &[Node]) -> Option<(&Path, Vec<&dyn Predicate>)> {
     Some((common?, predicates))
 }
 
-/// The traversal of [`Path::any`], tracking the member of the outermost array.
+/// Traverses a path like [`Path::any`], but tracks the position in the outermost array.
 struct Search<'s> {
-    /// At least one must hold.
+    /// A value matches if at least one of these predicates holds.
     predicates: &'s [&'s dyn Predicate],
     leaf_arrays: LeafArrays,
 }
 
-/// `Some` at the first satisfying value, with the array member that led to it, if any.
+/// `None` if no value matches. Otherwise the position of the array member that led to the first
+/// matching value, if there was an array.
 type SearchResult = Option<Option<usize>>;
 
 impl Search<'_> {

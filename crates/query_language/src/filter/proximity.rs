@@ -1,7 +1,7 @@
-//! `$near` in a filter: there is one at most, and every match satisfies it.
+//! `$near` in a filter. A filter may have at most one, and every match must satisfy it.
 //!
-//! As a condition it only bounds the distance. The order comes from the planner, so it is rejected
-//! wherever a filter does not select the documents of a collection.
+//! As a condition, `$near` only bounds the distance; the planner orders the results. It is
+//! therefore rejected in filters that do not select documents from a collection.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Condition for Arc<Near> {
     }
 }
 
-/// `path: value` in a document of conditions, if that is a `$near`.
+/// Parses the condition `path: value` if it is a `$near`; otherwise returns `None`.
 pub(super) fn parse(
     path: &str,
     value: RawBsonRef<'_>,
@@ -37,7 +37,7 @@ pub(super) fn parse(
     Ok(near.map(|near| Node::Custom(Box::new(Arc::new(near)))))
 }
 
-/// The `$near` of a filter. Fails for several, and for one below `$or` or `$nor`.
+/// Finds the `$near` of a filter. Fails if there are several, or if it is below `$or` or `$nor`.
 pub(super) fn find(root: &Node) -> Result<Option<Arc<Near>>, DocumentError> {
     let mut found = Vec::new();
     collect(root, true, &mut found);

@@ -1,4 +1,5 @@
-//! The order of the conditions of a filter, which decides the element that the positional operator selects.
+//! The precedence of filter conditions, which decides the array element that the positional
+//! operator selects.
 
 /// The kinds of conditions, in the order in which MongoDB 8.0 was observed to evaluate them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,7 +10,7 @@ use super::text_condition::TextCondition;
 use super::{Disjunct, Filter};
 use crate::context::{Context, NearSource, TextScores};
 
-/// Returns whether there is a `$text`. Like MongoDB, rejects several or a negated one.
+/// Returns whether the filter has a `$text`. Like MongoDB, rejects a repeated or negated `$text`.
 pub(super) fn check(root: &Node) -> Result<bool, DocumentError> {
     let mut found = Vec::new();
     collect(root, false, &mut found);
@@ -47,7 +47,7 @@ fn collect<'n>(node: &'n Node, negated: bool, found: &mut Vec<(&'n TextCondition
     }
 }
 
-/// Like [`Node::matches`], for a document that the text index has under a term of the search.
+/// Like [`Node::matches`], for a document that was found in the text index under a search term.
 pub(super) fn matches_indexed(node: &Node, document: &RawDocument) -> Result<bool, DocumentError> {
     match node {
         Node::And(nodes) => {
@@ -63,8 +63,8 @@ pub(super) fn matches_indexed(node: &Node, document: &RawDocument) -> Result<boo
 }
 
 impl Filter {
-    /// The filter for documents that the text index has under a term of the search, which
-    /// [`Filter::try_matches`] then does not look for again.
+    /// Adapts the filter to documents that were found in the text index under a search term:
+    /// [`Filter::try_matches`] then skips the check that a document contains a term.
     pub fn behind_text_index(mut self) -> Filter {
         self.is_behind_text_index = true;
         self

@@ -13,9 +13,10 @@ use crate::context::Context;
 
 /// The maximum depth of an explanation; schemas and filters nest no deeper.
 const DEPTH_MAX: usize = 100;
-/// Steps and quoted bytes allowed for each byte of the query and the document.
+/// The steps, and the quoted bytes, that an explanation may use per byte of the query and the
+/// document.
 const INPUT_MULTIPLE: usize = 16;
-/// Added to their size, so that small inputs are always explained.
+/// Added to the size of the query and the document, so that small inputs are always explained.
 const INPUT_BYTES_MIN: usize = 1 << 10;
 /// How often an explanation may parse the query, whose regular expressions can be costly.
 const PARSES_MAX: u64 = 8;
@@ -26,7 +27,7 @@ const QUOTED_BYTES_MAX: usize = 8 << 20;
 /// The BSON overhead of one quoted array member, rounded up.
 const MEMBER_BYTES: usize = 16;
 
-/// The reason why `document` does not match `query`, which parses.
+/// Explains why `document` does not match `query`, which must be a valid filter.
 ///
 /// Each failed condition quotes the value that it saw. An explanation whose size or cost is out of
 /// proportion to the query and the document is replaced by a note. The steps are charged to
@@ -42,7 +43,8 @@ pub fn validation_details(
     let mut parse_limits = work::Limits::for_input(0);
     let mut match_steps = 0;
     if context.edition() >= Edition::Fourth {
-        // The validator was parsed without a limit, and its patterns are cached.
+        // The validator was first parsed without a step limit, so none may apply here. Its patterns
+        // are cached, which keeps parsing it again cheap.
         parse_limits.steps = u64::MAX / (2 * PARSES_MAX);
         match_steps = MATCH_STEPS;
     }
@@ -90,7 +92,7 @@ impl Explainer<'_> {
                 .is_ok_and(|filter| filter.matches(self.document))
     }
 
-    /// `None` when it matches.
+    /// Explains why the document fails `query`; `None` if it matches.
     fn query(&self, query: &RawDocument, depth: usize) -> Option<RawDocumentBuf> {
         if depth == DEPTH_MAX || self.matches(query) {
             return None;
@@ -126,7 +128,7 @@ impl Explainer<'_> {
         details
     }
 
-    /// A query of one condition.
+    /// Explains a query that has a single condition; `None` if the document matches.
     fn clause(&self, clause: &RawDocument, depth: usize) -> Option<RawDocumentBuf> {
         if self.matches(clause) {
             return None;
@@ -169,7 +171,8 @@ impl Explainer<'_> {
                         append(&mut details, annotation, text);
                     }
                 }
-                // Entries of all frozen editions have explained schemas in the last of them.
+                // Log entries of every frozen edition explain schemas under the rules of
+                // `LAST_FROZEN`, and their outcome must not change.
                 let edition = self.context.edition().max(Edition::LAST_FROZEN);
                 let rules =
                     unsatisfied(schema, RawBsonRef::Document(self.document), depth, edition);
@@ -180,7 +183,7 @@ impl Explainer<'_> {
         })
     }
 
-    /// A condition on the value at a path.
+    /// Explains a failed condition on the value at `path`.
     fn condition(&self, path: &str, value: RawBsonRef<'_>, clause: &RawDocument) -> RawDocumentBuf {
         let operator = match value {
             RawBsonRef::Document(operators) if is_operator_document(operators, false) => {
@@ -272,7 +275,8 @@ fn split(clause: &raw::Element<'_>) -> Vec<RawDocumentBuf> {
     }
 }
 
-/// Whether `value` satisfies one keyword of a schema, with the siblings it depends on.
+/// Whether `value` satisfies one keyword of a schema, evaluated together with the sibling keywords
+/// that it depends on.
 fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str, edition: Edition) -> bool {
     if work::charge(schema.as_bytes().len() + work::value_bytes(value)).is_err() {
         return true;

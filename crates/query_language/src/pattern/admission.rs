@@ -1,7 +1,7 @@
 //! Subjects the compilation of a client's pattern to its operation's time limit and memory budget.
 //!
-//! Apply is exempt, also where a transaction runs it: [`document::work`] bounds it, and its errors
-//! must be the same on every member.
+//! Applying a log entry is exempt, also when a transaction applies it to its private view:
+//! [`document::work`] bounds that work, and its errors must be the same on every member.
 
 use std::sync::Arc;
 
@@ -10,19 +10,21 @@ use document::{DocumentError, work};
 use crate::interruption;
 use crate::resources::{self, MemoryPool, MemoryShare};
 
-/// A program up to this size can be one of the few that an operation is not charged for.
+/// The maximum size of a program that counts as small. Each operation may compile a few small
+/// programs without being charged for their memory.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The memory of one pattern, from the start of its compilation.
+/// The memory reservation of one pattern, held from the start of its compilation.
 #[derive(Debug)]
 pub(super) struct Admission {
-    /// `None` if the pattern is not charged.
+    /// The pool that is charged; `None` if the pattern is not charged.
     pool: Option<Arc<MemoryPool>>,
     share: MemoryShare,
 }
 
 impl Admission {
-    /// Call before a compilation of `steps`. Fails if the operation has been interrupted.
+    /// Call before a compilation that will take `steps`. Fails if the operation has been
+    /// interrupted.
     pub fn begin(steps: usize) -> Result<Admission, DocumentError> {
         let pool = resources::current_pool().filter(|_| !work::is_metered());
         if pool.is_some() {
@@ -51,7 +53,8 @@ impl Admission {
         Ok(())
     }
 
-    /// Charges the compiled program instead, until the result is dropped.
+    /// Replaces the charge for compiling with the size of the compiled program, which stays charged
+    /// until the result is dropped.
     pub fn finish(mut self, program_bytes: usize) -> Result<Admission, DocumentError> {
         if self.is_limited() && program_bytes <= SMALL_BYTES_MAX && resources::take_free_pattern() {
             return Ok(Admission::in_pool(None));
@@ -61,7 +64,7 @@ impl Admission {
         Ok(self)
     }
 
-    /// A share for further memory of the same pattern.
+    /// A new, empty `MemoryShare` in the same pool, for further memory that the pattern needs.
     pub fn share(&self) -> MemoryShare {
         MemoryShare::new(self.pool.clone(), usize::MAX)
     }

@@ -3,7 +3,8 @@
 //! The regex library compiles a class into an automaton over UTF-8, once for each repetition, so
 //! `\p{L}{100}` takes 5 MB. That pattern only distinguishes letters from other characters. If both
 //! the pattern and the text are rewritten to one byte per character, a class is a single state.
-//! ASCII stands for itself, so ASCII text is searched as it is and assertions keep their meaning.
+//! ASCII characters map to themselves, so ASCII text needs no rewriting and assertions keep their
+//! meaning.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ const FIRST_SYMBOL: u8 = 0x80;
 
 /// Code points outside ASCII, as sorted half-open ranges.
 type Set = Vec<(u32, u32)>;
-/// Has one bit for each [`Set`] that contains a character.
+/// A bit mask that records, for one character, each [`Set`] that contains it.
 type Signature = u128;
 
 /// Maps characters outside ASCII to bytes outside ASCII.
@@ -25,14 +26,14 @@ type Signature = u128;
 pub(super) struct Alphabet {
     /// The first code point of each interval, ascending.
     starts: Vec<u32>,
-    /// The byte of each interval.
+    /// The byte that the characters of each interval map to.
     symbols: Vec<u8>,
 }
 
 impl Alphabet {
-    /// The alphabet of `pattern`, and the equivalent pattern over it. `None` if the pattern is all
-    /// ASCII, distinguishes too many characters, or has an assertion that depends on their
-    /// encoding.
+    /// Returns the alphabet of `pattern`, and the equivalent pattern over that alphabet. `None` if
+    /// the pattern is all ASCII, distinguishes too many characters, or has an assertion that
+    /// depends on the UTF-8 encoding.
     pub fn reduce(pattern: &Hir) -> Option<(Alphabet, Hir)> {
         let mut sets = BTreeMap::new();
         collect_sets(pattern, &mut sets)?;
@@ -65,7 +66,7 @@ impl Alphabet {
         Some((alphabet, reduced))
     }
 
-    /// One byte for each character of `text`.
+    /// Encodes `text` with one byte for each character.
     pub fn encode<'t>(&self, text: &'t str) -> Cow<'t, [u8]> {
         if text.is_ascii() {
             return Cow::Borrowed(text.as_bytes());
@@ -86,7 +87,7 @@ impl Alphabet {
         self.starts.partition_point(|start| *start <= code_point) - 1
     }
 
-    /// The parser limits the depth of the recursion.
+    /// Rewrites `pattern` over this alphabet. The parser limits the depth of the recursion.
     fn rewrite(&self, pattern: &Hir) -> Option<Hir> {
         let all = |parts: &[Hir]| -> Option<Vec<Hir>> {
             parts.iter().map(|part| self.rewrite(part)).collect()
@@ -129,7 +130,8 @@ impl Alphabet {
     }
 }
 
-/// Gives each distinct set that `pattern` tests for a bit. `None` if it cannot be reduced.
+/// Collects the distinct character sets that `pattern` tests for, and assigns each a signature bit.
+/// `None` if the pattern cannot be reduced.
 fn collect_sets(pattern: &Hir, sets: &mut BTreeMap<Set, Signature>) -> Option<()> {
     let mut add = |set: Set| {
         if !set.is_empty() && !sets.contains_key(&set) {
@@ -146,7 +148,8 @@ fn collect_sets(pattern: &Hir, sets: &mut BTreeMap<Set, Signature>) -> Option<()
         }
         HirKind::Class(Class::Unicode(class)) => add(outside_ascii(class)),
         HirKind::Class(Class::Bytes(class)) => class.is_ascii().then_some(()),
-        // `\B` also holds between the bytes of one character, and a Unicode `\b` decodes them.
+        // Other assertions depend on the encoding: `\B` also holds between the bytes of one
+        // character, and a Unicode `\b` decodes them.
         HirKind::Look(look) => matches!(
             look,
             Look::Start | Look::End | Look::StartLF | Look::EndLF | Look::WordAscii

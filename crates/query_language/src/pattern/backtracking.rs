@@ -1,10 +1,11 @@
-//! Patterns that need backtracking, on `fancy-regex`, in bounded and metered time.
+//! Runs patterns that need backtracking on `fancy-regex`, in bounded time that is charged to
+//! `document::work`.
 //!
-//! The library counts backtracks only, fixes their limit when a pattern is compiled, and does not
-//! report how many a search took. So [`super::rewrite`] makes every iteration of a repetition
-//! backtrack once, which bounds the work between two backtracks by the size of the pattern; and a
-//! search is tried with growing limits, each charged in advance. The attempts that are cut short add
-//! a third to the last one at most.
+//! The library counts only backtracks, fixes their limit when a pattern is compiled, and does not
+//! report how many a search took. Two measures make up for that. [`super::rewrite`] makes every
+//! iteration of a repetition backtrack once, so the size of the pattern bounds the work between two
+//! backtracks. And a search is retried with growing limits, each charged in advance. The aborted
+//! attempts together cost at most a third of the last attempt.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,7 +18,7 @@ use super::rewrite::Rewritten;
 use super::{Groups, PROGRAM_BYTES_MAX};
 use crate::interruption;
 
-/// The backtracks that each attempt may take.
+/// The backtrack limit of each successive attempt.
 const LIMITS: [usize; 8] = [
     1 << 7,
     1 << 10,
@@ -28,17 +29,18 @@ const LIMITS: [usize; 8] = [
     1 << 20,
     1 << 22,
 ];
-/// Steps of one attempt, at most. All attempts together stay below [`work::BASE_STEPS`].
+/// The maximum steps of one attempt. All attempts together stay below [`work::BASE_STEPS`].
 const ATTEMPT_STEPS_MAX: usize = 1 << 23;
-/// Text that a back-reference compares in one step, with and without regard to case.
+/// The bytes that a back-reference compares per step: case-sensitively, and (below) ignoring case.
 const COMPARED_BYTES_PER_STEP: usize = 16 << 10;
 const FOLDED_BYTES_PER_STEP: usize = 1 << 10;
 /// The library does not report its memory, so it is estimated from the steps for compiling.
 const BYTES_PER_COMPILE_STEP: usize = 10;
-/// A cached pattern also keeps the scratch space of its searches, so the cache holds only a few.
+/// The minimum size that a cache entry is counted as. A cached pattern also keeps the scratch space
+/// of its searches, so the cache should hold only a few.
 const CACHED_BYTES_MIN: usize = 128 << 10;
 
-/// Keyed by [`Backtracking::source`].
+/// Compiled patterns, keyed by [`Backtracking::source`].
 static CACHE: Cache<String, Arc<Backtracking>> = Cache::new(4 << 20);
 
 /// A compiled pattern.
@@ -60,8 +62,8 @@ impl Backtracking {
             "" => rewritten.text,
             _ => format!("(?{flags}){}", rewritten.text),
         };
-        // The charges of a search must be those of this pattern, not of one that was rewritten
-        // alike.
+        // Different patterns can be rewritten to the same source but have different costs. Reuse a
+        // cached pattern only if its searches are charged the same.
         let is_same = |it: &Arc<Backtracking>| {
             it.cost == cost && it.back_references == rewritten.back_references
         };
@@ -87,7 +89,8 @@ impl Backtracking {
         cost.compile_steps() * BYTES_PER_COMPILE_STEP
     }
 
-    /// Steps for compiling all programs. They do not depend on which ones a search has needed.
+    /// The steps for compiling all programs. All are charged, so that the charge does not depend on
+    /// which programs earlier searches have compiled.
     pub fn compile_steps(cost: Cost) -> usize {
         LIMITS.len() * cost.compile_steps()
     }
@@ -117,7 +120,7 @@ impl Backtracking {
                     );
                 }
                 Err(Error::RuntimeError(RuntimeError::BacktrackLimitExceeded)) => {}
-                // The stack is full, which a higher limit does not change.
+                // The backtracking stack overflowed, so a higher limit would not help.
                 Err(_) => break,
             }
         }
@@ -155,7 +158,7 @@ fn limit_exceeded() -> DocumentError {
 
 fn explained(error: &Error) -> String {
     match error {
-        // Its position is in the rewritten pattern.
+        // Omit the error's position, which refers to the rewritten pattern.
         Error::ParseError(_, error) => error.to_string(),
         Error::CompileError(error) => match **error {
             CompileError::LookBehindNotConst | CompileError::VariableLookBehindRequiresFeature => {

@@ -1,12 +1,12 @@
 //! A cache of compiled patterns, shared by all threads and bounded in bytes.
 //!
 //! Each value is a pure function of its key. Callers charge [`document::work`] before a lookup, so
-//! neither the charges nor the errors of apply depend on its contents.
+//! the charges and errors of applying a log entry do not depend on what is cached.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Evicts the least recently used entries.
+/// A map that evicts its least recently used entries when it exceeds `bytes_max`.
 pub(super) struct Cache<K, V> {
     bytes_max: usize,
     state: Mutex<State<K, V>>,

@@ -7,7 +7,7 @@
 /// The weight of a dot or a character class in a search. A literal weighs 1, because few states of
 /// a run of literals are active at once.
 const CLASS: u32 = 8;
-/// Covered by the charge for scanning the text.
+/// The weight that is free, because the charge for scanning the text covers it.
 const FREE: u32 = 8 * CLASS;
 /// The weight that costs one step for each byte of text.
 const WEIGHT_PER_STEP: u64 = 256;
@@ -24,13 +24,13 @@ const WIDE_STEPS: u32 = 256;
 const PROPERTY_STEPS: u32 = 1 << 14;
 /// Steps for folding the case of a class that may span all of Unicode.
 const FOLDING_STEPS: u32 = 1 << 18;
-/// Repetitions are not charged beyond this, because compiling stops at the program's size limit.
+/// The cap on the charge for repetitions, since compiling stops at the program's size limit.
 const REPEATED_STEPS_MAX: u32 = 1 << 21;
 
 /// The charges of one pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Cost {
-    /// The expanded size, less [`FREE`].
+    /// The weight of the pattern with its counted repetitions expanded, minus [`FREE`].
     weight: u32,
     compile_steps: u32,
     may_rescan: bool,
@@ -48,8 +48,9 @@ impl Cost {
         }
     }
 
-    /// The cost for the backtracking engine, which runs counted repetitions as loops. Only a
-    /// look-behind steps over all of one at once.
+    /// The cost for the backtracking engine. It runs a counted repetition as a loop, so the
+    /// repeated item counts only once. The exception is a look-behind, which steps over the whole
+    /// repetition at once.
     pub(super) fn of_backtracking(rewritten: &str, ignores_case: bool) -> Cost {
         let mut parts = rewritten.split(super::rewrite::COUNTED_STEP);
         let mut once = parts.next().unwrap_or_default().to_owned();
@@ -71,8 +72,8 @@ impl Cost {
         self.compile_steps as usize
     }
 
-    /// Like [`Cost::compile_steps`], but counts each property inside brackets too. Apply does not
-    /// charge this.
+    /// Like [`Cost::compile_steps`], but also counts each Unicode property inside brackets. This is
+    /// not charged when a log entry is applied.
     pub(super) fn parse_steps(self, rewritten: &str) -> usize {
         let each = if self.ignores_case {
             FOLDING_STEPS
@@ -107,7 +108,7 @@ impl Cost {
 enum Token<'p> {
     Open,
     Close,
-    /// `most` is the largest count in braces, and otherwise 1.
+    /// A quantifier. `most` is the largest count in braces, or 1 if there are no braces.
     Repeat {
         most: u32,
         is_unbounded: bool,
@@ -165,7 +166,8 @@ fn tokens(rewritten: &str) -> impl Iterator<Item = Token<'_>> {
 
 /// The sum of `size` over the literals and classes, with counted repetitions expanded.
 fn expanded(rewritten: &str, size: impl Fn(Token<'_>) -> u32) -> u32 {
-    // In the innermost open group: the last item, which a repetition multiplies, and all before it.
+    // Sizes within the innermost open group: `last` is that of the last item, which a repetition
+    // multiplies, and `before` that of all earlier items.
     let (mut before, mut last) = (0_u32, 0_u32);
     let mut enclosing = Vec::new();
     for token in tokens(rewritten) {
@@ -231,7 +233,8 @@ fn has_property(class: &str) -> bool {
     class.contains(r"\p") || class.contains(r"\P")
 }
 
-/// Folding visits every character of a class, before the class itself is negated.
+/// The steps for case-folding a class. Folding visits every character of the class, before any
+/// outermost negation is applied.
 fn folding_steps(class: &str) -> u32 {
     if has_property(class) || class.rfind('^').is_some_and(|position| position > 1) {
         return FOLDING_STEPS;
@@ -241,8 +244,8 @@ fn folding_steps(class: &str) -> u32 {
     range_ends.map(|end| u32::from(end) / 4).max().unwrap_or(0)
 }
 
-/// A search can pass the end of its match only for a preferred alternative, or an optional group,
-/// that fails in the end. It gets far only with an unbounded repetition.
+/// Whether a search can scan far beyond the end of its match. That takes a preferred alternative or
+/// an optional group that eventually fails, together with an unbounded repetition.
 fn may_rescan(rewritten: &str) -> bool {
     // Unbounded repetitions so far, and their number at the start of each open group.
     let (mut unbounded, mut enclosing) = (0, Vec::new());
@@ -270,7 +273,7 @@ mod tests {
     use super::*;
     use crate::pattern::Pattern;
 
-    /// These weights decide which log entries fail: a change needs a new edition.
+    /// These weights decide which log entries fail, so a change needs a new `Edition`.
     #[test]
     fn repetitions_multiply_the_weight_of_their_item() {
         for (rewritten, expected) in [
@@ -285,7 +288,7 @@ mod tests {
         }
     }
 
-    /// These charges decide which log entries fail: a change needs a new edition.
+    /// These charges decide which log entries fail, so a change needs a new `Edition`.
     #[test]
     fn compiling_is_charged_by_the_size_of_the_program() {
         for (rewritten, expected) in [
@@ -310,7 +313,7 @@ mod tests {
             let pattern =
                 Pattern::compile_capturing(pattern, "", Edition::Third).expect("a valid pattern");
             let text = "A".repeat(bytes);
-            // Small, so that the quadratic cases end soon.
+            // A small limit, so that the quadratic cases fail quickly.
             let limits = Limits {
                 steps: 100_000,
                 ..Limits::for_input(0)

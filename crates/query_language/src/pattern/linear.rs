@@ -1,4 +1,4 @@
-//! Searches with the linear engine.
+//! Searches with the linear-time engine, `regex-automata`.
 //!
 //! The [`Program`] is shared through the cache. The scratch space of searches, which can grow to
 //! megabytes, belongs to the query: it is charged to the query's memory and freed with it.
@@ -21,7 +21,7 @@ use crate::resources::MemoryShare;
 pub(super) struct Linear {
     program: Arc<Program>,
     admission: Admission,
-    /// One for each thread that is searching.
+    /// Scratch space, one for each thread that is searching.
     scratch: Pool<Option<Box<Scratch>>>,
 }
 
@@ -31,10 +31,11 @@ struct Scratch {
     share: MemoryShare,
 }
 
-/// A text in the encoding of one program.
+/// A text to search, encoded in the alphabet of one program.
 pub(super) struct Subject<'t> {
     bytes: Cow<'t, [u8]>,
-    /// The offset in the text of each of the `bytes`, and of their end; empty if they are the text.
+    /// Maps each position in `bytes`, including the end, to its offset in the original text. Empty
+    /// if `bytes` is the original text.
     offsets: Vec<u32>,
 }
 
@@ -82,7 +83,8 @@ impl Linear {
         found.is_match().then(|| groups_of(&found, subject))
     }
 
-    /// All matches, with the library's handling of empty ones, as in the first two editions.
+    /// All matches, with the regex library's handling of empty matches, which the first two
+    /// editions (see `document::Edition`) use.
     pub fn captures_iter<'a>(&'a self, text: &'a str) -> impl Iterator<Item = Groups> + 'a {
         assert!(
             self.program.alphabet.is_none(),
@@ -120,7 +122,7 @@ impl Linear {
         });
         let result = search(regex, &mut scratch.cache);
         if self.admission.is_limited() {
-            // Scratch space only saves time, so it is dropped rather than waited for.
+            // Scratch space only saves time, so if memory is short, drop it instead of waiting.
             let bytes = size_of::<Scratch>() + scratch.cache.memory_usage();
             if !scratch.share.try_require(bytes) {
                 *slot = None;

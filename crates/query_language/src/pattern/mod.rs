@@ -40,13 +40,13 @@ const BYTES_PER_STEP: usize = 64;
 /// The maximum size of a compiled pattern. A search takes up to a step for each character and each
 /// state of the program.
 const PROGRAM_BYTES_MAX: usize = 10 << 20;
-/// Steps for parsing a client's pattern, which cannot be interrupted: eight times the limit of
-/// apply.
+/// The maximum steps for parsing a client's pattern, which cannot be interrupted. It is eight times
+/// the limit that holds when a log entry is applied.
 const PARSE_STEPS_MAX: usize = 1 << 27;
 
 /// The maximum length of a pattern that needs backtracking.
 const BACKTRACKING_PATTERN_BYTES_MAX: usize = 32 << 10;
-/// The maximum steps for compiling such a pattern once.
+/// The maximum steps for one compilation of a pattern that needs backtracking.
 const BACKTRACKING_COMPILE_STEPS_MAX: usize = 1 << 22;
 
 /// A compiled pattern.
@@ -115,7 +115,8 @@ impl Engine {
         }
         let rewritten = rewrite::backtracking(pattern, modes).map_err(invalid)?;
         let cost = Cost::of_backtracking(&rewritten.text, options.contains('i'));
-        // Each class is a program of its own, so the library's size limit does not bound them all.
+        // The library compiles each class as a separate program, so its size limit does not bound
+        // their total.
         if cost.compile_steps() > BACKTRACKING_COMPILE_STEPS_MAX {
             return Err(too_large());
         }
@@ -237,8 +238,9 @@ impl Pattern {
         };
         found.map_or_else(
             |error| {
-                // In the frozen editions, update operators and validators drop the errors of their
-                // filters, but cannot drop that of the meter.
+                // In the frozen editions, update operators and validators ignore the errors of
+                // their filters. Exhaust the `document::work` limit too, because they cannot ignore
+                // that error.
                 work::charge_steps(u32::MAX as usize).ok();
                 failure::give_up(error);
                 false
@@ -247,14 +249,15 @@ impl Pattern {
         )
     }
 
-    /// Whether the linear engine may take the end of `text` for the start of a line, which PCRE does
-    /// not. The frozen editions keep that answer.
+    /// Whether the linear engine may match a multi-line `^` after the final newline of `text`,
+    /// which PCRE does not. False in the frozen editions, which must keep the linear engine's
+    /// answer.
     fn may_start_line_at_end(&self, compiled: &Linear, text: &str) -> bool {
         self.edition >= Edition::Fourth && compiled.has_line_start() && text.ends_with('\n')
     }
 
     /// [`first_match`], corrected for [`Pattern::may_start_line_at_end`]. Only a match that reaches
-    /// the end of the text can be affected, and the backtracking engine repeats it.
+    /// the end of the text can be wrong, and such a search is repeated on the backtracking engine.
     fn find_linear(
         &self,
         compiled: &Linear,
@@ -279,7 +282,7 @@ impl Pattern {
                     Engine::Linear(..) => unreachable!("it was compiled for backtracking"),
                 });
         match repeated {
-            // That engine's limits must not fail a pattern that does not need it.
+            // The backtracking engine's limits must not fail a pattern that needs no backtracking.
             Err(error) if matches!(error.kind, ErrorKind::Location(_)) => Ok(found),
             repeated => repeated,
         }
@@ -313,8 +316,8 @@ impl Pattern {
         }
     }
 
-    /// Bounds for the strings with the pattern's literal prefixes (or all strings), and for the
-    /// regular expression itself.
+    /// Index bounds that contain the strings that start with one of the pattern's literal prefixes
+    /// (all strings if it has none), and the regular expression itself as a stored value.
     pub fn index_bounds(&self) -> IndexBounds {
         let prefixes = Prefix::all_of(self.source.pattern.as_str(), self.source.options.as_str());
         let exact = prefixes
@@ -329,8 +332,9 @@ impl Pattern {
     }
 }
 
-/// All matches, given a search for the first one at a byte or later. As in MongoDB, the search
-/// resumes one character after an empty match, and never starts again at the end of the text.
+/// Iterates over all matches; `find` returns the first match at or after a byte offset. As in
+/// MongoDB, the search resumes one character after an empty match, and never restarts at the end of
+/// the text.
 fn successive(
     text: &str,
     find: impl Fn(usize) -> Result<Option<Groups>, DocumentError>,

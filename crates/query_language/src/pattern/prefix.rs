@@ -5,7 +5,7 @@
 /// Alternatives are expanded into at most this many prefixes.
 const PREFIXES_MAX: usize = 16;
 
-/// `^text…`
+/// The literal text at the start of a match, such as `abc` for `^abc.*z`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Prefix {
     pub text: String,
@@ -21,7 +21,7 @@ enum Token {
     Anchor,
     /// Any other atom or assertion.
     Other,
-    /// A group; false for a lookaround or an atomic one.
+    /// The start of a group; the flag is false for a lookaround or an atomic group.
     Open(bool),
     Close,
     Bar,
@@ -149,7 +149,8 @@ impl Group {
     }
 }
 
-/// The tokens up to the first unknown syntax; `None` if an alternative may follow that.
+/// The tokens up to the first unknown syntax; `None` if a `|` follows it, since that alternative
+/// could start with anything.
 fn tokens(pattern: &str, options: &str) -> Option<Vec<Token>> {
     let inline = pattern.strip_prefix("(?").and_then(|it| it.split_once(')'));
     let inline = inline.filter(|(flags, _)| flags.chars().all(|flag| "ims".contains(flag)));
@@ -180,7 +181,8 @@ fn tokens(pattern: &str, options: &str) -> Option<Vec<Token>> {
             });
             rest = &rest[bytes..];
         } else {
-            // After syntax that matches nothing, a quantifier would apply to the last atom.
+            // Unknown syntax may be a no-op, such as a comment. A quantifier after it would apply
+            // to the previous atom, so treat that atom as optional.
             let is_atom = ["[", "(?<", "(?P", "\\p", "\\P", "\\x"]
                 .iter()
                 .any(|start| rest.starts_with(start));
@@ -223,7 +225,7 @@ fn next_token(text: &str, is_extended: bool) -> Option<(Token, usize)> {
         '*' | '?' | '{' => Token::Optional,
         '+' => Token::Plus,
         '.' | '$' | ']' | '}' => Token::Other,
-        // A comment, or perhaps white space.
+        // In extended mode this starts a comment or may be white space, so stop here.
         _ if is_extended && (first == '#' || !first.is_ascii_graphic()) => return None,
         _ => Token::Literal(first),
     };

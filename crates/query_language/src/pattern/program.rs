@@ -1,8 +1,8 @@
 //! Compiles patterns for the linear engine, through a cache.
 //!
-//! The library is configured exactly as `regex::bytes` configures it, because that decides which
-//! log entries fail. Outside apply, a large program is compiled over a reduced [`Alphabet`]
-//! instead, which finds the same matches.
+//! The library is configured exactly as `regex::bytes` configures it, because the configuration
+//! decides which log entries fail. Except when a log entry is applied, a large program is compiled
+//! over a reduced [`Alphabet`], which finds the same matches.
 
 use std::sync::Arc;
 
@@ -19,14 +19,16 @@ use super::{PROGRAM_BYTES_MAX, invalid};
 
 /// Patterns with up to this many capture groups are exempt from the group limit.
 const GROUPS_FREE: usize = 64;
-/// Limits the program's size (at most [`PROGRAM_BYTES_MAX`]) times its number of capture groups. A
-/// search may store the position of every group for every state, 32 bytes each, and a state takes
-/// about 28 bytes of the program. This allows 64 MiB, or about 700 plain groups. It is enforced for
-/// client operations, such as planning an update, but not in apply.
+/// The limit on the program's size (at most [`PROGRAM_BYTES_MAX`]) times its number of capture
+/// groups. A search may store the position of every group for every state, 32 bytes each, and a
+/// state takes about 28 bytes of the program. The limit allows a search 64 MiB, or about 700 plain
+/// groups. It is enforced for client operations, such as planning an update, but not when a log
+/// entry is applied.
 const PROGRAM_AND_GROUPS_MAX: usize = (64 << 20) / 32 * 28;
-/// The lazy DFA of one search.
+/// The maximum size of the lazy DFA of one search.
 const DFA_BYTES_MAX: usize = 2 << 20;
-/// A smaller program compiles in about a millisecond, too little to justify encoding every subject.
+/// The minimum program size for which the alphabet is reduced. A smaller program compiles in about
+/// a millisecond, too little to justify encoding every searched text.
 const REDUCED_BYTES_MIN: usize = 128 << 10;
 /// The memory of a program, or of a cache entry, that the library does not report.
 const OVERHEAD_BYTES: usize = 2 << 10;
@@ -46,7 +48,7 @@ static CACHE: Cache<Source, Result<Arc<Program>, String>> = Cache::new(16 << 20)
 pub(super) struct Source {
     /// The output of [`super::rewrite`].
     pub rewritten: String,
-    /// Any of `i m s`.
+    /// The pattern's options: any of `i m s`.
     pub flags: String,
     /// Whether [`PROGRAM_AND_GROUPS_MAX`] applies.
     pub limits_groups: bool,
@@ -57,10 +59,10 @@ pub(super) struct Source {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reduction {
     Forbidden,
-    /// The size limits apply to the unreduced program, so that planning rejects the patterns that
-    /// apply would reject.
+    /// Reduction is allowed, but the size limits apply to the unreduced program, so that planning a
+    /// write rejects the same patterns as applying its log entry would.
     Unobservable,
-    /// The size limits apply to the reduced program.
+    /// Reduction is allowed, and the size limits apply to the reduced program.
     Allowed,
 }
 

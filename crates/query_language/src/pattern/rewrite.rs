@@ -18,7 +18,7 @@ pub(super) struct Modes {
     pub multi_line: bool,
     /// White space and comments are ignored.
     pub extended: bool,
-    /// Digits, letters and spaces are those of all scripts: `(*UCP)`.
+    /// `(*UCP)`: digits, letters and spaces include those of all Unicode scripts.
     pub unicode: bool,
 }
 
@@ -90,7 +90,7 @@ struct Rewriter<'p> {
     item_start: usize,
     /// The opening syntax emitted for a PCRE capture group.
     group: &'static str,
-    /// Groups so far that a back-reference could name.
+    /// The number of capture groups seen so far.
     group_count: usize,
     after: Preceding,
     edition: Edition,
@@ -176,7 +176,8 @@ impl<'p> Rewriter<'p> {
         }
     }
 
-    /// The members of `\d \w \s \h \v`, in either case.
+    /// The class members that `\d`, `\w`, `\s`, `\h` or `\v` stands for; `letter` may be upper
+    /// case.
     fn members(&self, letter: char) -> &'static str {
         match (letter.to_ascii_lowercase(), self.modes.unicode) {
             ('d', false) => DIGITS,
@@ -242,7 +243,7 @@ impl<'p> Rewriter<'p> {
                 self.out.push('|');
                 self.after = Preceding::Nothing;
             }
-            // Does not match after a trailing newline.
+            // In PCRE, a multi-line `^` does not match after a trailing newline.
             '^' if self.modes.multi_line && self.backtracks() => self.assertion(r"(?:^(?!\z)|\A)"),
             '^' => {
                 self.out.push('^');
@@ -370,7 +371,7 @@ impl<'p> Rewriter<'p> {
         self.after = Preceding::Nothing;
     }
 
-    /// `(?flags)` and `(?flags:`.
+    /// Parses the flags of `(?flags)` or `(?flags:`.
     fn group_modes(&mut self) -> Result<(), String> {
         let outer = self.modes;
         let (mut on, mut off, mut negated) = (String::new(), String::new(), false);
@@ -422,7 +423,8 @@ impl<'p> Rewriter<'p> {
             'A' => self.assertion(r"\A"),
             'z' => self.assertion(r"\z"),
             'Z' => self.end_of_text(),
-            // A match could then end before its start, and a repeated search would not advance.
+            // In a lookaround, `\K` could make a match end before its start, and a repeated search
+            // would then not advance.
             'K' if self.backtracks() && self.in_look_around() => {
                 return Err(r"\K is not allowed in lookarounds".to_owned());
             }
@@ -520,7 +522,7 @@ impl<'p> Rewriter<'p> {
         Ok(())
     }
 
-    /// `(?(group)yes|no)`, after its second parenthesis.
+    /// Parses the condition of `(?(group)yes|no)`; the input is just past the second parenthesis.
     fn conditional(&mut self) -> Result<(), String> {
         if self.rest.starts_with('?')
             || ["R)", "DEFINE)"].iter().any(|it| self.rest.starts_with(it))
@@ -562,7 +564,7 @@ impl<'p> Rewriter<'p> {
         self.after = Preceding::Nothing;
     }
 
-    /// `\p{Name}`, `\p{^Name}`, `\pL`.
+    /// Translates a Unicode property: `\p{Name}`, `\p{^Name}` or `\pL`.
     fn property(&mut self, kind: char) -> Result<String, String> {
         let malformed = "malformed \\P or \\p sequence";
         let name = if self.skip("{") {

@@ -25,13 +25,13 @@ fn patterns_are_found_as_pcre_finds_them() {
         ("a.b", "s", "a\nb", true),
         ("a b # comment (", "x", "ab", true),
         (r"a\ b", "x", "a b", true),
-        // The end, or a line break right before it.
+        // `$` matches at the end, or before a final line break.
         ("a$", "", "a\n", true),
         ("a$", "", "a\nb", false),
         ("a$", "m", "a\nb", true),
         (r"a\z", "", "a\n", false),
         (r"a\Z", "", "a\n", true),
-        // ASCII only.
+        // Predefined classes and `\b` recognize only ASCII.
         (r"^\d$", "", "\u{0663}", false),
         (r"^\w$", "", "é", false),
         (r"^\W$", "", "é", true),
@@ -279,8 +279,8 @@ fn matches_are_those_of_pcre() {
     }
 }
 
-/// These charges decide which log entries fail: a change, also by a new version of the library,
-/// needs a new edition. The second search is quadratic although it never has to go back.
+/// These charges decide which log entries fail, so a change needs a new `Edition`, even if a
+/// library upgrade causes it. The second search is quadratic although it never has to backtrack.
 #[test]
 fn backtracking_is_charged_for_every_iteration() {
     for (pattern, bytes, expected) in [
@@ -302,7 +302,7 @@ fn a_search_that_exceeds_its_limit_is_an_error() {
     use crate::projection::Projection;
     use bson::rawdoc;
 
-    // The look-behind makes each step expensive, so that the limit comes soon.
+    // The look-behind makes each step expensive, so that the limit is reached quickly.
     let condition = rawdoc! { "$regex": r"^(a+)+\1b(?<=.{60000})" };
     let document = rawdoc! { "s": ["a".repeat(40)] };
     let element = rawdoc! { "s": { "$elemMatch": condition.clone() } };

@@ -53,8 +53,8 @@ pub(super) fn parse_element_match(
     Ok(ArrayOperator::ElementMatch(filter))
 }
 
-/// Parses a count or `[skip, limit]`. `None` for any other argument, which belongs to the
-/// expression `$slice`.
+/// Parses the argument of `$slice`: a count or `[skip, limit]`. `None` for any other argument,
+/// which means that this is the aggregation expression `$slice`.
 pub(super) fn parse_slice(argument: RawBsonRef<'_>) -> Option<ArrayOperator> {
     let number = |value: RawBsonRef<'_>| Numeric::of(value).map(coercion::to_integer);
     let (skip, limit) = match number(argument) {

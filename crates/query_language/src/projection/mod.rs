@@ -43,12 +43,12 @@ pub struct Projection {
     appends_element_matches: bool,
 }
 
-/// Decides which unlisted fields are kept.
+/// Decides which of the fields that the projection does not list are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Only `_id`.
+    /// Unlisted fields are dropped, except `_id`.
     Inclusion,
-    /// All.
+    /// Unlisted fields are kept.
     Exclusion,
 }
 
@@ -79,7 +79,8 @@ struct Level<'p> {
     /// The computed fields at this level. A scalar on their path is kept, to be replaced by a
     /// document.
     computed: Option<&'p Assignments<Expression>>,
-    /// `$slice` does not reach into an array that is directly inside another.
+    /// Whether the document is in an array that is directly inside another, where `$slice` has no
+    /// effect.
     is_in_nested_array: bool,
 }
 
@@ -106,7 +107,8 @@ impl Projection {
         parse::projection(specification, context)
     }
 
-    /// Orders computed fields by the first mention of each parent, which may be in an inclusion.
+    /// Orders `computed` like the specification. A parent field takes the position of its first
+    /// mention, even if that is in an included path.
     pub(crate) fn order(&self, computed: &mut Assignments<Expression>) {
         computed.order_like(&self.root, Node::children);
     }
@@ -121,14 +123,15 @@ impl Projection {
         self.mode == Mode::Exclusion && self.root.is_empty() && self.computed.is_empty()
     }
 
-    /// Whether it only includes or excludes top-level fields.
+    /// Whether the projection only includes or excludes top-level fields.
     pub fn is_plain(&self) -> bool {
         let mut nodes = self.root.iter().map(|(_, node)| node);
         let is_plain = nodes.all(|node| matches!(node, Node::Include | Node::Exclude));
         is_plain && self.computed.is_empty()
     }
 
-    /// The included top-level fields, if the result has no others, so that an index can cover it.
+    /// The included top-level fields, if the result consists of nothing else. An index on those
+    /// fields can cover the projection.
     pub fn included_fields(&self) -> Option<Vec<&str>> {
         let plain = self
             .root
@@ -144,8 +147,7 @@ impl Projection {
         Some(included.map(|(name, _)| name).collect())
     }
 
-    /// Whether every condition on `path` holds for the projected document exactly if it does for
-    /// the document itself.
+    /// Whether every condition on `path` gives the same answer before and after the projection.
     pub(crate) fn keeps(&self, path: &str) -> bool {
         let mut fields = &self.root;
         let mut names = path.split('.').peekable();
@@ -156,7 +158,7 @@ impl Projection {
                 Some(Node::Exclude | Node::Operator(_)) => return false,
                 Some(Node::Below(below)) => fields = below,
             }
-            // The projection may have shifted array elements.
+            // The projection may have shifted array elements, so a position may select another one.
             if names
                 .peek()
                 .is_some_and(|next| array_position(next).is_some())
@@ -272,7 +274,7 @@ impl Projection {
         }
     }
 
-    /// Whether anything remains of a value that a path continues into.
+    /// Whether `element` stays in the output when a projected path continues below it.
     fn passes(&self, level: Level<'_>, element: &Element<'_>) -> bool {
         let is_container = raw::as_container(element.value()).is_some();
         is_container || self.mode == Mode::Exclusion || level.computed.is_some()

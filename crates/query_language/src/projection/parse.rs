@@ -28,11 +28,12 @@ pub(crate) enum PathSpecification {
     Meta(RawBson),
 }
 
-/// Opaque to other modules.
+/// A parsed array operator, wrapped so that its contents stay private to the projection module.
 #[derive(Debug, Clone)]
 pub(crate) struct ArrayOperatorSpecification(ArrayOperator);
 
-/// The projection's origin: in a pipeline, `$slice` is an expression and `$elemMatch` is invalid.
+/// Where the projection is used. In a pipeline, `$slice` is an expression and `$elemMatch` is
+/// invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Find,
@@ -134,7 +135,7 @@ fn check_positional(value: RawBsonRef<'_>, dialect: Dialect) -> Result<(), Docum
     Err(DocumentError::location(code, message))
 }
 
-/// `{$operator: argument}` at `path`.
+/// Parses `{$operator: argument}` at `path`.
 fn operator(
     path: &str,
     specification: &RawDocument,
@@ -183,14 +184,16 @@ pub(crate) fn computed(
     Ok(computed)
 }
 
-/// An unknown operator has its own error code directly below a projected field.
+/// The error for an unknown operator directly below a projected field, which has its own error
+/// code. `None` if the operator is known.
 fn unknown_operator(expression: RawBsonRef<'_>) -> Option<DocumentError> {
     let name = raw::elements(expression.as_document()?).next()?.name;
     let is_known = name == "$elemMatch" || operator_names().contains(&name);
     (!is_known).then(|| DocumentError::location(31325, format!("Unknown expression {name}")))
 }
 
-/// Whether there is a positional operator, which excludes a second one and `$elemMatch`.
+/// Whether there is a positional operator. Fails if there are two, or if it is combined with
+/// `$elemMatch`.
 fn has_positional(paths: &[(String, PathSpecification)]) -> Result<bool, DocumentError> {
     const CONFLICT: &str = "Cannot specify positional operator and $elemMatch.";
     let (mut positional, mut element_match) = (false, false);
@@ -219,7 +222,7 @@ fn has_positional(paths: &[(String, PathSpecification)]) -> Result<bool, Documen
     Ok(positional)
 }
 
-/// The projection of `find`.
+/// Parses the projection of `find`.
 pub(super) fn projection(
     specification: &RawDocument,
     context: &Context,
@@ -235,8 +238,8 @@ pub(super) fn projection(
 }
 
 impl Projection {
-    /// Builds the non-computed part of a projection. Computed paths are excluded, to be added
-    /// later.
+    /// Builds the non-computed part of a projection. Computed paths are marked as excluded, because
+    /// their values are added in a later step.
     pub(crate) fn from_specified(
         paths: &[(String, PathSpecification)],
     ) -> Result<Projection, DocumentError> {

@@ -1,5 +1,5 @@
 //! The positional projection `a.b.$`: the first array on the path keeps only the element that the
-//! query matched. It applies to the otherwise projected document.
+//! query matched. It is applied after the rest of the projection.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -7,7 +7,8 @@ use document::DocumentError;
 use document::path::{member, split_first};
 use document::raw::{DocumentWriter, elements};
 
-/// `matched` is the position that the query matched, if it matched through an array.
+/// Applies the positional operator at `path`. `matched` is the array position that the query
+/// matched, if it matched through an array.
 pub(super) fn apply(
     document: &RawDocument,
     path: &str,

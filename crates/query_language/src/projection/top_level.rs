@@ -8,7 +8,8 @@ use document::raw;
 
 use super::{Mode, Node, Projection};
 
-/// With more names than this, searching costs more than copying the whole document.
+/// The maximum number of names. With more, searching for them costs more than copying the whole
+/// document.
 const NAMES_MAX: usize = 16;
 /// The names that were found are tracked in a 64-bit mask.
 const _: () = assert!(NAMES_MAX <= u64::BITS as usize);
@@ -50,8 +51,8 @@ impl TopLevelFields {
 }
 
 impl Projection {
-    /// The top-level fields that its inclusions and exclusions read, if only the fields `later` of
-    /// the result are used. `None` stands for all fields.
+    /// The top-level input fields that the projection's inclusions and exclusions need, given that
+    /// later stages use only the fields in `later`. In both, `None` stands for all fields.
     pub(crate) fn needs(&self, later: Option<BTreeSet<String>>) -> Option<BTreeSet<String>> {
         if self.mode == Mode::Exclusion {
             return later;

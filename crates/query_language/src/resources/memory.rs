@@ -1,11 +1,11 @@
 //! Shared memory accounting for sorts and groups.
 //!
-//! Together they hold no more than the pool's size, except that each is guaranteed
+//! Together these stages hold no more than the pool's size, except that each is guaranteed
 //! [`SHARE_BYTES_FREE`] so that it can make progress. A stage that is denied memory spills to disk
 //! or fails. It never waits, because the holders of the memory may themselves be waiting for a
 //! client. Stages that can spill therefore leave a quarter of the pool to those that cannot.
 //!
-//! The exception is [`MemoryShare::require`], for single values that may exceed the whole pool.
+//! Only [`MemoryShare::require`] may wait. It is for single values that may exceed the whole pool.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use super::operation;
 
 /// The bytes that a stage may hold even if the pool is exhausted.
 pub const SHARE_BYTES_FREE: usize = 1 << 20;
-/// Shares are counted in steps of this size; smaller ones in powers of two.
+/// Reservations are rounded up to a multiple of this size, or to a power of two if they are
+/// smaller.
 const STEP_BYTES: usize = 256 << 10;
 
 thread_local! {
@@ -40,11 +41,11 @@ pub struct MemoryPool {
 /// How a consumer reacts when it is denied memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// It spills to disk.
+    /// The consumer spills to disk.
     MaySpill,
-    /// It continues without, only more slowly.
+    /// The consumer continues without the memory, only more slowly.
     Optional,
-    /// It fails.
+    /// The consumer fails.
     Memory,
 }
 
@@ -95,7 +96,7 @@ pub struct MemoryShare {
     bytes_max: usize,
     need: Need,
     counted: usize,
-    /// The part of `counted` that needs no [`MemoryShare::cover`] any more.
+    /// The bytes of `counted` that [`MemoryShare::cover`] has already approved.
     covered: usize,
 }
 
@@ -189,8 +190,8 @@ impl MemoryShare {
         }
     }
 
-    /// Counts `bytes` that cannot spill. If they have grown beyond the pool, blocks until the
-    /// operation may exceed it; see [`operation`].
+    /// Sets the reservation to `bytes` that cannot spill. If it has grown and the pool is
+    /// overdrawn, blocks until the operation is allowed to exceed the pool; see [`operation`].
     pub(crate) fn require(&mut self, bytes: usize) -> Result<(), DocumentError> {
         self.count(round_up(bytes));
         self.cover()
@@ -206,9 +207,9 @@ impl MemoryShare {
         is_granted
     }
 
-    /// The second half of [`MemoryShare::require`], for bytes that are already counted. It also
-    /// follows a successful [`MemoryShare::hold`], which grants every stage a little from a full
-    /// pool: a `$facet` can have any number of stages.
+    /// The waiting half of [`MemoryShare::require`], for bytes that are already counted. Call it
+    /// after a successful [`MemoryShare::hold`] too: `hold` grants every stage a little memory even
+    /// from a full pool, and a `$facet` can have any number of stages.
     pub(crate) fn cover(&mut self) -> Result<(), DocumentError> {
         if self.has_grown_beyond_pool() {
             operation::overdraw(self.counted)?;
@@ -240,8 +241,8 @@ impl Drop for MemoryShare {
     }
 }
 
-/// Rounding keeps updates of the shared counter rare. Small shares round finely, so that thousands
-/// of idle cursors with a small sort do not exhaust the pool.
+/// Rounds a reservation up, so that the shared counter is rarely updated. Small reservations are
+/// rounded finely, so that thousands of idle cursors with a small sort do not exhaust the pool.
 fn round_up(bytes: usize) -> usize {
     match bytes {
         0 => 0,

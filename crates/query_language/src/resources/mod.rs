@@ -56,7 +56,7 @@ impl QueryResources {
             .map_or(MEMORY_BYTES_MAX, SpillSpace::memory_bytes_max)
     }
 
-    /// A stage's share of the memory.
+    /// A new, empty memory reservation with the limit of one stage.
     pub fn share(&self) -> MemoryShare {
         self.share_of(self.bytes_max())
     }
@@ -74,7 +74,7 @@ impl QueryResources {
     }
 }
 
-/// Provides temporary storage for runs of records.
+/// Provides temporary storage for runs, which are append-only sequences of records.
 pub trait SpillSpace: Debug + Send + Sync {
     /// A new, empty run.
     fn begin(&self) -> Result<Box<dyn SpillRun>, DocumentError>;
@@ -85,7 +85,7 @@ pub trait SpillSpace: Debug + Send + Sync {
     }
 }
 
-/// Append-only records. The space is freed when the run, or its reader, is dropped.
+/// An append-only sequence of records. Its space is freed when the run, or its reader, is dropped.
 pub trait SpillRun: Send {
     /// Adds a record.
     fn append(&mut self, record: &[u8]) -> Result<(), DocumentError>;

@@ -1,4 +1,5 @@
-//! Memory that cannot spill, such as the array of one group, when the pool is full.
+//! Admission control for memory that cannot spill, such as the array of one group, when the pool is
+//! full.
 //!
 //! A single query may need more than the whole pool, so one operation at a time may exceed it. That
 //! operation holds the [`Permit`]; the others wait for it, or for room in the pool. The holder
@@ -6,7 +7,8 @@
 //! call of the embedded library: an idle cursor holds no permit, and is subject to the cursor
 //! budget instead.
 //!
-//! Outside [`OperationMemory::during`], as in apply, memory is counted but nothing waits or fails.
+//! Outside [`OperationMemory::during`], for example when a log entry is applied, memory is counted
+//! but nothing waits or fails.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -15,20 +17,21 @@ use document::{DocumentError, ErrorKind};
 
 use super::memory::{MemoryPool, SHARE_BYTES_FREE, charged_on_thread};
 
-/// An operation needs no permit while all its shares are small and add up to this at most.
+/// The total bytes that an operation may hold without a permit, provided that each of its
+/// reservations is small.
 const OPERATION_BYTES_FREE: usize = 16 << 20;
 /// The bytes that one operation may hold beyond the size of the pool: five stages at their limit.
 const OVERDRAFT_BYTES_MAX: usize = 512 << 20;
-/// Small compiled patterns of one operation that are not charged, so that an ordinary cursor or
-/// change stream with a regular expression stays as cheap as one without.
+/// The number of small compiled patterns per operation that are not charged, so that an ordinary
+/// cursor or change stream with a regular expression stays as cheap as one without.
 const PATTERNS_FREE: usize = 16;
 
 /// The right to exceed the pool; released when dropped.
 pub type Permit = Box<dyn Send>;
 
-/// Grants the permit of one pool.
+/// Grants the permit to exceed one memory pool.
 pub trait Overdraft: Send + Sync {
-    /// The pool.
+    /// The pool that the permit is for.
     fn pool(&self) -> &Arc<MemoryPool>;
 
     /// Blocks until the caller has the permit, or the pool is no longer overdrawn (`None`). Fails
@@ -42,8 +45,8 @@ pub struct OperationMemory(Option<Account>);
 struct Account {
     overdraft: Arc<dyn Overdraft>,
     permit: Option<Permit>,
-    /// Net bytes charged in earlier calls of [`OperationMemory::during`], less the thread's counter
-    /// at the start of the current one. Wraps, like that counter.
+    /// The net bytes charged in earlier calls of [`OperationMemory::during`], minus the value of
+    /// `charged_on_thread()` at the start of the current call. Wraps, like that counter.
     offset: usize,
     free_patterns: usize,
 }
@@ -82,7 +85,8 @@ impl Drop for Leave<'_> {
         let slot = &mut self.0.0;
         CURRENT.with_borrow_mut(|current| std::mem::swap(current, slot));
         if let Some(account) = slot {
-            // A long `$merge` must not keep others waiting once its large stage has ended.
+            // Release the permit early, so that a long `$merge` does not keep other operations
+            // waiting once its large stage has ended.
             if account.bytes() <= OPERATION_BYTES_FREE {
                 account.permit = None;
             }
@@ -91,8 +95,8 @@ impl Drop for Leave<'_> {
     }
 }
 
-/// Runs `work` as if no operation were in progress: parsing in it neither waits for memory nor
-/// fails for lack of memory or time. For callers that take a parse error as a property of the text,
+/// Runs `work` as if no operation were in progress, so that parsing neither waits for memory nor
+/// fails for lack of memory or time. Use it where a parse error must mean that the text is invalid,
 /// and for the consensus core, which may run on a client's thread.
 pub fn outside_operation<T>(work: impl FnOnce() -> T) -> T {
     OperationMemory(None).during(work)

@@ -11,7 +11,7 @@ use super::{MemoryPool, OperationMemory, Overdraft, Permit};
 pub(crate) struct FixedOverdraft {
     pool: Arc<MemoryPool>,
     grants: bool,
-    /// Each permit holds a clone.
+    /// Counts the live permits: each one holds a clone.
     permits: Arc<()>,
     requests: AtomicUsize,
 }

@@ -1,8 +1,9 @@
 //! Memory that one evaluation or one parse holds until it returns.
 //!
-//! Each value is bounded, but not their number: every level of an expression holds its operands, and
-//! every reference to a variable is a copy. So large sums are charged to the current operation,
-//! which may wait or fail. Apply has no operation; [`document::work`] bounds it.
+//! The size of each value is bounded, but the number of values is not: every level of an expression
+//! holds its operands, and every reference to a variable is a copy. So large totals are charged to
+//! the current operation, which may wait or fail. Applying a log entry is not part of an operation;
+//! [`document::work`] bounds it instead.
 
 use std::cell::RefCell;
 
@@ -11,10 +12,11 @@ use document::{DocumentError, work};
 use super::memory::MemoryShare;
 use super::operation::current_pool;
 
-/// Smaller sums are not charged, which keeps ordinary evaluations away from the shared pool.
+/// Totals up to this size are not charged, so that ordinary evaluations never touch the shared
+/// pool.
 const BYTES_FREE: usize = 1 << 20;
 
-/// A sum of bytes, released when dropped.
+/// A running total of bytes, whose charge is released on drop.
 #[derive(Default)]
 pub(crate) struct TransientMemory {
     bytes: usize,
@@ -43,7 +45,7 @@ impl TransientMemory {
 }
 
 thread_local! {
-    /// The copies of the outermost [`parsing`].
+    /// The bytes that were copied within the outermost call of [`parsing`].
     static COPIES: RefCell<Option<TransientMemory>> = const { RefCell::new(None) };
 }
 
@@ -66,7 +68,8 @@ pub(crate) fn parsing<T>(parse: impl FnOnce() -> T) -> T {
     parse()
 }
 
-/// Accounts for `bytes` that a parser has copied, and may copy any number of times.
+/// Accounts for `bytes` that a parser has copied. Call it wherever the same input may be copied any
+/// number of times.
 pub(crate) fn hold_copy(bytes: usize) -> Result<(), DocumentError> {
     work::hold(bytes)?;
     // Waiting for memory can run other code on this thread, so the cell is not kept borrowed.

@@ -1,8 +1,8 @@
 //! Sort specifications, bytewise comparable sort keys, and a sorter with bounded memory.
 //!
-//! A document sorts by the lowest (ascending) or highest (descending) member of an array, a missing
-//! field as null, an empty array below null: the first key the document would have in an index over
-//! the same fields.
+//! An array sorts by its lowest member in an ascending sort, and by its highest in a descending
+//! one. A missing field sorts as null, and an empty array below null. The sort key is thus the
+//! first key that the document would have in an index on the same fields.
 
 mod positions;
 mod sorter;
@@ -37,7 +37,8 @@ pub struct SortField {
     pub path: String,
     /// Ascending or descending.
     pub direction: Direction,
-    /// By a score or the distance of `$near` instead of the value at the path.
+    /// Whether the field sorts by a score or by the distance of `$near`, instead of the value at
+    /// the path.
     pub by_score: bool,
 }
 
@@ -48,16 +49,16 @@ pub struct SortSpec {
     paths: Vec<(Path, Direction)>,
     natural: Option<Direction>,
     collation: Option<Collation>,
-    /// One for each field that is [`SortField::by_score`].
+    /// The source of the value of each field that has [`SortField::by_score`] set.
     scores: Vec<Score>,
     edition: Edition,
 }
 
-/// What a field with `$meta` sorts by.
+/// The value that a field with `$meta` sorts by.
 #[derive(Debug, Clone)]
 enum Score {
     Meta(Meta, MetaSource),
-    /// `None` if the search will never return a document.
+    /// The distance from the center of `$near`; `None` if the search will never return a document.
     Distance(Option<Arc<Near>>),
 }
 
@@ -65,7 +66,8 @@ impl SortSpec {
     /// Parses the `sort` document; an empty one sorts by nothing. `{$natural: ±1}` is accepted
     /// alone.
     pub fn parse(specification: &RawDocument) -> Result<SortSpec, DocumentError> {
-        // These sorts run in apply, where earlier releases reject fractional directions.
+        // These sorts run when a log entry is applied, so they must reject fractional directions,
+        // as earlier releases do.
         let mut numbers = raw::elements(specification).filter_map(|it| Numeric::of(it.value()));
         if numbers.any(|number| number.as_whole().is_none()) {
             return Err(invalid_direction());
@@ -135,7 +137,7 @@ impl SortSpec {
         })
     }
 
-    /// By the distance from the center of `near`, ascending.
+    /// A sort by ascending distance from the center of `near`.
     pub fn nearest_first(near: &Arc<Near>) -> SortSpec {
         let (path, direction) = (near.path().clone(), Direction::Ascending);
         SortSpec {
@@ -166,7 +168,7 @@ impl SortSpec {
         self
     }
 
-    /// Uses the rules of `edition`, for a sort in apply.
+    /// Uses the rules of `edition`, for a sort that runs when a log entry is applied.
     pub fn in_edition(mut self, edition: Edition) -> SortSpec {
         self.edition = edition;
         self
@@ -254,7 +256,8 @@ impl SortSpec {
         let collation = self.collation.as_ref();
         let paths: Vec<_> = self.paths.iter().map(|(path, _)| path).collect();
         let mut least: Option<Vec<u8>> = None;
-        // Each tuple repeats the values outside the array, so only the smallest key is kept.
+        // Each tuple repeats the values outside the array, so collecting all keys could take a lot
+        // of memory. Only the smallest is kept.
         let mut visit = |tuple: Vec<RawBsonRef<'_>>| {
             let mut candidate = Vec::new();
             for (value, (_, direction)) in tuple.into_iter().zip(&self.paths) {
@@ -281,7 +284,8 @@ impl SortSpec {
         Ok(())
     }
 
-    /// Field by field, as the score is that of the whole document.
+    /// Encodes the key one field at a time, because a score belongs to the whole document and not
+    /// to a path.
     fn encode_key_with_score(
         &self,
         document: &RawDocument,
@@ -340,7 +344,7 @@ fn meta_of<'a>(
     Ok(what)
 }
 
-/// What `{$meta: what}` sorts by.
+/// Resolves the value that `{$meta: what}` sorts by.
 fn score_of(what: RawBsonRef<'_>, context: &Context) -> Result<Score, DocumentError> {
     let keyword = what.as_str().unwrap_or_default();
     match (keyword, context.meta_of(keyword)) {

@@ -1,8 +1,8 @@
 //! The candidate sort keys of a document when a path has a numeric component, such as `a.0`.
 //!
-//! They differ from its index keys, whose stored form cannot change, in two ways: an array that a
-//! path selects by position is one value, and an array counts as parallel to another even if only
-//! one of its elements is selected.
+//! They differ from the document's index keys, whose stored form cannot change, in two ways. An
+//! array that a path selects by position counts as one value. And an array counts as parallel to
+//! another even if only one of its elements is selected.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use document::path::{array_position, field, member, split_first};
@@ -45,7 +45,8 @@ fn follow<'a>(mut value: Option<RawBsonRef<'a>>, mut path: Option<&'a str>) -> S
     }
 }
 
-/// Recursion is bounded by the nesting of the document.
+/// Visits each tuple of values that the slots expand to. The nesting of the document bounds the
+/// recursion.
 fn expand<'a>(
     slots: &[Slot<'a>],
     visit: &mut dyn FnMut(Vec<RawBsonRef<'a>>),
@@ -79,7 +80,8 @@ fn expand<'a>(
     Ok(())
 }
 
-/// What the slot becomes, if that is the same for every element of its array.
+/// Resolves a slot that does not depend on the current array element: a plain value, or a path that
+/// selects an element by position. `None` for other slots.
 fn fixed(slot: Slot<'_>) -> Result<Option<Slot<'_>>, DocumentError> {
     let (array, (name, below)) = match slot {
         Slot::Value(_) => return Ok(Some(slot)),
@@ -101,7 +103,8 @@ fn fixed(slot: Slot<'_>) -> Result<Option<Slot<'_>>, DocumentError> {
     }))
 }
 
-/// The slot inside one element of its array; `None` stands for an empty array.
+/// Continues the slot's path in one `element` of its array; `element` is `None` if the array is
+/// empty.
 fn enter<'a>(slot: Slot<'a>, element: Option<RawBsonRef<'a>>) -> Slot<'a> {
     match (slot, element) {
         (Slot::Value(_), _) => slot,

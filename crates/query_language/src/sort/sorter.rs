@@ -20,7 +20,7 @@ pub struct Sorter<T> {
 #[derive(Debug)]
 enum ItemStore<T> {
     All(Vec<SortItem<T>>),
-    /// The last item in sort order is at the top.
+    /// The top k items, and k. The max-heap's root is the last item in sort order.
     First(BinaryHeap<SortItem<T>>, usize),
 }
 
@@ -134,8 +134,8 @@ impl<T> Sorter<T> {
         sorted.into_iter().map(|keyed| keyed.item).collect()
     }
 
-    /// The items in order, with their keys. Memory is released as they are consumed: from the
-    /// owner's share `counted` if given, otherwise from the sorter's own.
+    /// The items in order, with their keys. Their memory is released as they are consumed: from
+    /// `counted` if the caller accounts for them there, otherwise from the sorter's own share.
     pub(crate) fn finish_releasing(
         self,
         counted: Option<MemoryShare>,

@@ -1,8 +1,8 @@
 //! A queue of documents with random access: in memory while it fits, then in pages on disk.
 //!
-//! Documents are numbered from 0 in the order of arrival. Once the buffer has spilled it keeps only
-//! a cache of the pages loaded last, so access should be roughly sequential, forward or backward,
-//! at a few positions. Disk space is freed when the buffer is cleared or dropped.
+//! Documents are numbered from 0 in the order of arrival. Once the buffer has spilled, it caches
+//! only the most recently loaded pages, so access should be roughly sequential, forward or
+//! backward, at a few positions. Disk space is freed when the buffer is cleared or dropped.
 
 use std::collections::VecDeque;
 
@@ -14,23 +14,25 @@ use super::merge::corrupt_file;
 use crate::interruption;
 use crate::resources::{MemoryShare, Need, QueryResources, SpillRun};
 
-/// A page is complete once its documents take this much.
+/// The size in bytes at which a page is complete.
 const PAGE_BYTES_MAX: usize = 32 << 10;
-/// A small budget gets smaller pages, so that it holds at least this many.
+/// The minimum number of pages that must fit in the memory budget; a small budget gets smaller
+/// pages.
 const PAGES_MIN: usize = 128;
-/// The page cache of a buffer that has spilled is its budget divided by this.
+/// Once a buffer has spilled, its page cache is limited to its memory budget divided by this.
 const CACHE_DIVISOR: usize = 8;
-/// Bytes read or written in one step, in [`interruption`]'s sense.
+/// The bytes read or written that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
 
-/// See the module documentation.
+/// A queue of documents with random access, which spills to disk.
 pub(crate) struct DocumentBuffer {
-    /// Named in errors.
+    /// The name of the stage, for error messages.
     stage: &'static str,
     resources: QueryResources,
     /// The last page is still being filled and is never evicted.
     pages: VecDeque<Page>,
-    /// The first document of each complete page in memory, in eviction order.
+    /// The complete pages in memory, in eviction order, each identified by the number of its first
+    /// document.
     evictable: VecDeque<usize>,
     len: usize,
     resident_bytes: usize,
@@ -51,7 +53,8 @@ struct Page {
 }
 
 impl DocumentBuffer {
-    /// Without spill space, the buffer fails with 292 when it exceeds the stage's memory.
+    /// An empty buffer. Without spill space, exceeding the stage's memory limit fails with
+    /// `QueryExceededMemoryLimitNoDiskUseAllowed` (292).
     pub fn new(stage: &'static str, resources: &QueryResources) -> DocumentBuffer {
         let need = resources.disk().map_or(Need::Memory, |_| Need::MaySpill);
         DocumentBuffer {

@@ -19,7 +19,7 @@ pub(crate) struct KeyedDocument {
 pub(crate) type KeyedStream = Box<dyn Iterator<Item = Result<KeyedDocument, DocumentError>> + Send>;
 
 impl KeyedDocument {
-    /// The record that [`KeyedDocument::read`] reads.
+    /// Encodes the key and the document into `record`, for [`KeyedDocument::read`].
     pub fn write(&self, record: &mut Vec<u8>) {
         let length = u32::try_from(self.key.len()).expect("a key is far smaller than 4 GiB");
         record.clear();

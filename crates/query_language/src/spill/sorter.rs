@@ -1,10 +1,11 @@
 //! A stable external merge sort of documents by encoded keys. It sorts in memory while they fit,
 //! and otherwise spills sorted runs.
 //!
-//! While runs are written, memory is bounded by the granted share. While they are merged, it is
-//! bounded by the limit: each run needs one document and one buffer, and runs are merged early if
-//! that would exceed it. If the pool is short when the input ends, the result is merged into a
-//! single run, because a cursor may hold it for a long time.
+//! While runs are written, memory use is bounded by what the pool has granted. While they are
+//! merged, it is bounded by the sorter's memory limit: each run needs one document and one buffer,
+//! and runs are merged early if they would exceed the limit. If the pool is short of memory when
+//! the input ends, the result is merged into a single run on disk, because a cursor may hold it for
+//! a long time.
 
 use bson::RawDocumentBuf;
 use document::DocumentError;
@@ -16,11 +17,11 @@ use crate::sort::Sorter;
 
 /// The maximum merge fan-in; each run has a file and a buffer.
 const RUNS_MAX: usize = 64;
-/// Bytes written in one step, in [`interruption`]'s sense.
+/// The bytes written that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
 /// The memory needed to read a run, excluding its next document.
 const RUN_BUFFER_BYTES: usize = 16 << 10;
-/// A result that takes less memory than this is not worth a file.
+/// The minimum memory use at which a finished result is worth merging into a single run on disk.
 const CONSOLIDATED_BYTES_MIN: usize = 64 << 10;
 
 /// Documents in the order of their keys.
@@ -38,8 +39,8 @@ pub struct DocumentSorter {
     runs: Vec<KeyedStream>,
     /// The size of the largest spilled document.
     record_bytes_max: usize,
-    /// The cutoff key: a spilled run already has `keep` documents that precede any from this key
-    /// on.
+    /// The cutoff for a top-k sort. Documents with this key or a greater one are discarded, because
+    /// a spilled run already has `keep` documents that precede them.
     end: Option<Vec<u8>>,
 }
 
@@ -73,7 +74,7 @@ impl DocumentSorter {
         }
     }
 
-    /// Like [`DocumentSorter::push`], but makes the document only if it may be in the result.
+    /// Like [`DocumentSorter::push`], but builds the document only if it may be in the result.
     pub fn push_with(
         &mut self,
         key: &[u8],

@@ -155,7 +155,8 @@ fn run_on_loan(
     pipeline(stages, context).run_borrowed(on_loan).collect()
 }
 
-/// Compares results with and without a limit of `memory` bytes; returns the number of runs.
+/// Asserts that the results are the same with and without a limit of `memory` bytes. Returns the
+/// number of spilled runs.
 fn same_answers(
     stages: &[Document],
     collated: bool,
@@ -258,7 +259,7 @@ proptest! {
     }
 }
 
-/// `count` documents of some 1,100 bytes with a number from `groups`.
+/// `count` documents of about 1,100 bytes each, whose field `n` takes `groups` distinct values.
 fn large(count: i32, groups: i32) -> Vec<Document> {
     let text = "x".repeat(1_000);
     (0..count)

@@ -7,8 +7,8 @@ use document::{DocumentError, Edition, ErrorKind};
 use crate::context::{Comparison, Context};
 use crate::filter::Filter;
 
-/// The context of array element conditions and other comparisons. It has no time and no variables,
-/// and under the first edition no collation.
+/// The comparison rules for conditions on array elements and other comparisons in an update. They
+/// carry no time and no variables, and in `Edition::First` no collation.
 pub(super) fn comparing(context: &Context) -> Comparison {
     let edition = context.edition();
     let collation = context.collation().cloned();
@@ -53,7 +53,7 @@ pub fn check_upsert_filter(filter: &RawDocument) -> Result<(), DocumentError> {
     }
 }
 
-/// Recursion is bounded by the nesting of requests.
+/// Whether the filter contains `$expr`. The nesting limit of requests bounds the recursion.
 fn holds_expression(filter: &RawDocument) -> bool {
     elements(filter).any(|condition| match (condition.name, condition.value()) {
         ("$expr", _) => true,

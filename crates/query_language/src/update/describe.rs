@@ -46,8 +46,8 @@ impl Update {
         Diff::of_operators(&fields, surroundings, after, generated)
     }
 
-    /// Whether the operators count as modifying a document although [`Update::apply`] changed no
-    /// byte of it, as `$push` with `$sort` does on a sorted array.
+    /// Whether the operators count as modifying a document even though [`Update::apply`] changed
+    /// none of its bytes. An example is `$push` with `$sort` that leaves a sorted array as it is.
     pub fn rewrites(&self, document: &RawDocument, context: &UpdateContext) -> bool {
         matches!(self.body, Body::Modifiers(_))
             && self.diff(document, document, context, &[]).is_some()

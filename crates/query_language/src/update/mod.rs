@@ -163,8 +163,8 @@ impl Update {
                 check_top_level(replacement)?;
                 return replace(document, replacement, self.edition).map(Some);
             }
-            // In the frozen editions, only the work meter fails an update with an aborted
-            // condition.
+            // In the frozen editions, a condition that is aborted fails the update only through the
+            // `document::work` limit, so `failure::checked` is not used.
             Body::Modifiers(modifiers) if self.edition < Edition::Fourth => {
                 modifiers.apply(document, context, self.edition)?
             }
@@ -176,8 +176,8 @@ impl Update {
         Ok((updated.as_bytes() != document.as_bytes()).then_some(updated))
     }
 
-    /// The document an upsert inserts: equalities of the filter, then this update. `id` is used
-    /// when neither gives an `_id`; it is an error when it is needed and absent.
+    /// Builds the document that an upsert inserts: the filter's equalities, with this update
+    /// applied. `id` is used if neither supplies an `_id`; in that case `None` is an error.
     pub fn upsert(
         &self,
         filter: &Filter,

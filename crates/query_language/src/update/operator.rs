@@ -77,13 +77,13 @@ pub(super) enum NonViable {
     Ignore,
     /// An operator-specific error.
     Fail(DocumentError),
-    /// An error about the field that cannot be created.
+    /// Fails with "Cannot create field …".
     RefuseCreation,
-    /// An error about the value that cannot be traversed.
+    /// Fails with "Cannot use the part … to traverse the element".
     RefuseTraversal,
 }
 
-/// How the oplog and change events report a change of a field that existed.
+/// How the oplog and change events report a change to a field that already existed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Report {
     /// The whole value, unless its bytes are the same.
@@ -96,14 +96,14 @@ pub(super) enum Report {
 
 /// A modifier at one path.
 pub(super) trait Operator: Debug + Send + Sync {
-    /// The change of a field that exists.
+    /// Computes the change to a field that exists.
     fn update<'a>(
         &'a self,
         existing: RawBsonRef<'a>,
         target: &Target<'a>,
     ) -> Result<Change<'a>, DocumentError>;
 
-    /// The change of a field that does not exist.
+    /// Computes the change to a field that does not exist.
     fn create<'a>(&'a self, target: &Target<'a>) -> Result<Change<'a>, DocumentError>;
 
     /// How the result of [`Operator::update`] is reported.
@@ -116,7 +116,7 @@ pub(super) trait Operator: Debug + Send + Sync {
         None
     }
 
-    /// Adds the paths that it reads in addition to its own.
+    /// Adds the paths that the operator reads in addition to its own.
     fn requests(&self, _paths: &mut RequestedPaths) {}
 
     /// How to handle a path that cannot be created.

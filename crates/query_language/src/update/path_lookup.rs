@@ -65,7 +65,7 @@ impl RequestedPaths {
         places
     }
 
-    /// Recursion is bounded by the nesting of the document.
+    /// Records the values of the paths in `document`, whose nesting bounds the recursion.
     fn collect<'a>(&'a self, document: &'a RawDocument, places: &mut Places<'a>) {
         // Of duplicate field names, the first is used.
         let mut open: BTreeMap<&str, &'a RequestedPath> = self
@@ -95,7 +95,8 @@ impl RequestedPaths {
         }
     }
 
-    /// Follows the paths below the field `name`, by position in arrays.
+    /// Records why the paths below the field `name`, a scalar or an array, have no value. Arrays
+    /// are entered by position only.
     fn find_gaps<'a>(&'a self, name: &'a str, value: RawBsonRef<'a>, places: &mut Places<'a>) {
         let mut open: BTreeMap<&str, _> = (self.names.iter())
             .map(|(name, requested)| (name.as_str(), requested))

@@ -52,8 +52,8 @@ fn check(names: &[&str], is_allowed: impl Fn(&str) -> bool) -> Result<(), Docume
     }
 }
 
-/// The updated document, if that counts as a modification. From the third edition on it does when
-/// the stages only drop or move `_id`, as in MongoDB.
+/// The updated document, or `None` for a no-op. From the third edition on, stages that only drop or
+/// move `_id` count as a modification, as in MongoDB.
 pub(super) fn apply(
     stages: &Pipeline,
     document: &RawDocument,

@@ -8,8 +8,9 @@ use document::raw::{self, DocumentWriter, elements};
 use crate::context::Context;
 use crate::filter::Filter;
 
-/// The first edition's rule, under which a position in a path counts like any other element; later
-/// editions use [`Filter::matched_element`]. The last condition that yields a position wins.
+/// The position of the matched array element under the first edition's rules, where an element that
+/// a path names by position counts like any other. The last condition that yields a position wins.
+/// Later editions use [`Filter::matched_element`].
 pub fn matched_element_of_first_edition(
     query: &RawDocument,
     document: &RawDocument,

@@ -34,7 +34,7 @@ struct Parent<'a> {
 /// The context shared by all changes to a document.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings<'a> {
-    /// Before the update.
+    /// The document before the update.
     pub document: &'a RawDocument,
     pub filters: &'a ArrayFilters,
     /// The values at the paths that modifiers requested.
@@ -104,8 +104,8 @@ impl<'a> Rewrite<'a> {
         document: &'a RawDocument,
     ) -> Result<(), DocumentError> {
         let mut found = vec![false; fields.len()];
-        // Of several errors, MongoDB reports that of the first field by name. So after an error,
-        // the fields that precede its field by name are still tried.
+        // If several fields fail, MongoDB reports the one whose name sorts first. So after an
+        // error, keep trying the fields whose names sort before the failed one.
         let (mut outcome, mut end) = (Ok(()), fields.len());
         let depth = self.path.len();
         for element in elements(document) {
@@ -376,8 +376,8 @@ impl<'a> Rewrite<'a> {
         Ok(())
     }
 
-    /// Handles changes below `node` whose path is not viable; each operator decides whether it
-    /// fails.
+    /// Handles the changes below `node` when their path runs into a value that cannot contain the
+    /// next field. Each operator decides whether that is an error.
     fn non_viable(
         &self,
         node: &Node,
@@ -438,7 +438,7 @@ fn array_must_exist(path: &[String]) -> DocumentError {
     ))
 }
 
-/// Accounts for one step over `bytes`, both in apply and in a client's operation.
+/// Charges one step over `bytes` to `document::work`, and checks for an interruption.
 fn charge(bytes: usize) -> Result<(), DocumentError> {
     work::charge(bytes)?;
     interruption::count_bytes(bytes)
@@ -469,7 +469,8 @@ fn write(
     check_nesting(path.len() - 1, value, &DottedPath(path))?;
     out.append(name, value);
     work::charge_value(value)?;
-    // `$[]` and array padding can make the result arbitrarily larger than the update.
+    // Check the size after every write, because `$[]` and array padding can make the result
+    // arbitrarily larger than the update.
     check_length(out.len())
 }
 

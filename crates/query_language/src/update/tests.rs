@@ -310,7 +310,7 @@ fn the_matched_element_is_that_of_the_last_array_condition() {
     assert_eq!(matched(doc! { "a": 3, "e": 1 }), Some(2));
 }
 
-/// The current edition's positions are those of MongoDB 8.0.
+/// The expected positions for the current edition are those of MongoDB 8.0.
 #[test]
 fn the_precedence_of_array_conditions_is_by_operator_and_path_except_in_frozen_editions() {
     let document = raw(&doc! { "a": [0, 3], "b": [3, 0], "c": [{ "x": 1 }] });

@@ -136,7 +136,8 @@ pub fn compare_field_names(left: &str, right: &str) -> Ordering {
     }
 }
 
-/// The order of the tree. The frozen editions put numeric names by number before the others.
+/// The order of names in the tree. The frozen editions sort numeric names by value, and before all
+/// other names.
 fn compare_names(left: &str, right: &str, edition: Edition) -> Ordering {
     if edition >= Edition::Fourth {
         return compare_field_names(left, right);
@@ -214,7 +215,8 @@ pub(super) fn merge(
     }
 }
 
-/// The lower of the two next names, and its side: `Less` is left, `Equal` is both.
+/// The lower of the next names of `left` and `right`, and which side has it: `Less` for left,
+/// `Greater` for right, `Equal` for both.
 fn lower_name<'n>(
     left: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,
     right: &mut Peekable<impl Iterator<Item = &'n (String, Node)>>,

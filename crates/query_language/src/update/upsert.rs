@@ -132,7 +132,7 @@ impl<'f> Fields<'f> {
         level.places.insert(name, level.fields.len() - 1).is_none()
     }
 
-    /// Recursion is bounded: the paths were checked.
+    /// Writes the fields to `out`. The depth of the paths was checked, which bounds the recursion.
     fn write(&self, out: &mut DocumentWriter) {
         for (name, field) in &self.fields {
             match field {
@@ -174,7 +174,7 @@ fn from_equalities(
     Ok(document)
 }
 
-/// Moves `_id` to the front, or puts `id` there.
+/// Moves the document's `_id` to the front, or inserts `id` there if it has none.
 fn with_id_first(
     document: RawDocumentBuf,
     id: Option<RawBson>,

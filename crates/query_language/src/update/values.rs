@@ -13,7 +13,7 @@ pub(super) struct DistinctValues {
 }
 
 impl DistinctValues {
-    /// Of equal values, keeps the first.
+    /// Builds the set. If several values are equal, the first is kept.
     pub fn new(values: Vec<RawBson>, order: ValueOrder) -> DistinctValues {
         let keys = values
             .iter()

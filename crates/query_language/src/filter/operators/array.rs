@@ -1,4 +1,4 @@
-//! `$all $size $elemMatch`.
+//! The array operators `$all`, `$size` and `$elemMatch`.
 
 use bson::raw::RawBsonRef;
 use document::error::DocumentError;
@@ -49,7 +49,7 @@ pub(super) fn parse_elem_match(operand: &Operand<'_>) -> Result<Node, DocumentEr
     ))
 }
 
-/// The conjunction of one test for each member.
+/// Parses `$all` into a conjunction with one test for each listed member.
 pub(super) fn parse_all(operand: &Operand<'_>) -> Result<Node, DocumentError> {
     let RawBsonRef::Array(members) = operand.value else {
         return Err(DocumentError::bad_value("$all needs an array"));

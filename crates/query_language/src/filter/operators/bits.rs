@@ -1,5 +1,5 @@
-//! `$bitsAllSet $bitsAllClear $bitsAnySet $bitsAnyClear`: over whole numbers in two's complement,
-//! and binary data.
+//! `$bitsAllSet`, `$bitsAllClear`, `$bitsAnySet` and `$bitsAnyClear`. They test whole numbers, in
+//! two's complement, and binary data.
 
 use bson::raw::RawBsonRef;
 use document::display;
@@ -10,12 +10,12 @@ use crate::filter::node::{Node, Predicate};
 use crate::filter::place::Operand;
 use crate::filter::rank::Rank;
 
-/// Higher bit positions of a number are its sign extension.
+/// The width of a number in bits. Higher positions repeat the sign bit.
 const NUMBER_BITS: u32 = 64;
 
 #[derive(Debug)]
 struct Bits {
-    /// Positions, ascending.
+    /// The bit positions to test, ascending.
     positions: Vec<u32>,
     set: bool,
     all: bool,
@@ -104,7 +104,7 @@ fn listed(array: &bson::RawArray) -> Result<Vec<u32>, DocumentError> {
     Ok(positions)
 }
 
-/// Bit 0 is the lowest of the first byte.
+/// Whether the bit at `position` is set. Bit 0 is the lowest bit of the first byte.
 fn bit_of_bytes(bytes: &[u8], position: u32) -> bool {
     let byte = bytes.get(position as usize / 8);
     byte.is_some_and(|byte| byte >> (position % 8) & 1 == 1)

@@ -129,7 +129,8 @@ impl Operator {
 }
 
 impl Comparison {
-    /// The order of `value` and the operand, if their types are common and no special rule applies.
+    /// Fast path: compares `value` with the operand for the most frequent types. `None` if the
+    /// general rules are needed.
     #[inline]
     fn plain_ordering(&self, value: RawBsonRef<'_>) -> Option<Ordering> {
         use {RawBson as O, RawBsonRef as V};

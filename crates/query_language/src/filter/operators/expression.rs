@@ -24,8 +24,8 @@ pub(super) fn parse(value: RawBsonRef<'_>, place: Place<'_>) -> Result<Node, Doc
     let expression = Expression::parse(value, place.context)?;
     let mut conjuncts = Vec::new();
     let collation = place.context.collation();
-    // The first edition derives no equality under a collation: it could skip an expression that
-    // fails.
+    // Under a collation, `Edition::First` derives no equality. The equality could reject a document
+    // before the expression fails on it, which would change the outcome of old log entries.
     if collation.is_none() || place.context.edition() != Edition::First {
         implied(&expression, collation, &mut conjuncts);
     }

@@ -94,8 +94,10 @@ impl Predicate for GeoTest {
     }
 }
 
-/// Comparing two shapes can take the product of their sizes, and only the meter can stop it. So a
-/// read repeats the test with twice the allowance until it finishes or is interrupted.
+/// Runs a geometric test so that it can be interrupted. Comparing two shapes can take time
+/// proportional to the product of their sizes, and only a `document::work` limit can stop it. So if
+/// no limit is in force, the test is retried with a doubling limit until it finishes or the
+/// operation is interrupted.
 fn interruptibly(test: impl Fn() -> bool) -> bool {
     if work::is_metered() {
         return test();

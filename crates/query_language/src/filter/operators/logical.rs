@@ -85,7 +85,8 @@ pub(super) fn parse_always(
     }
 }
 
-/// The current edition has the text of MongoDB 8.0.
+/// A syntax error. The frozen editions (see `document::Edition`) keep their original message; the
+/// current edition uses that of MongoDB 8.0.
 fn malformed(edition: Edition, frozen: &str, current: &str) -> DocumentError {
     let is_frozen = edition <= Edition::LAST_FROZEN;
     DocumentError::bad_value(if is_frozen { frozen } else { current })

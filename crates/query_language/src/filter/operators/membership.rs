@@ -1,4 +1,5 @@
-//! `$in $nin`: values, found by binary search, and regular expressions.
+//! `$in` and `$nin`. Listed values are found by binary search; regular expressions are tried in
+//! turn.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::collation::{Collation, collated, holds_strings};
@@ -13,7 +14,7 @@ use crate::pattern::Pattern;
 
 #[derive(Debug)]
 struct In {
-    /// Collated, ascending and distinct.
+    /// The listed values other than regular expressions: collated, ascending and distinct.
     values: Vec<RawBson>,
     /// Set if any value contains strings.
     collation: Option<Collation>,
@@ -103,7 +104,7 @@ impl Predicate for In {
 
     fn index_bounds(&self) -> Option<IndexBounds> {
         if self.collation.is_some() && !self.patterns.is_empty() {
-            return None; // patterns look at the strings themselves
+            return None; // patterns need the original strings, not collation keys
         }
         let of_values = self
             .values

@@ -1,4 +1,5 @@
-//! The table of operators. A new one is a parse function in a file here and a line below.
+//! The tables of filter operators. To add an operator, write its parse function in a submodule and
+//! add a row below.
 
 mod array;
 mod bits;

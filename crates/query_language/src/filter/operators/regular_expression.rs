@@ -15,7 +15,7 @@ use crate::pattern::Pattern;
 #[derive(Debug)]
 struct Matches(Pattern);
 
-/// `{path: /pattern/options}`; `value` is a regular expression.
+/// Parses `{path: /pattern/options}`; `value` must be a regular expression.
 pub(crate) fn regular_expression(
     path: &Path,
     value: RawBsonRef<'_>,

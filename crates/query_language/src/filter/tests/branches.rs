@@ -1,5 +1,5 @@
-//! A disjunction holds where one of its branches does, however many there are and however they are
-//! found.
+//! Tests that a disjunction matches exactly when one of its branches does, whether the branches are
+//! tested in turn or indexed by value.
 
 use bson::{Bson, Document, RawDocumentBuf, bson, doc};
 use document::Collation;

@@ -1,4 +1,4 @@
-//! Filters under a collation: what matches, and where an index has it.
+//! Tests matching and index bounds of filters under a collation.
 
 use bson::{Bson, Document, doc};
 use document::key_encoding::Direction;
@@ -37,7 +37,7 @@ fn comparisons_of_filters_follow_the_collation() {
         let filter = Filter::parse_in(&raw(query.clone()), &context).expect("valid");
         assert_eq!(filter.matches(&document), matches, "{query}");
     }
-    // A collation has many strings for one value: none of them names the document.
+    // Under a collation many strings are equal, so a string does not identify a single `_id`.
     let by_id = Filter::parse_in(&raw(doc! { "_id": "a" }), &context).expect("valid");
     assert_eq!(by_id.exact_id(), None);
     let by_id = Filter::parse_in(&raw(doc! { "_id": 7 }), &context).expect("valid");
@@ -47,7 +47,7 @@ fn comparisons_of_filters_follow_the_collation() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    /// Index keys, sort keys and comparisons agree, and so do bounds with what matches.
+    /// Index keys, sort keys and comparisons agree on the order, and bounds agree with matching.
     #[test]
     fn keys_bounds_and_matches_agree(
         strength in 1..4i32,

@@ -171,7 +171,7 @@ fn value_filters_take_the_four_forms_of_a_condition() {
     assert!(!holds(bson!({ "a": 1 }), bson!(1)));
     assert!(holds(bson!(2), bson!(2.0)));
     assert!(holds(regex("^x"), bson!("xy")));
-    // A value is not searched for members.
+    // A value filter does not traverse the members of an array.
     assert!(!holds(bson!(2), bson!([2])));
 }
 
@@ -288,7 +288,7 @@ fn the_opposite_of_a_condition_is_bounded_by_what_lies_outside() {
             },
         ]
     );
-    // An empty array is not null, and stands as undefined in an index.
+    // An empty array is not null, and is indexed as undefined.
     let (_, intervals, exact) = bounds(doc! { "a": { "$ne": bson!(null) } }).remove(0);
     assert!(!exact);
     assert!(intervals.iter().any(|i| i.contains(RawBsonRef::Undefined)));
@@ -388,7 +388,7 @@ fn overlapping_intervals_are_merged() {
     );
 }
 
-/// Whether some index entry of `document` lies inside.
+/// Whether any of a document's index `values` lies within `bounds`.
 fn is_in_bounds(bounds: &PathBounds<'_>, values: &[RawBsonRef<'_>]) -> bool {
     values.iter().any(|value| {
         bounds
@@ -407,7 +407,7 @@ proptest! {
         prop_assert_eq!(parsed.matches(&raw(document.clone())), model::matches(&query, &document));
     }
 
-    /// No match lies outside the bounds, and exact bounds hold nothing else.
+    /// No match lies outside the bounds, and exact bounds contain only matches.
     #[test]
     fn bounds_hold_every_match(query in model::any_query(), document in model::any_document()) {
         let parsed = Filter::parse(&raw(query)).unwrap();
@@ -433,7 +433,7 @@ proptest! {
         }
     }
 
-    /// Many values of `$all` are tested together.
+    /// `$all` with many values, which uses a set, agrees with testing each value separately.
     #[test]
     fn all_of_many_values_is_each_of_them(
         values in prop::collection::vec(crate::testing::any_value(), 8..14),

@@ -1,12 +1,12 @@
-//! The same semantics again over trees, written for plainness: every rule is looked up anew for
-//! every value.
+//! A reference model of filter semantics over document trees. It favors simplicity over speed, and
+//! interprets the query again for every value.
 
 use std::cmp::Ordering;
 
 use bson::{Bson, Document, Regex, doc};
 use proptest::prelude::*;
 
-/// What stands at `path`, as matching sees it; None is a missing value.
+/// The values at `path` that matching tests; `None` is a missing value.
 fn visits(document: &Document, path: &[&str], enter_last: bool) -> Vec<Option<Bson>> {
     let rest = &path[1..];
     match document.get(path[0]) {
@@ -85,7 +85,7 @@ fn field_matches(path: &str, condition: &Bson, document: &Document) -> bool {
 /// A condition on one visited value.
 type Test<'t> = &'t dyn Fn(&Option<Bson>) -> bool;
 
-/// Whether all `operators` hold, where `any` tells whether some visited value passes a test.
+/// Whether all `operators` hold; `any` returns whether some visited value passes a test.
 fn operators_hold(operators: &Document, any: &dyn Fn(bool, Test<'_>) -> bool) -> bool {
     operators.iter().all(|(name, operand)| match name.as_str() {
         "$eq" => any(true, &|value| compares(value, operand, &[Ordering::Equal])),
@@ -171,7 +171,7 @@ fn equal_or_found(value: &Option<Bson>, operand: &Bson) -> bool {
     }
 }
 
-/// The patterns of the generator: text, with or without an anchor.
+/// Matches the only patterns that the generator produces: literal text, with or without `^`.
 fn text_found(pattern: &str, text: &str) -> bool {
     match pattern.strip_prefix('^') {
         Some(prefix) => text.starts_with(prefix),
@@ -187,7 +187,7 @@ fn compares(value: &Option<Bson>, operand: &Bson, accepted: &[Ordering]) -> bool
         return equal_is_accepted && matches!(value, Bson::Null | Bson::Undefined);
     }
     if *operand == Bson::MinKey || *operand == Bson::MaxKey {
-        // They compare with every type.
+        // MinKey and MaxKey compare with every type.
         return if value == operand {
             equal_is_accepted
         } else if *operand == Bson::MinKey {

@@ -48,7 +48,7 @@ impl Rewriter<'_> {
         Ok(())
     }
 
-    /// None at the end of the pattern.
+    /// Parses the next member of the class; `None` at the end of the pattern.
     fn class_item(&mut self) -> Option<Result<ClassItem, String>> {
         let character = self.next()?;
         Some(match character {
@@ -61,7 +61,7 @@ impl Rewriter<'_> {
         })
     }
 
-    /// `[:name:]` after its first bracket.
+    /// Parses `[:name:]`, whose opening bracket has been consumed.
     fn posix_class(&mut self) -> Option<String> {
         let text = self.rest.strip_prefix(':')?;
         let unsigned = text.strip_prefix('^').unwrap_or(text);

@@ -1,4 +1,5 @@
-//! How a pattern is compiled changes its cost, never its answers or its charges.
+//! Tests that the way a pattern is compiled affects only its speed and memory, never its matches or
+//! its `document::work` charges.
 
 use bson::{RawDocumentBuf, doc, rawdoc};
 use proptest::prelude::*;

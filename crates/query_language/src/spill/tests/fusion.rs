@@ -1,4 +1,4 @@
-//! `$rankFusion` agrees with its definition, in memory and on disk.
+//! Tests `$rankFusion` against its definition, in memory and when it spills.
 
 use bson::raw::RawArray;
 
@@ -27,7 +27,7 @@ impl Collections for Own {
     }
 }
 
-/// Ranks all documents by `a`, and those with `b` below 6 by `b`, with `weight`.
+/// Fuses two rankings: all documents by `a`, and, with `weight`, those whose `b` is below 6 by `b`.
 fn fused(values: &[(i32, i32)], weight: f64, limit: i32, context: Context) -> Vec<(i32, f64)> {
     let documents = (0..).zip(values);
     let documents = documents.map(|(id, (a, b))| doc! { "_id": id, "a": a, "b": b });

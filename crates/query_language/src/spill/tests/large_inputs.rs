@@ -1,4 +1,4 @@
-//! Every stage, on input ten times its memory budget, gives the result that it gives in memory.
+//! Tests that every stage gives its in-memory result on an input ten times its memory budget.
 
 use bson::raw::RawArray;
 
@@ -9,7 +9,8 @@ use crate::interruption::{self, Requester};
 const BUDGET_BYTES: usize = 1 << 20;
 const DOCUMENTS: i32 = 1_280;
 const TEXT_BYTES: usize = 10 * BUDGET_BYTES / DOCUMENTS as usize;
-/// Per stage. Besides its budget, a stage holds merge buffers, or a window after its sort.
+/// The peak memory allowed per stage. Besides its budget, a stage holds merge buffers, or a window
+/// after its sort.
 const PEAK_BYTES_MAX: usize = 2 * BUDGET_BYTES;
 
 /// Stages that need no disk however large their input is.
@@ -48,8 +49,8 @@ const SPILLING: &[&str] = &[
 
 const WHOLE_WINDOW: &str = r#"[{"$setWindowFields": {"output": {"total": {"$count": {}}}}}]"#;
 
-/// Generates the documents of every collection, and records the peak of the pool whenever a stage
-/// reads a document, returns one or begins a spill file.
+/// Generates the documents of every collection, and records the pool's peak usage whenever a stage
+/// reads a document, returns one or creates a spill file.
 #[derive(Debug, Clone)]
 struct Observer {
     pool: Arc<MemoryPool>,
@@ -114,7 +115,7 @@ impl SpillSpace for Observer {
     }
 }
 
-/// Gives up once something has spilled.
+/// Interrupts the operation once something has spilled.
 impl Requester for Observer {
     fn has_given_up(&self) -> bool {
         self.space.records() > 0
@@ -132,7 +133,7 @@ impl Collections for Observer {
     }
 }
 
-/// Returns whether the pipeline spilled.
+/// Checks the pipeline's results and peak memory, and returns whether it spilled.
 fn check_within_budget(stages: &str) -> bool {
     let unlimited = Observer::new(SpaceInMemory::new(100 * BUDGET_BYTES));
     let limited = Observer::new(SpaceInMemory::new(BUDGET_BYTES));

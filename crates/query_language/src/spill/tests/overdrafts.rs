@@ -1,4 +1,5 @@
-//! Memory that cannot spill exceeds the pool only with the permit.
+//! Tests that memory that cannot spill exceeds the pool only while the operation holds the
+//! `Permit`.
 
 use bson::raw::RawArray;
 

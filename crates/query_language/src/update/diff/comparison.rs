@@ -15,7 +15,8 @@ use super::sections::{Sections, begin_array_diff, is_identical, name_and_value};
 /// The overhead of an oplog entry around a diff, as MongoDB counts it.
 const ENVELOPE_BYTES: usize = 15;
 
-/// `None` unless an oplog entry with the diff is smaller than one with `after`.
+/// The diff from `before` to `after`; `None` unless an oplog entry with the diff is smaller than
+/// one with the whole of `after`.
 pub(super) fn diff(before: &RawDocument, after: &RawDocument) -> Option<RawDocumentBuf> {
     let diff = of_documents(before, after);
     (diff.as_bytes().len() + ENVELOPE_BYTES < after.as_bytes().len()).then_some(diff)

@@ -30,7 +30,8 @@ use super::rewrite::Surroundings;
 use super::tree::Node;
 use sections::{Sections, name_and_value};
 
-/// Dotted paths repeat the names above them. They may take this many bytes per byte of a diff.
+/// The bytes of dotted paths allowed per byte of a diff. Each path repeats the names of its
+/// parents, so the paths can be much larger than the diff.
 const PATH_BYTES_PER_DIFF_BYTE: usize = 16;
 /// Bytes of dotted paths that any diff may use in addition.
 const PATH_BYTES_MIN: usize = 16 << 10;

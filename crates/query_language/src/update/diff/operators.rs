@@ -31,7 +31,7 @@ enum WriteKind<'a> {
     Remove,
     Update(RawBsonRef<'a>),
     Insert(RawBsonRef<'a>),
-    /// The elements of this array, from the path's last index on.
+    /// Appends the elements of this array, starting at the index that ends the path.
     Append(&'a RawArray),
 }
 
@@ -43,7 +43,7 @@ struct Walk<'a, 's> {
     renamed: BTreeMap<String, usize>,
 }
 
-/// `None` if nothing was written.
+/// The diff that the operators in `fields` produced; `None` if they wrote nothing.
 pub(super) fn diff(
     fields: &[(String, Node)],
     of: Surroundings<'_>,
@@ -179,8 +179,9 @@ impl<'a> Walk<'a, '_> {
         matches!(new.value(), RawBsonRef::Null) && !creates()
     }
 
-    /// `$[]` and `$[identifier]` report paths inside an element only if they select no other.
-    /// Otherwise they report the one element that they modified, or the whole array.
+    /// Reports the writes of `$[]` and `$[identifier]`. If they select a single element, the paths
+    /// inside it are reported. If they select several but modify one, that element is reported
+    /// whole. If they modify several, the whole array is reported.
     fn selected_elements(
         &mut self,
         selections: &[(Option<String>, Node)],
@@ -219,7 +220,7 @@ impl<'a> Walk<'a, '_> {
             .iter()
             .filter(|(identifier, _)| identifier.as_ref().is_none_or(selects));
         let first = Cow::Borrowed(&nodes.next()?.1);
-        // A conflict would have failed the update.
+        // The merge cannot fail here, because a conflict would have failed the update.
         nodes.try_fold(first, |merged, (_, node)| {
             tree::merge(&merged, node, "", self.of.edition)
                 .ok()
@@ -239,7 +240,8 @@ impl<'a> Walk<'a, '_> {
         }
     }
 
-    /// The source of a `$rename` is removed right after its destination is written.
+    /// Reorders the writes so that the source of a `$rename` is removed right after its destination
+    /// is written.
     fn order_renames(&mut self) {
         if self.renamed.is_empty() {
             return;
@@ -305,7 +307,8 @@ fn dotted(path: &[Part<'_>]) -> String {
     parts.collect::<Vec<_>>().join(".")
 }
 
-/// The diff of the container at `depth`, which all `writes` lead through. There is at least one.
+/// Encodes the diff of the container at `depth`. `writes` must not be empty, and all their paths
+/// must lead through that container.
 fn encode(writes: &[&Write<'_>], depth: usize) -> RawDocumentBuf {
     let mut groups: Vec<Vec<&Write<'_>>> = Vec::new();
     let mut positions = BTreeMap::new();

@@ -105,7 +105,7 @@ fn is_ambiguous(path: &[Part<'_>]) -> bool {
     })
 }
 
-/// One field of `disambiguatedPaths`: names as strings, indexes as numbers.
+/// Writes one field of `disambiguatedPaths`, with names as strings and array indexes as numbers.
 fn write_parts(out: &mut DocumentWriter, dotted: &str, path: &[Part<'_>]) {
     out.open_array(dotted);
     for part in path {

@@ -98,7 +98,8 @@ impl Operator for Arithmetic {
                 type_of(existing)
             ))
         })?;
-        // Of two NaNs the left one is the result, and MongoDB returns the operand's.
+        // If both are NaN, the left one is the result. MongoDB returns the operand's NaN, so the
+        // operand goes on the left.
         let (left, right) = if target.edition >= Edition::Fourth {
             (self.operand, current)
         } else {
@@ -144,7 +145,8 @@ impl Operator for Arithmetic {
     }
 }
 
-/// An equal result of the same type keeps the stored sign of a zero and precision of a decimal.
+/// The change that stores `value`. From `Edition::Third` on, an equal result of the same type is a
+/// no-op, which preserves the sign of a stored zero and the precision of a stored decimal.
 fn change_to(value: RawBson, existing: RawBsonRef<'_>, edition: Edition) -> Change<'static> {
     let is_same = value.element_type() == existing.element_type()
         && document::order::compare(value.as_raw_bson_ref(), existing).is_eq()

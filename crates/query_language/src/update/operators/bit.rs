@@ -95,7 +95,8 @@ impl Bit {
             .fold(start, |field, (operation, operand)| {
                 let bits = operation(field.wide(), operand.wide());
                 match (field, operand) {
-                    // Both are sign-extended: so is the result.
+                    // Both inputs are sign-extended, so the result is too, and the cast is
+                    // lossless.
                     (Operand::Int32(_), Operand::Int32(_)) => Operand::Int32(bits as i32),
                     _ => Operand::Int64(bits),
                 }

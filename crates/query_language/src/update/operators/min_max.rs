@@ -1,4 +1,4 @@
-//! `$min` and `$max`: the lower or higher of field and argument in the order of all BSON values.
+//! `$min` and `$max`: keep the lower or the higher of the field and the argument, in BSON order.
 
 use std::cmp::Ordering;
 
@@ -12,7 +12,7 @@ use crate::update::operator::{Change, Operator, ParseResult, PathChange, Target}
 #[derive(Debug)]
 struct MinMax {
     value: RawBson,
-    /// How the argument must compare to the field to replace it.
+    /// The ordering of the argument against the field at which the argument replaces it.
     replaces_when: Ordering,
     order: ValueOrder,
 }

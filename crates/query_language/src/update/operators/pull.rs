@@ -17,11 +17,11 @@ const MEMBER: &str = "member";
 
 #[derive(Debug)]
 enum Pull {
-    /// Members that are documents and match.
+    /// Removes the members that are documents and match the filter.
     Documents(Filter),
-    /// Members of any type; the filter is on the field [`MEMBER`].
+    /// Removes the members of any type that match the filter, which tests the field [`MEMBER`].
     Values(Filter),
-    /// Members equal to one of these.
+    /// Removes the members that equal one of these values.
     Equal(DistinctValues),
 }
 
@@ -65,8 +65,9 @@ pub(super) fn parse_all(
     Ok(())
 }
 
-/// `{$gt: 5}` tests the element itself; `{a: 5}` and `{$or: [...]}` test its fields. So does a
-/// leading `$not` from the third edition on, which makes it an error, as in MongoDB.
+/// Whether the condition tests the element itself, like `{$gt: 5}`, rather than its fields, like
+/// `{a: 5}` and `{$or: [...]}`. From the third edition on, a leading `$not` counts as a condition
+/// on fields, which makes it an error, as in MongoDB.
 fn is_value_predicate(condition: &RawDocument, edition: Edition) -> bool {
     raw::elements(condition).next().is_some_and(|first| {
         first.name.starts_with('$')

@@ -34,9 +34,10 @@ struct MemberOrder {
 
 #[derive(Debug)]
 enum By {
-    /// The member itself.
+    /// Sorts by the element itself.
     Whole(Direction),
-    /// The values at these paths. They are missing for elements that are not documents.
+    /// Sorts by the values at these paths, which count as missing in elements that are not
+    /// documents.
     Fields(Vec<(Path, Direction)>),
 }
 
@@ -123,7 +124,8 @@ impl MemberOrder {
                 sort_as_an_index(members, fields);
             }
             By::Fields(fields) if members.len() > 1 => {
-                // The keys can be as large as the product of the array and the pattern.
+                // Account for the keys: their total size can be the array's size times the number
+                // of sort fields.
                 let mut memory = TransientMemory::default();
                 let mut keyed = Vec::with_capacity(members.len());
                 for member in members.drain(..) {

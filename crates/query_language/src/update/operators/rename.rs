@@ -1,4 +1,4 @@
-//! `$rename`: the value moves to another path; both paths lead through embedded documents only.
+//! `$rename`: moves a value to another path. Neither path may lead through an array.
 
 use bson::raw::RawBsonRef;
 use document::{DocumentError, Edition, ErrorKind, display, validate};
@@ -56,7 +56,8 @@ pub(super) fn parse(
             )));
         }
     }
-    // Only this update path is a string value, so unlike a BSON field name it may contain a NUL.
+    // Unlike other update paths, the destination is a string value and not a BSON field name, so it
+    // may contain a NUL.
     if comparison.edition() > Edition::First {
         validate::check_field_name(destination)
             .map_err(|error| DocumentError::location(9_867_600, error.message))?;

@@ -19,7 +19,7 @@ enum GrowingNode {
 
 type Fields = BTreeMap<FieldName, GrowingNode>;
 
-/// In the order of their first use.
+/// The `$[]` and `$[identifier]` branches of an array, in the order of their first use.
 #[derive(Default)]
 struct Members {
     nodes: Vec<(Option<String>, GrowingNode)>,

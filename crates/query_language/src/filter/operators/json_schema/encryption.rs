@@ -10,9 +10,9 @@ use document::raw;
 
 use super::{mismatch, types};
 
-/// The first bytes that mark a ciphertext with a type in its header.
+/// The values of a ciphertext's first byte for which its header contains the original type.
 const WITH_TYPE: [u8; 2] = [1, 2];
-/// The offset of the type, after that byte and the key id.
+/// The offset of the original type in the header, after the first byte and the 16-byte key id.
 const TYPE_POSITION: usize = 17;
 
 /// The parsed `encrypt` keyword.

@@ -26,7 +26,8 @@ use encryption::EncryptionRule;
 
 /// The maximum nesting depth of schemas.
 const DEPTH_MAX: usize = 100;
-/// From this many names on, they are looked up together instead of one by one.
+/// The minimum number of `required` names for which the document's field names are collected in a
+/// set, instead of searched once per name.
 const NAMES_MANY: usize = 16;
 
 /// The depth of a schema and the rules for parsing it.
@@ -54,7 +55,7 @@ struct Schema {
 #[derive(Debug)]
 enum Rule {
     Types(BTreeSet<u8>),
-    /// Keys of the values.
+    /// The allowed values, encoded by `equality::key`.
     Enum(BTreeSet<Vec<u8>>, Edition),
     Encrypted(EncryptionRule),
     Properties(Box<Properties>),
@@ -248,7 +249,7 @@ fn boolean(keyword: &str, value: Option<RawBsonRef<'_>>) -> Result<bool, Documen
     }
 }
 
-/// The types of `type` (JSON's names) or `bsonType`.
+/// Parses the value of `type`, which takes JSON's type names, or of `bsonType`.
 fn types(keyword: &str, value: RawBsonRef<'_>) -> Result<BTreeSet<u8>, DocumentError> {
     let single = [value];
     let names: Vec<RawBsonRef<'_>> = match value {
@@ -379,7 +380,8 @@ fn rule<'s>(
         "not" => Rule::Not(Box::new(sub_schema(keyword, value, place)?)),
         "dependencies" => dependencies(value, place)?,
         "items" => items(value, get("additionalItems"), place)?,
-        // Without an array of `items` it has no effect, and nothing else validates it.
+        // Unless `items` is an array, `additionalItems` has no effect and is parsed nowhere else,
+        // so check its syntax here.
         "additionalItems"
             if place.is_strict
                 && value.as_bool().is_none()
@@ -541,7 +543,7 @@ impl Properties {
 }
 
 impl Rule {
-    /// A type-specific rule accepts values of any other type.
+    /// Whether `value` satisfies the rule. A type-specific rule accepts values of any other type.
     fn accepts(&self, value: RawBsonRef<'_>) -> bool {
         match self {
             Rule::Types(types) => types.contains(&(value.element_type() as u8)),

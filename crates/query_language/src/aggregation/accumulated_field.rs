@@ -20,7 +20,7 @@ pub(crate) struct AccumulatedField {
     name: &'static str,
     kind: Kind,
     argument: Expression,
-    /// `n`, evaluated over the key of the group.
+    /// The option `n` of `$firstN` and similar accumulators, evaluated on the group's key.
     n: Option<Expression>,
     /// The `sortBy` of `$top`, `$bottom`, `$topN` and `$bottomN`.
     sort: Option<SortSpec>,
@@ -129,7 +129,7 @@ impl AccumulatedField {
         self.name
     }
 
-    /// Which arguments the operator takes.
+    /// The accumulator's kind, which determines the arguments that it takes.
     pub fn kind(&self) -> Kind {
         self.kind
     }
@@ -161,7 +161,8 @@ impl AccumulatedField {
         &self.order
     }
 
-    /// The kind of its partial aggregates; `None` if they cannot be merged.
+    /// The kind of partial aggregate that a sliding window uses for this accumulator; `None` if its
+    /// partial results cannot be merged.
     pub fn stretches(&self) -> Option<StretchKind> {
         Some(match self.name {
             "$sum" | "$count" => StretchKind::Sum,
@@ -176,13 +177,14 @@ impl AccumulatedField {
         })
     }
 
-    /// False only if the accumulator uses constant memory.
+    /// Whether the accumulator's memory usage may grow with its input.
     pub fn grows(&self) -> bool {
         const FIXED: [&str; 5] = ["$avg", "$count", "$stdDevPop", "$stdDevSamp", "$sum"];
         !FIXED.contains(&self.name)
     }
 
-    /// Adds the top-level fields that it reads. False if it may read any field.
+    /// Adds the top-level fields that the accumulator reads to `fields`. Returns false if it may
+    /// read any field.
     pub fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         let sorted = self.sort.iter().flat_map(|sort| sort.fields());
         fields.extend(sorted.filter_map(|field| field.path.split('.').next().map(str::to_owned)));
@@ -196,7 +198,7 @@ impl AccumulatedField {
     }
 }
 
-/// Fails if accumulated values, which have to be in memory together, exceed their limit.
+/// Fails if the accumulated values, which cannot spill to disk, exceed `bytes_max`.
 pub(crate) fn check_memory(
     holder: &str,
     bytes: usize,
@@ -260,7 +262,8 @@ fn parse_accumulator(
     Ok(specification)
 }
 
-/// MongoDB rejects any list, but stored views may contain a list of one operand.
+/// Parses the argument of a unary accumulator. MongoDB rejects an array here, but lenient syntax
+/// accepts an array of one operand, because stored views may contain that form.
 fn unary(
     name: &str,
     argument: RawBsonRef<'_>,

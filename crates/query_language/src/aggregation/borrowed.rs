@@ -13,8 +13,9 @@ pub trait LendDocuments: Send {
     /// The next document, valid until the next call. An error ends the stream.
     fn lend(&mut self) -> Option<Result<&RawDocument, DocumentError>>;
 
-    /// Takes the next documents as columns, for the stage whose [`super::ColumnDemand`] the lender
-    /// was given. Those that are not taken are lent one by one.
+    /// Consumes the next documents of the current group and returns them as columns. Applies only
+    /// if this source was given a stage's [`super::ColumnDemand`]. Documents that are not consumed
+    /// this way are returned one by one by `lend`.
     fn followers(&mut self) -> Option<Followers<'_>> {
         None
     }
@@ -77,7 +78,7 @@ impl From<DocumentStream> for BorrowedDocuments {
 pub(super) struct FieldSelection(Option<TopLevelFields>);
 
 impl FieldSelection {
-    /// The document with the fields that are needed.
+    /// A copy of `document` with only the selected fields.
     pub fn copy(&self, document: &RawDocument) -> RawDocumentBuf {
         match &self.0 {
             Some(needed) => needed.of(document),

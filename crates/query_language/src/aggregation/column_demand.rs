@@ -1,5 +1,6 @@
-//! Describes a `$group` that can take whole columns of numbers: its key changes only with fields
-//! that are constant in a series and with a period of time, and its accumulators read plain fields.
+//! Describes a `$group` that can accumulate whole columns of time series values instead of single
+//! documents. Its key must depend only on fields that are constant in a series and on a period of
+//! time, and its accumulators must read plain fields.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,14 @@ const SECOND_MS: i64 = 1_000;
 const MINUTE_MS: i64 = 60 * SECOND_MS;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 const DAY_MS: i64 = 24 * HOUR_MS;
-/// 2000-01-01, from which `$dateTrunc` counts its bins.
+/// 2000-01-01, the origin of `$dateTrunc`'s bins.
 const REFERENCE_MS: i64 = 10_957 * DAY_MS;
 
-/// What such a `$group` reads. Documents are in one group if they agree in `constants` and in the
-/// period.
+/// The fields that a columnar `$group` reads. Documents belong to the same group if they have equal
+/// `constants` and fall in the same period.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ColumnDemand {
-    /// Top-level fields.
+    /// The top-level fields that must be equal in documents that are accumulated together.
     pub constants: BTreeSet<String>,
     /// The top-level date field that the key depends on, and the length of a period in ms.
     pub period: Option<(String, i64)>,
@@ -28,11 +29,11 @@ pub struct ColumnDemand {
     pub inputs: Vec<String>,
 }
 
-/// The documents that follow the last lent one and belong to the same group.
+/// The documents that follow the last borrowed document and belong to its group, as columns.
 pub struct Followers<'a> {
     /// The number of documents.
     pub count: usize,
-    /// Their values in each of [`ColumnDemand::inputs`].
+    /// One column of values for each field in [`ColumnDemand::inputs`].
     pub columns: Vec<Column<'a>>,
 }
 
@@ -46,7 +47,8 @@ impl ColumnDemand {
         })
     }
 
-    /// The demand of an unparsed group key. Parsing has already bounded its nesting.
+    /// Analyzes the unparsed `_id` of a `$group`; `None` if it does not allow columnar input. The
+    /// recursion is bounded because the expression parser has already checked the nesting.
     pub(super) fn of_key(key: RawBsonRef<'_>) -> Option<ColumnDemand> {
         let mut demand = ColumnDemand::default();
         demand.add(key).map(|()| demand)
@@ -75,7 +77,7 @@ impl ColumnDemand {
         let is_literal = |it: RawBsonRef<'_>| {
             raw::as_container(it).is_none() && !it.as_str().is_some_and(|it| it.starts_with('$'))
         };
-        // A time zone moves the boundaries of the periods.
+        // Reject non-literal options, and `timezone`, which would move the period boundaries.
         let mut options = operand.as_document().into_iter().flat_map(raw::elements);
         if !options.all(|it| it.name == "date" || it.name != "timezone" && is_literal(it.value())) {
             return None;

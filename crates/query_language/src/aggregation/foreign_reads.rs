@@ -1,7 +1,7 @@
 //! Lists the other collections that a pipeline reads, for authorization.
 //!
-//! The list comes from the parser that execution uses: a stage gets access to a collection only by
-//! declaring it (`stages::other_collections`). Views are not resolved.
+//! The list comes from the same parser that execution uses, and is complete because a stage can
+//! read a collection only after declaring it (`stages::other_collections`). Views are not resolved.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};

@@ -7,8 +7,8 @@ use super::accumulated_field::AccumulatedField;
 use crate::accumulators::{Kind, Which};
 use crate::expression::Expression;
 
-/// What such a `$group` needs. It gives the same result if documents that it does not need are
-/// left out, or if it gets the needed ones and then all of its input again.
+/// The documents that a `$group` needs from each group. The result is the same if all other
+/// documents are left out, or if the needed documents are followed by the whole input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupEnds {
     /// Documents with equal values at these paths are in the same group.
@@ -19,19 +19,21 @@ pub struct GroupEnds {
     pub ends: Vec<GroupEnd>,
 }
 
-/// One end of a group.
+/// The first or the last document of a group, in a given order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupEnd {
-    /// `$last` or `$bottom`, as opposed to `$first` or `$top`.
+    /// True for `$last`, `$bottom` and `$max`; false for `$first`, `$top` and `$min`.
     pub is_last: bool,
     /// The option `sortBy`; `None` for the order of the input.
     pub sort_by: Option<Vec<(String, Direction)>>,
-    /// `$min` or `$max` of the path in `sort_by`. Unlike a sort, they ignore null and compare arrays whole.
+    /// True for `$min` and `$max`, whose argument is the path in `sort_by`. Unlike a sort, they
+    /// ignore null and compare an array as a whole.
     pub is_extreme: bool,
 }
 
 impl GroupEnds {
-    /// `None` if the `$group` needs more.
+    /// Analyzes a `$group`; `None` if its key is not made of field paths and constants, or if an
+    /// accumulator needs more than the first or last document.
     pub(super) fn of<'f>(
         id: &Expression,
         fields: impl Iterator<Item = &'f AccumulatedField>,

@@ -15,10 +15,11 @@ use super::stage::{CountShape, Stage};
 use crate::filter::Filter;
 use crate::sort::SortSpec;
 
-/// The leading stages as a query for the planner: filter, then sort, skip and limit.
+/// The leading stages as a query for the planner: filter, then sort, skip and limit. "The rest"
+/// below means the stages of the pipeline that follow them.
 #[derive(Debug)]
 pub struct LeadingFind {
-    /// All leading `$match` stages.
+    /// The conjunction of all leading `$match` stages.
     pub filter: Filter,
     /// The filter as a document.
     pub filter_document: RawDocumentBuf,
@@ -28,17 +29,18 @@ pub struct LeadingFind {
     pub skip: u64,
     /// The maximum number of documents after `skip`; `Some(0)` returns none.
     pub limit: Option<u64>,
-    /// Set if the next stage only counts, so the documents need not be fetched. The result is one
-    /// document with this field (none if the count is zero), which the rest of the pipeline reads.
+    /// Set if the next stage only counts, so the documents need not be fetched. The query then
+    /// returns one document of this shape (none if the count is zero) as the input of the rest.
     pub count: Option<CountShape>,
     /// The top-level fields that the rest of the pipeline reads; other fields may be omitted.
     /// `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
-    /// Those, and the fields that the filter and the sort read.
+    /// The top-level fields that the filter, the sort and the rest read; `None` if they may read
+    /// any field.
     pub stored_fields: Option<BTreeSet<String>>,
-    /// Set if the rest begins with a `$group` that needs only the ends of each group.
+    /// Set if the rest begins with a `$group` that needs only each group's first or last document.
     pub group_ends: Option<GroupEnds>,
-    /// Set if the rest begins with a `$group` that can take columns.
+    /// Set if the rest begins with a `$group` that accepts columnar input.
     pub column_demand: Option<ColumnDemand>,
     /// Set if the rest begins with `$sample`.
     pub sample: Option<LeadingSample>,
@@ -51,7 +53,8 @@ impl Pipeline {
         split(self)
     }
 
-    /// All stages, in the order in which they run after [`Pipeline::split_leading`].
+    /// The pipeline after predicate pushdown: all stages, in the order in which they would run
+    /// after [`Pipeline::split_leading`].
     pub(super) fn reordered(self) -> Result<Pipeline, DocumentError> {
         let placed = pushdown::reorder(&self.stages, &self.written, &self.context)?;
         let (stages, written) = placed.into_iter().unzip();

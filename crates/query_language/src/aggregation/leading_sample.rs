@@ -8,7 +8,7 @@ use crate::context::RandomSequence;
 /// `size` documents.
 #[derive(Debug, Clone)]
 pub struct LeadingSample {
-    /// The number of documents that it returns.
+    /// The number of documents that the stage returns.
     pub size: usize,
     pub(super) draws: Arc<RandomSequence>,
 }

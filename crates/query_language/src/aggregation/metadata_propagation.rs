@@ -1,9 +1,9 @@
 //! Makes rows carry their [metadata](crate::metadata) through the stages that need it.
 //!
-//! Carrying starts at a search stage or `$rankFusion`, before a `$unionWith`, or before the first
-//! stage that changes the results of `$text`. It ends after the last stage that reads metadata. In
-//! between, most stages copy the metadata like any other field, and `$$ROOT` omits it. A pipeline
-//! that reads no metadata after such a stage runs without any of this.
+//! Metadata is attached at a search stage or `$rankFusion`, before a `$unionWith`, or before the
+//! first stage that changes the results of `$text`. It is detached after the last stage that reads
+//! it. In between, most stages copy the metadata like any other field, and `$$ROOT` omits it. If no
+//! later stage reads metadata, none is attached.
 
 use std::sync::Arc;
 
@@ -28,14 +28,14 @@ const CREATING_ROWS: &[&str] = &[
     "$sortByCount",
 ];
 
-/// The position of the last stage that may read an entry for which `is_wanted` holds.
+/// The position of the last stage that may read a metadata entry for which `is_wanted` is true.
 pub(super) fn last_reader(stages: &RawArray, is_wanted: fn(Meta) -> bool) -> Option<usize> {
     let reads = |stage: RawBsonRef<'_>| {
         let Some(stage) = stage.as_document().and_then(|it| raw::elements(it).next()) else {
             return false;
         };
         match (stage.name, stage.value()) {
-            // A sub-pipeline reads the metadata of its own rows.
+            // A sub-pipeline reads the metadata of its own rows, so only `let` counts here.
             ("$lookup", RawBsonRef::Document(options)) => {
                 raw::field(options, "let").is_some_and(|it| mentions(it, is_wanted))
             }
@@ -48,8 +48,8 @@ pub(super) fn last_reader(stages: &RawArray, is_wanted: fn(Meta) -> bool) -> Opt
     readers.map(|(position, _)| position).last()
 }
 
-/// Starts carrying if `stage` requires it and a later stage reads metadata. Returns the internal
-/// stage to run before `stage`, if any.
+/// Starts carrying metadata if `stage` requires it; called only if a later stage reads metadata.
+/// Returns the internal stage to run before `stage`, if any.
 pub(super) fn start_before(stage: &RawDocument, context: &mut Context) -> Option<Stage> {
     let name = name_of(stage);
     if is_ranked_source(name) && context.supports_search() {
@@ -85,14 +85,14 @@ pub(super) fn end(context: &mut Context) -> Option<Stage> {
     })
 }
 
-/// A stage that sets [`Meta::Rank`]: the position from 1, except that consecutive rows that are
-/// equal in `order` share the rank of the first.
+/// A stage that sets [`Meta::Rank`] to each row's 1-based position. Consecutive rows that tie in
+/// `order` all get the rank of the first of them.
 pub(super) fn rank(order: Option<SortSpec>) -> Stage {
     Stage::Other(Box::new(Rank(order)))
 }
 
-/// Parses a stage whose input carries metadata, and updates `context` for its output.
-/// `parse_plain` parses it in a given context.
+/// Parses a stage whose input carries metadata, and updates `context` for the stage's output.
+/// `parse_plain` is the ordinary stage parser.
 pub(super) fn parse(
     stage: &RawDocument,
     context: &mut Context,
@@ -124,7 +124,7 @@ fn parse_match(
 ) -> Result<Stage, DocumentError> {
     // As in MongoDB, a filter cannot read the text score.
     let mut context = context.clone().with_scores(TextScores::None);
-    // Only `$jsonSchema` can observe a field that it cannot name.
+    // No path can name the metadata field, but `$jsonSchema` would see it as an extra property.
     let detaches = has_element(stage.into(), &|it| it.name == "$jsonSchema");
     if detaches {
         if mentions(stage.into(), |meta| meta != Meta::TextScore) {
@@ -201,7 +201,8 @@ impl RunStage for Rank {
     }
 }
 
-/// A `$match` that stays in its place: moving it would parse it again, for rows without metadata.
+/// A `$match` on rows that carry metadata. It is exempt from predicate pushdown, which would parse
+/// the filter again in a context without metadata.
 #[derive(Debug)]
 struct MatchCarried {
     filter: Filter,
@@ -224,12 +225,14 @@ impl RunStage for MatchCarried {
     }
 }
 
-/// A stage that builds a new document from each input, and may drop the metadata.
+/// Wraps a stage that builds a new document from each input, and restores the metadata that the
+/// stage may have dropped.
 #[derive(Debug)]
 struct Reattach {
     stage: Arc<dyn RunStage>,
-    /// A projection that excludes fields keeps the metadata. An expression never does, whatever
-    /// the first field of its result is called.
+    /// Whether the stage is `$project`, which keeps the metadata if it only excludes fields. The
+    /// result of `$replaceRoot` never has metadata, even if its first field has the metadata
+    /// field's name.
     is_projection: bool,
 }
 
@@ -260,7 +263,8 @@ fn mentions(value: RawBsonRef<'_>, is_wanted: fn(Meta) -> bool) -> bool {
     })
 }
 
-/// Searches at any depth, which the nesting of requests bounds.
+/// Whether `value` contains a matching element at any depth. The nesting limit for requests bounds
+/// the recursion.
 fn has_element(value: RawBsonRef<'_>, is_sought: &impl Fn(&raw::Element<'_>) -> bool) -> bool {
     raw::as_container(value).is_some_and(|container| {
         raw::elements(container).any(|it| is_sought(&it) || has_element(it.value(), is_sought))

@@ -1,11 +1,9 @@
-//! Aggregation pipelines as pull iterators: a stage pulls from the one before it as the result is
-//! pulled.
+//! Aggregation pipelines as lazy iterators: each stage pulls documents from the preceding stage.
 //!
-//! A pipeline is parsed whole before it runs. Stages come from the registry in `stages`,
-//! accumulators of `$group` from the one in `accumulators`. Stages either stream, or spill to disk
-//! above [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX) if the context provides spill
-//! space and fail if it does not. Nothing depends on a clock, on unseeded randomness or on hash
-//! order.
+//! The whole pipeline is parsed before it runs. Stages are registered in `stages`, and the
+//! accumulators of `$group` in `accumulators`. A stage that does not stream spills to disk above
+//! [`MEMORY_BYTES_MAX`](crate::resources::MEMORY_BYTES_MAX), or fails if the context provides no
+//! spill space. Nothing depends on a clock, on unseeded randomness or on hash order.
 
 mod accumulated_field;
 mod borrowed;

@@ -8,14 +8,14 @@ use document::raw::{self, DocumentWriter};
 
 use crate::expression::bytes_of;
 
-/// A copy of `document` with `value` at `path`, or without that field for `None`. Anything on the
-/// way that is not a document, including an array, is replaced by one.
+/// A copy of `document` with `value` at `path`, or without that field if `value` is `None`. An
+/// intermediate value that is not a document, even an array, is replaced by a document.
 pub(super) fn with_field(
     document: &RawDocument,
     path: &Path,
     value: Option<RawBsonRef<'_>>,
 ) -> RawDocumentBuf {
-    // The replaced value may be most of the document.
+    // The capacity excludes the replaced value, which may be most of the document.
     let replaced = path.get(document).map_or(0, bytes_of);
     let kept = document.as_bytes().len().saturating_sub(replaced);
     let mut out = DocumentWriter::with_capacity(kept + value.map_or(0, bytes_of) + 64);
@@ -23,8 +23,9 @@ pub(super) fn with_field(
     out.finish()
 }
 
-/// The values that a join takes from `path`: arrays on the way are traversed unless a position
-/// follows, an array at the end contributes its members, and missing fields contribute nothing.
+/// The values that a join reads from `path`. An intermediate array is traversed unless the next
+/// path component is an array index, an array at the end of the path contributes its members, and a
+/// missing field contributes nothing.
 pub(super) fn join_values<'d>(document: &'d RawDocument, path: &Path) -> Vec<RawBsonRef<'d>> {
     let mut found = Vec::new();
     collect(document.into(), Some(path.as_str()), &mut found);

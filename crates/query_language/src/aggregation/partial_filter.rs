@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::filter::Filter;
 use crate::resources::outside_operation;
 
-/// The conditions that every document in the output of a pipeline satisfied in its input.
+/// The conditions that an input document must satisfy to contribute to a pipeline's output.
 #[derive(Debug)]
 pub struct PartialFilter(Node);
 
@@ -30,8 +30,8 @@ enum Node {
 impl Pipeline {
     /// The `$match` conditions that can run before all other stages.
     pub fn partial_filter(&self) -> PartialFilter {
-        // A condition that fails to parse stays unknown, so memory pressure must not fail the
-        // parse.
+        // A parse failure turns a condition into `Unknown`, so parse outside the operation's memory
+        // limit: the result must not depend on memory pressure.
         PartialFilter(outside_operation(|| match self.split_leading() {
             Ok((leading, _)) => Node::of_filter(&leading.filter_document, &self.context),
             Err(_) => Node::Unknown,
@@ -40,7 +40,8 @@ impl Pipeline {
 }
 
 impl PartialFilter {
-    /// Whether `document` fails the filter whatever its top-level fields `unknown` are.
+    /// Whether `document` fails the filter for all possible values of the top-level fields named in
+    /// `unknown`.
     pub fn rejects(&self, document: &RawDocument, unknown: &[&str]) -> bool {
         self.0.evaluate(document, unknown) == Some(false)
     }
@@ -95,7 +96,7 @@ impl Node {
 
     /// `None` if the result depends on an unknown field, or the evaluation fails.
     fn evaluate(&self, document: &RawDocument, unknown: &[&str]) -> Option<bool> {
-        // One operand with the value `decisive` gives the result.
+        // Short-circuits on an operand that equals `decisive`: false for AND, true for OR.
         let combine = |operands: &[Node], decisive: bool| {
             let mut result = Some(!decisive);
             for operand in operands {

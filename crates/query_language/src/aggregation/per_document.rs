@@ -1,5 +1,5 @@
-//! Splits a pipeline before its first blocking stage, so that the stages before that one can run on
-//! parts of the input independently.
+//! Splits a pipeline before its first blocking stage, so that the preceding stages can run
+//! independently on parts of the input.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,7 +10,8 @@ use document::raw;
 use super::pipeline::Pipeline;
 use super::stage::Stage;
 
-/// Stages whose output for a document depends on nothing else, not even on another collection.
+/// Stages whose output for a document depends only on that document, and not on other documents or
+/// collections.
 const PER_DOCUMENT: &[&str] = &[
     "$addFields",
     "$match",
@@ -23,18 +24,19 @@ const PER_DOCUMENT: &[&str] = &[
     "$unwind",
 ];
 
-/// A pipeline in two parts.
+/// A pipeline split before its first blocking stage.
 #[derive(Debug)]
 pub struct PerDocumentSplit {
-    /// At least one stage. Its output for a concatenation of inputs is that of their outputs.
+    /// The per-document stages; never empty. Running them on parts of the input and concatenating
+    /// the outputs gives the same result as running them on the whole input.
     pub leading: Pipeline,
     /// The top-level fields that `rest` reads; `None` if it may read any.
     pub needed: Option<BTreeSet<String>>,
-    /// Reads all of its input before it returns a document.
+    /// The remaining stages, which read all of their input before they return a document.
     pub rest: Pipeline,
 }
 
-/// How many of the first `stages` work on each document alone.
+/// The number of leading stages that process each document independently.
 pub fn per_document_stages(stages: &RawArray) -> usize {
     let names =
         raw::members(stages).map(|stage| Some(raw::elements(stage.as_document()?).next()?.name));
@@ -44,13 +46,14 @@ pub fn per_document_stages(stages: &RawArray) -> usize {
 }
 
 impl Pipeline {
-    /// The split, if per-document stages lead to a blocking one. `per_document` is
-    /// [`per_document_stages`] of the array that the pipeline was parsed from.
+    /// Splits the pipeline; `None` unless it begins with per-document stages that are followed by a
+    /// blocking stage. `per_document` is the result of [`per_document_stages`] for the array that
+    /// the pipeline was parsed from.
     pub fn split_per_document(&self, per_document: usize) -> Option<PerDocumentSplit> {
         let is_listed = |written: &Option<usize>| written.is_some_and(|at| at < per_document);
         let mut position = 0;
         loop {
-            // Stages that run fused stay together.
+            // `step` returns two fused stages as one, so they are never split.
             let (stage, next) = self.step(position)?;
             match stage.as_ref() {
                 Stage::Match { .. } => {}

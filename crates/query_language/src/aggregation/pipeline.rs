@@ -19,7 +19,7 @@ use crate::sort::SortSpec;
 /// The maximum number of stages, including the preceding stages of enclosing pipelines. Each stage
 /// pulls from its predecessor, so this limits the call depth.
 pub const STAGES_MAX: usize = 1_000;
-/// The nesting levels that stages may add before a depth check is inserted.
+/// The nesting levels that stages may add to a document before a depth check is inserted.
 const NESTING_UNMEASURED_MAX: usize = 100;
 
 /// A parsed pipeline. Cheap to clone.
@@ -28,9 +28,9 @@ pub struct Pipeline {
     pub(super) stages: Vec<Arc<Stage>>,
     /// Each stage's index in the original array; `None` for a moved filter or an internal stage.
     pub(super) written: Vec<Option<usize>>,
-    /// The context of a filter that is moved, whose input carries no metadata.
+    /// The context for parsing pushed-down filters. It assumes that rows carry no metadata.
     pub(super) context: Context,
-    /// The metadata of the output, if that is exported.
+    /// The metadata that the output has, for a sub-pipeline that exports it to its enclosing stage.
     pub(super) provided: Provided,
 }
 
@@ -63,7 +63,8 @@ impl Pipeline {
         Pipeline::parse_stages(stages, context, last_reader, None)
     }
 
-    /// Parses the expansion of one stage, which passes on the metadata that its input carries.
+    /// Parses the stages that a stage such as `$fill` expands into. If the input carries metadata,
+    /// the output does too.
     pub(super) fn parse_expansion(
         stages: &RawArray,
         context: &Context,
@@ -157,7 +158,8 @@ impl Pipeline {
             .is_some_and(|stage| stage.makes_documents())
     }
 
-    /// The stages in execution order; `written` is the array they were parsed from.
+    /// The specifications of the stages in execution order, for explain. `written` is the array
+    /// that the pipeline was parsed from.
     pub fn shown(&self, written: &RawArray) -> Vec<RawDocumentBuf> {
         let written: Vec<RawBsonRef<'_>> = raw::members(written).collect();
         let shown = self.stages.iter().zip(&self.written);
@@ -188,7 +190,7 @@ impl Pipeline {
         self.output(self.run_from(next, stoppable(stream, &self.context)))
     }
 
-    /// A new execution whose input is pushed.
+    /// Starts a push-based execution of the pipeline, in which the caller feeds in the documents.
     pub(super) fn pushed(&self) -> PushedPipeline {
         let mut pushed = PushedPipeline::default();
         let resources = self.context.resources();
@@ -252,7 +254,8 @@ impl Pipeline {
         self.stages.iter().all(|stage| is_stateless(stage))
     }
 
-    /// Wraps the stream of the last stage: checks the stack, and ends after an error.
+    /// Wraps the last stage's stream to check the stack depth on each pull, and to end the stream
+    /// after an error.
     fn output(&self, mut stream: DocumentStream) -> DocumentStream {
         let (stages, mut failed) = (self.stages.len(), false);
         Box::new(std::iter::from_fn(move || {
@@ -273,7 +276,7 @@ fn internal(stage: Stage) -> PlacedStage {
     (Arc::new(stage), None)
 }
 
-/// Fails if `stage` must not follow the stages `before`.
+/// Fails if `stage` must come first in a pipeline, but follows the stages in `before`.
 fn check_position(stage: &Stage, before: &[PlacedStage]) -> Result<(), DocumentError> {
     if stage.makes_documents() && !before.is_empty() {
         return Err(DocumentError::location(
@@ -287,7 +290,8 @@ fn check_position(stage: &Stage, before: &[PlacedStage]) -> Result<(), DocumentE
     Ok(())
 }
 
-/// The order of the output of an input of `$rankFusion`, if rows can tie in it.
+/// The sort order of a `$rankFusion` input pipeline's output, used to give tied rows the same rank.
+/// `None` if rows cannot tie.
 fn final_order(
     stages: &[PlacedStage],
     context: &Context,

@@ -1,8 +1,8 @@
 //! A pipeline whose input is pushed instead of pulled, so that `$facet` can feed several pipelines
-//! in one pass without keeping their input.
+//! in one pass without buffering their input.
 //!
-//! Each document goes through the leading streaming stages at once and ends in the [`Sink`] of the
-//! first stage that has state. The stages after that one run when the input has ended.
+//! Each document immediately passes through the leading streaming stages and into the [`Sink`] of
+//! the first stateful stage. The remaining stages run when the input has ended.
 
 use std::iter::once;
 use std::sync::Arc;
@@ -32,17 +32,18 @@ pub(super) struct PushedPipeline {
 struct Streaming {
     stage: Arc<Stage>,
     run: Run,
-    /// Documents that have reached the stage.
+    /// The number of documents that have reached the stage.
     seen: u64,
 }
 
-/// The sink for a stage that has none of its own: it passes its input on unchanged.
+/// A sink for a stage that does not implement its own: it buffers the input and returns it
+/// unchanged.
 pub(super) fn buffer(resources: &QueryResources) -> Box<dyn Sink> {
     Box::new(DocumentBuffer::new("$facet", resources))
 }
 
 impl PushedPipeline {
-    /// Appends a `$skip`, a `$limit` or a stateless stage.
+    /// Appends a `$match`, a `$skip`, a `$limit` or a stateless stage.
     pub fn add_streaming(&mut self, stage: Arc<Stage>, run: Run) {
         self.streaming.push(Streaming {
             stage,

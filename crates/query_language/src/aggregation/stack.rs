@@ -1,24 +1,26 @@
 //! Bounds the stack that nested pipelines use.
 //!
-//! Each stage pulls from the one before it, and a sub-pipeline runs below all the stages that
-//! follow its `$lookup` or `$unionWith`. The limit on stages does not bound that sum, and stages
-//! differ tenfold in the stack that they need. So the stack is measured whenever a pipeline is
-//! pulled. Below the last check lie at most one pipeline and one facet.
+//! Each stage pulls from the one before it, so a sub-pipeline runs on top of the stack frames of
+//! all stages that follow its `$lookup` or `$unionWith`. The limit on a pipeline's length does not
+//! bound the total over all nesting levels, and the stack usage of stages differs tenfold. The
+//! stack is therefore measured whenever a document is pulled from a pipeline. At most one pipeline
+//! and one facet run deeper than the last check.
 
 use std::cell::Cell;
 
 use document::DocumentError;
 
-/// The stack that enclosing pipelines may have used when a sub-pipeline is pulled. A thread that
-/// runs pipelines needs twice this. Unoptimized code has larger frames.
+/// The maximum stack that enclosing pipelines may have used when a sub-pipeline is pulled. A thread
+/// that runs pipelines needs a stack of twice this size. Debug builds have larger frames.
 pub const PIPELINE_STACK_BYTES_MAX: usize = if cfg!(debug_assertions) {
     32 << 20
 } else {
     16 << 20
 };
 
-/// Optimized code can pull through a simple stage without a stack frame, but needs some to drop it.
-/// Only views can nest this many.
+/// The maximum total number of stages in nested pipelines. Measuring the stack is not enough:
+/// optimized code can pull through a simple stage without a stack frame, but still recurses to drop
+/// the stage. Only nested views can reach this limit.
 const NESTED_STAGES_MAX: usize = 100_000;
 
 /// MongoDB's `MaxSubPipelineDepthExceeded`.
@@ -31,12 +33,12 @@ thread_local! {
 /// The pipelines that are being pulled on this thread.
 #[derive(Clone, Copy)]
 struct Enclosing {
-    /// The stack address of the outermost.
+    /// The stack address at which the outermost pipeline was pulled.
     base: usize,
     stages: usize,
 }
 
-/// One pull of a pipeline, from its start until this is dropped.
+/// A guard that spans one pull from a pipeline. Dropping it restores the enclosing state.
 pub(super) struct Pull(Option<Enclosing>);
 
 impl Pull {

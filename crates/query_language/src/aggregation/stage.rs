@@ -48,7 +48,7 @@ pub(super) enum Stage {
 }
 
 impl Stage {
-    /// The context for the stages after this one.
+    /// The context for parsing the stages that follow this stage.
     pub fn context_behind(
         &self,
         context: Context,
@@ -89,10 +89,11 @@ impl Stage {
 }
 
 impl Provided {
-    /// What the rows of `context` have.
+    /// The metadata that the rows described by `context` have.
     pub fn by(context: &Context) -> Provided {
         let mut available = context.metadata().available;
-        // A sub-pipeline is first parsed without its collection's text index.
+        // A sub-pipeline is first parsed without its collection's text index, so assume that
+        // `$text` will provide a score.
         available.score |= matches!(context.scores(), TextScores::NoIndex);
         Provided {
             available,
@@ -116,7 +117,7 @@ pub(super) fn name_of(stage: &RawDocument) -> &str {
     raw::elements(stage).next().map_or("", |field| field.name)
 }
 
-/// MongoDB's error for `$text` on anything but the documents of a collection.
+/// MongoDB's error for a `$text` that does not run directly on a collection's documents.
 pub(super) fn text_not_first() -> DocumentError {
     DocumentError::location(
         17313,
@@ -124,7 +125,7 @@ pub(super) fn text_not_first() -> DocumentError {
     )
 }
 
-/// MongoDB's error for `$geoNear` on anything but the documents of a collection.
+/// MongoDB's error for a `$geoNear` that does not run directly on a collection's documents.
 pub(super) fn geo_near_not_first() -> DocumentError {
     DocumentError::location(
         40603,
@@ -133,12 +134,12 @@ pub(super) fn geo_near_not_first() -> DocumentError {
     )
 }
 
-/// Any other stage.
+/// The interface of every stage that has no variant of its own in `Stage`.
 pub(super) trait RunStage: Debug + Send + Sync {
     /// The stage's output over `input`.
     fn run(&self, input: DocumentStream) -> DocumentStream;
 
-    /// Like `run`, for a stage that makes documents, of which at most `rows_wanted` are pulled.
+    /// Like `run`, with a hint for source stages: at most `rows_wanted` documents will be pulled.
     fn run_for(&self, input: DocumentStream, _rows_wanted: Option<usize>) -> DocumentStream {
         self.run(input)
     }
@@ -153,8 +154,8 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// The fields of its input that it depends on, if only the fields `later` of its output are
-    /// used.
+    /// The top-level input fields that the stage depends on, given that later stages read only the
+    /// fields `later` of its output. `None` means the whole document.
     fn needs(&self, _later: Needs) -> Needs {
         None
     }
@@ -164,7 +165,7 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// Set for a `$group` that takes [`super::Followers`].
+    /// Set for a `$group` that accepts columnar input as [`super::Followers`].
     fn column_demand(&self) -> Option<ColumnDemand> {
         None
     }
@@ -174,8 +175,9 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// The input path that has the same value as the output `path`, including intermediate arrays
-    /// and missing values, so any condition is equivalent on both. `None` if that is not certain.
+    /// Maps an output `path` to the input path that has the same value, including intermediate
+    /// arrays and missing values, so that a condition on one path can be rewritten for the other.
+    /// `None` if no such path is known.
     fn origin(&self, _path: &str) -> Option<String> {
         None
     }
@@ -195,7 +197,7 @@ pub(super) trait RunStage: Debug + Send + Sync {
         self.gives_one_for_each()
     }
 
-    /// A new execution of a blocking stage whose input is pushed.
+    /// Starts a push-based execution of a blocking stage; `None` if the stage does not support it.
     fn sink(&self) -> Option<Box<dyn Sink>> {
         None
     }
@@ -205,12 +207,13 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// One stage that does the work of this one and the next with less memory.
+    /// Fuses this stage and the next into a single stage that needs less memory, if possible.
     fn fused_with(&self, _next: &dyn RunStage) -> Option<Box<dyn RunStage>> {
         None
     }
 
-    /// The sort that this stage begins with, which an index may provide, and the rest of the stage.
+    /// Splits the stage into its initial sort, which an index may provide, and the rest of the
+    /// stage.
     fn without_sort(&self) -> Option<(SortSpec, Box<dyn RunStage>)> {
         None
     }
@@ -220,7 +223,8 @@ pub(super) trait RunStage: Debug + Send + Sync {
         None
     }
 
-    /// The filter of that search, which only a planner can run, and the rest of the stage.
+    /// Splits the stage into the filter of its proximity search, which only the planner can run,
+    /// and the rest of the stage.
     fn without_search(&self) -> Result<Option<(RawDocumentBuf, Stage)>, DocumentError> {
         Ok(None)
     }
@@ -306,7 +310,7 @@ pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> I
     Box::new(std::iter::from_fn(move || {
         given = given.wrapping_add(1);
         if given.is_multiple_of(STOP_INTERVAL) && stop.is_given() {
-            // The caller knows the reason and replaces this error.
+            // The caller knows why the operation was cancelled, and replaces this error.
             return Some(Err(DocumentError::bad_value(
                 "the operation was interrupted",
             )));

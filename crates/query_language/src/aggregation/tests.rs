@@ -1,4 +1,5 @@
-//! Pipelines against plain loops, laziness, and limits.
+//! Tests pipelines against reference implementations with plain loops, and checks their laziness
+//! and limits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ fn run(stages: &[Document], documents: &[Document]) -> Vec<Document> {
         .collect()
 }
 
-/// Lends documents; copies that are kept have nothing but the fields that are needed.
+/// A source of borrowed documents whose owned copies contain only the needed fields.
 struct DocumentLender(std::vec::IntoIter<RawDocumentBuf>, Option<RawDocumentBuf>);
 
 impl LendDocuments for DocumentLender {
@@ -60,7 +61,7 @@ impl LendDocuments for DocumentLender {
     }
 }
 
-/// A row with values of all types under some names, some of them twice.
+/// A document with values of any type in the fields `k`, `v` and `w`, which may be duplicated.
 fn any_row() -> impl Strategy<Value = RawDocumentBuf> {
     let field = (prop::sample::select(vec!["k", "v", "w"]), any_value());
     prop::collection::vec(field, 0..5).prop_map(|fields| {
@@ -73,13 +74,14 @@ fn any_row() -> impl Strategy<Value = RawDocumentBuf> {
 }
 
 proptest! {
-    /// A field that is found in one pass, and an expression that has the same value.
+    /// Grouping by a plain field, which takes the one-pass extraction fast path, must match
+    /// grouping by an equivalent expression.
     #[test]
     fn groups_by_fields_are_those_by_equal_expressions(
         some in prop::collection::vec(any_row(), 0..12), order in prop::collection::vec(any::<prop::sample::Index>(), 0..40),
         collated in any::<bool>(),
     ) {
-        // Rows come again, so that groups have several.
+        // Repeat rows, so that groups contain more than one.
         let chosen = order.iter().filter(|_| !some.is_empty()).map(|at| some[at.index(some.len())].clone());
         let rows: Vec<RawDocumentBuf> = chosen.collect();
         let grouped = |key: Bson, value: Bson| doc! { "$group": {
@@ -106,7 +108,7 @@ proptest! {
     }
 }
 
-/// Counts what is pulled from it.
+/// A stream of documents, and a counter of how many have been pulled from it.
 fn counting(documents: usize) -> (DocumentStream, Arc<AtomicUsize>) {
     let pulled = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&pulled);
@@ -271,7 +273,7 @@ fn documents_between_stages_may_be_larger_than_those_returned() {
     };
     let counted = run(Context::checking()).expect("20 MiB on their way");
     assert_eq!(counted.get_i32("n").expect("there"), 20);
-    // What was applied under the rules of the first edition was refused.
+    // The first edition of the query language limits intermediate documents to 16 MiB.
     let refused = run(Context::checking().in_edition(document::Edition::First));
     assert_eq!(
         refused.expect_err("20 MiB").kind,
@@ -289,7 +291,8 @@ fn number() -> impl Strategy<Value = Bson> {
     ]
 }
 
-/// Equal up to rounding and the numeric type, in which MongoDB's windows differ from its groups.
+/// Equality that ignores rounding errors and numeric types, in which MongoDB's window functions
+/// differ from its `$group` accumulators.
 fn is_near(left: &Bson, right: &Bson) -> bool {
     let number = |value: &Bson| match value {
         Bson::Int32(integer) => Some(f64::from(*integer)),
@@ -308,8 +311,8 @@ fn is_near(left: &Bson, right: &Bson) -> bool {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A window that moves is put together from parts: the result is that of a group over the same
-    /// documents.
+    /// A sliding window merges partial aggregates. Its result must equal that of a `$group` over
+    /// the same documents.
     #[test]
     fn windows_give_what_groups_over_their_documents_give(
         values in prop::collection::vec(number(), 1..40), from in -6i32..3, width in 0i32..9,

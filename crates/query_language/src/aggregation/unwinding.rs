@@ -16,14 +16,14 @@ use crate::context::DocumentStream;
 #[derive(Debug)]
 pub(super) struct Unwinding {
     pub path: Path,
-    /// `includeArrayIndex`.
+    /// The option `includeArrayIndex`.
     pub index_path: Option<Path>,
-    /// `preserveNullAndEmptyArrays`.
+    /// The option `preserveNullAndEmptyArrays`.
     pub preserve_empty: bool,
 }
 
 impl Unwinding {
-    /// One document for each member of the array in each input document, built as they are pulled.
+    /// Lazily produces one document for each array member in each input document.
     pub fn of_arrays(self: &Arc<Self>, input: DocumentStream) -> DocumentStream {
         Box::new(Members {
             unwinding: Arc::clone(self),
@@ -35,7 +35,8 @@ impl Unwinding {
         })
     }
 
-    /// The same as if the array consisted of `matches`, which are never in memory together.
+    /// Unwinds `document` as if its array consisted of `matches`, without collecting the matches in
+    /// memory.
     pub fn of_matches(
         self: &Arc<Self>,
         document: &RawDocument,
@@ -78,15 +79,16 @@ struct Members {
     input: DocumentStream,
     /// The document that is being unwound.
     document: RawDocumentBuf,
-    /// The position of its array.
+    /// The position of the array in `document`.
     slot: Slot,
-    /// The types and positions of the members not yet returned, last first.
+    /// The types and byte ranges of the members not yet returned, in reverse order.
     remaining: Vec<(ElementType, Range<usize>)>,
     index: i64,
 }
 
 impl Members {
-    /// Begins to unwind `document`. Returns its only row if it has no members and is kept.
+    /// Begins to unwind `document`. If it has no array members but still belongs in the output,
+    /// returns its single output row.
     fn begin(&mut self, document: RawDocumentBuf) -> Option<RawDocumentBuf> {
         let unwinding = &*self.unwinding;
         let array = match self.slot.locate(&document, &unwinding.path) {
@@ -133,14 +135,14 @@ impl Iterator for Members {
 /// The position of a value in a document, so that it can be replaced without parsing again.
 #[derive(Default)]
 struct Slot {
-    /// The offsets of the documents that enclose the value, and their lengths without it.
+    /// The offset of each document that encloses the value, and its length excluding the value.
     enclosing: Vec<(usize, usize)>,
     type_offset: usize,
     value: Range<usize>,
 }
 
 impl Slot {
-    /// Finds the value that [`Path::get`] finds.
+    /// Finds the same value as [`Path::get`], and records its position.
     fn locate<'d>(&mut self, document: &'d RawDocument, path: &Path) -> Option<RawBsonRef<'d>> {
         self.enclosing.clear();
         let mut value = RawBsonRef::Document(document);
@@ -159,7 +161,7 @@ impl Slot {
         Some(value)
     }
 
-    /// A copy of the located document with another value.
+    /// A copy of `document`, as passed to `locate`, with the located value replaced by `value`.
     fn filled(&self, document: &RawDocument, kind: ElementType, value: &[u8]) -> RawDocumentBuf {
         let bytes = document.as_bytes();
         let mut row = [&bytes[..self.value.start], value, &bytes[self.value.end..]].concat();
@@ -173,7 +175,7 @@ impl Slot {
     }
 }
 
-/// The position of `part`, which borrows from `document`.
+/// The byte range of `part`, which must be a slice of `document`.
 fn range_in(document: &RawDocument, part: &[u8]) -> Range<usize> {
     let start = part.as_ptr().addr() - document.as_bytes().as_ptr().addr();
     start..start + part.len()

@@ -37,14 +37,16 @@ struct Condition {
 /// What a condition depends on.
 #[derive(Debug, Clone)]
 enum Dependence {
-    /// The values at these paths, which can be renamed.
+    /// The values at these paths. The condition can be rewritten if a stage renames them.
     Paths(BTreeSet<String>),
-    /// `$expr` on these fields. It can fail, so moving it must not expose it to more documents.
+    /// The top-level fields of a condition with `$expr`. Its evaluation can fail, so it must not
+    /// move to a position where it would see more documents.
     Fields(BTreeSet<String>),
     Anything,
 }
 
-/// Moves every condition, and then every [slice](slices), as early as possible.
+/// Moves every condition, and then every [slice](slices) (`$skip`, `$limit`, or `$sort` with a
+/// limit), as early as possible.
 pub(super) fn reorder(
     stages: &[Arc<Stage>],
     written: &[Option<usize>],
@@ -71,7 +73,8 @@ pub(super) fn reorder(
     Ok(placed)
 }
 
-/// Adds the top-level fields that a filter reads. False if it may read any.
+/// Adds the top-level fields that a filter reads to `fields`. Returns false if it may read any
+/// field.
 pub(super) fn add_needs(
     filter: &RawDocument,
     context: &Context,
@@ -86,7 +89,8 @@ pub(super) fn add_needs(
     }
 }
 
-/// Whether any stage may transform documents; a find takes over filters and sorts unchanged.
+/// Whether any of these stages may transform documents. If none does, pushdown is unnecessary,
+/// because the leading find absorbs filters and sorts as they are.
 fn changes_before(placed: &[PlacedStage]) -> bool {
     let mut stages = placed.iter().map(|(stage, _)| stage.as_ref());
     stages.any(|stage| matches!(stage, Stage::Other(_)))
@@ -222,7 +226,7 @@ fn looks_at(filter: &RawDocument, context: &Context) -> Dependence {
     }
 }
 
-/// `$ref`, `$id` and `$db` are DBRef fields.
+/// Whether `name` is an operator. `$ref`, `$id` and `$db` are not: they are DBRef fields.
 fn is_operator(name: &str) -> bool {
     name.starts_with('$') && !matches!(name.split('.').next(), Some("$ref" | "$id" | "$db"))
 }

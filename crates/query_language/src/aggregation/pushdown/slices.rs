@@ -1,5 +1,6 @@
-//! Moves `$skip`, `$limit` and a limited `$sort` before one-to-one stages, so that those stages run
-//! only on the documents that remain, and an index can provide the order.
+//! Moves `$skip`, `$limit` and a `$sort` with a limit before stages that return one document per
+//! input, so that those stages run only on the remaining documents, and an index can provide the
+//! order.
 
 use std::sync::Arc;
 
@@ -9,13 +10,14 @@ use super::PlacedStage;
 use crate::aggregation::stage::{RunStage, Stage, rows_wanted};
 use crate::sort::SortSpec;
 
-/// Moves each such stage as early as possible.
+/// Moves each `$skip`, `$limit` and limited `$sort` as early as possible.
 pub(super) fn move_forward(placed: &mut [PlacedStage]) {
     let stages: Vec<Arc<Stage>> = placed.iter().map(|(stage, _)| Arc::clone(stage)).collect();
     for (position, stage) in stages.iter().enumerate() {
         let sort = match stage.as_ref() {
             Stage::Skip(_) | Stage::Limit(_) => None,
-            // Without a limit nothing is saved, and the sort may have to hold larger documents.
+            // Moving a sort without a limit saves nothing, and it may have to hold larger
+            // documents.
             Stage::Sort(sort) if rows_wanted(&stages[position + 1..]).is_some() => Some(sort),
             _ => continue,
         };

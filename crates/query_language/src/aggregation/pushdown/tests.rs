@@ -1,5 +1,5 @@
-//! Which conditions move, and how they read then. That results stay the same is checked by
-//! `rewrite_model` in the tests of `query`.
+//! Tests which conditions are pushed down, and how they are rewritten. `rewrite_model` in the tests
+//! of `query` checks that the results stay the same.
 
 use bson::raw::{RawArrayBuf, RawDocumentBuf};
 use bson::{Document, doc};
@@ -22,7 +22,7 @@ fn parse(stages: &[Document]) -> Pipeline {
 #[test]
 fn conditions_move_before_what_they_do_not_depend_on() {
     let match_a = || doc! { "$match": { "a": 3 } };
-    // Stages, the filter of the find, and the stages behind it.
+    // Each case has the stages, the expected filter of the find, and the expected remaining stages.
     let cases = [
         (
             vec![doc! { "$addFields": { "q": 5 } }, match_a()],

@@ -7,7 +7,7 @@ use super::*;
 use crate::aggregation::{Collections, DocumentStream, Pipeline};
 use crate::context::Context;
 
-/// Every collection is a view with this pipeline, over one document.
+/// A mock in which every collection is a view that runs this pipeline on one document.
 #[derive(Debug)]
 struct Views(RawArrayBuf);
 
@@ -23,7 +23,7 @@ impl Collections for Views {
     }
 }
 
-/// The first error of a view that reads itself, on the stack that the server gives it.
+/// The first error code from a view that reads itself, run with the server's stack size.
 fn first_error(stages: Vec<Document>) -> Option<i32> {
     let run = move || {
         let raw = |stage| RawDocumentBuf::try_from(stage).expect("BSON");

@@ -123,7 +123,8 @@ impl RunStage for AddFields {
     }
 
     fn needs(&self, later: Needs) -> Needs {
-        // A field that is assigned to keeps its position, and may be an array to descend into.
+        // An assigned field is needed too: it keeps its position in the document, and its old value
+        // may be an array that the assignment descends into.
         let mut fields = with_paths(later, self.fields.names())?;
         let values = self.fields.leaves();
         let is_known = values.iter().all(|value| value.add_needs(&mut fields));

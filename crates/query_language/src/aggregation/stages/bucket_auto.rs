@@ -1,5 +1,5 @@
-//! `$bucketAuto`: buckets of about the same number of documents; equal values share a bucket. The
-//! documents are sorted first, on disk where they do not fit in memory.
+//! `$bucketAuto`: buckets with about the same number of documents; equal values share a bucket. The
+//! documents are sorted first, on disk if they do not fit in memory.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -34,7 +34,7 @@ struct Inner {
     group_by: Expression,
     buckets: usize,
     fields: Vec<(String, AccumulatedField)>,
-    /// The series that boundaries are rounded to.
+    /// The preferred number series that boundaries are rounded to.
     granularity: Option<Granularity>,
     order: ValueOrder,
     resources: QueryResources,
@@ -99,9 +99,9 @@ impl RunStage for BucketAuto {
 /// A lazy iterator over the buckets.
 struct Buckets {
     inner: Arc<Inner>,
-    /// Sorted by the `groupBy` value.
+    /// The input, sorted by the `groupBy` value.
     rows: Peekable<KeyedStream>,
-    /// Documents per bucket, not counting ties with its last value.
+    /// The number of documents per bucket, not counting those that tie with its last value.
     size: usize,
     made: usize,
     /// The upper bound of the previous bucket.

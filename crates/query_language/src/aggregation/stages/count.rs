@@ -1,4 +1,4 @@
-//! `$count`: one document with the number of documents; none when there are none.
+//! `$count`: returns one document with the number of input documents, or nothing for empty input.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! `$densify`: generates documents for the missing steps in a field's range. The input is sorted
-//! first, on disk where it does not fit in memory.
+//! first, on disk if it does not fit in memory.
 
 use std::cmp::Ordering;
 use std::iter::Peekable;
@@ -207,17 +207,17 @@ const WITHOUT_VALUE: u8 = 0;
 /// A lazy iterator over the input documents and the generated ones.
 struct DenseRows {
     inner: Arc<Inner>,
-    /// Sorted by partition, then by value.
+    /// The input, sorted by partition and then by the densified field.
     rows: Peekable<KeyedStream>,
     /// The minimum and maximum value over all partitions.
     ends: Option<(RawBson, RawBson)>,
     current: Option<Steps>,
     generated: usize,
-    /// No document has a value in the field.
+    /// Whether no input document has a value in the densified field.
     is_empty: bool,
 }
 
-/// The position within a partition.
+/// The state of stepping through one partition's range.
 struct Steps {
     /// The sort key prefix of the partition.
     partition: Vec<u8>,
@@ -226,7 +226,7 @@ struct Steps {
     current: Option<RawBson>,
     /// The upper bound; `None` if the partition's last document determines it.
     high: Option<RawBson>,
-    /// Whether there is a document at the current step.
+    /// Whether an input document has the current step's value, so that none is generated for it.
     is_present: bool,
 }
 
@@ -352,7 +352,7 @@ fn check_generated(generated: usize) -> Result<(), DocumentError> {
 }
 
 impl Inner {
-    /// The value in the field; `None` where it is null or missing.
+    /// The value of the densified field; `None` if it is null or missing.
     fn value<'d>(&self, document: &'d RawDocument) -> Option<RawBsonRef<'d>> {
         let value = self.field.get(document)?;
         (!matches!(value, RawBsonRef::Null | RawBsonRef::Undefined)).then_some(value)
@@ -453,8 +453,8 @@ impl Inner {
         }
     }
 
-    /// Each step is added to the previous one, as in MongoDB: rounding errors accumulate, and
-    /// months continue from the shortest one.
+    /// Adds the step to the previous value, as MongoDB does. Rounding errors therefore accumulate,
+    /// and a day that was clamped to the end of a short month stays clamped in later months.
     fn step_after(&self, previous: &RawBson) -> Option<RawBson> {
         if let (RawBson::DateTime(start), Some(unit)) = (previous, self.unit) {
             let millis = later_in_utc(start.timestamp_millis(), unit, self.step as i64)?;
@@ -465,7 +465,7 @@ impl Inner {
         Some(previous.add(step).ok()?.into())
     }
 
-    /// A document with the fields of its partition and the step.
+    /// Generates a document with the partition's fields and with `step` in the densified field.
     fn made(
         &self,
         id: &[Option<RawBson>],

@@ -1,4 +1,4 @@
-//! `$documents`: the input is given with the pipeline.
+//! `$documents`: a source stage that returns the documents given in its argument.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};

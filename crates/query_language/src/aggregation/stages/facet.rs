@@ -1,5 +1,5 @@
-//! `$facet`: several pipelines over the same input, each result an array of the one output
-//! document. The input is read once and pushed through all pipelines, so it is not kept.
+//! `$facet`: runs several pipelines on the same input, and returns one document with an array of
+//! results for each. The input is read once and pushed through all pipelines, without buffering.
 
 use std::collections::BTreeSet;
 

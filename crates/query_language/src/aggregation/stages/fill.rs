@@ -105,7 +105,7 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
         stage.end(begun);
         stages.push(stage.finish());
     }
-    // After the methods, whose results a `value` expression can read.
+    // The `value` fills come after the `method` fills, so that they can read the results.
     if any_value {
         let values = values.finish();
         let mut stage = DocumentWriter::with_capacity(128);

@@ -44,11 +44,11 @@ fn check_reads(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), 
 struct Lookup {
     from: ForeignCollection,
     context: Context,
-    /// Local path and foreign field.
+    /// The options `localField` and `foreignField`.
     fields: Option<(Path, String)>,
     variables: Vec<(String, Expression)>,
     pipeline: RawArrayBuf,
-    /// The join condition in `pipeline`, if `fields` has none.
+    /// The join condition found in `pipeline`; used only if `fields` is `None`.
     correlation: Option<Correlation>,
     /// The index on the foreign field of `fields` or `correlation`.
     index: Option<JoinIndex>,
@@ -62,7 +62,8 @@ struct Arguments<'d> {
     variables: Vec<Option<Value<'d>>>,
 }
 
-/// Matches that stream into `$unwind` are collected for the cache only up to this size.
+/// The maximum size of the matches that are collected for the cache while they stream into
+/// `$unwind`.
 const RECORDED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) fn parse_lookup(
@@ -251,7 +252,7 @@ impl Lookup {
         }
     }
 
-    /// The input for the sub-pipeline, if an index can provide it.
+    /// The foreign documents to run the sub-pipeline on, if the join index can provide them.
     fn candidates(
         &self,
         local: &[RawBsonRef<'_>],
@@ -272,7 +273,7 @@ impl Lookup {
             .map_or(Ok(None), |it| find(&it))
     }
 
-    /// The query for a document with these local values.
+    /// The pipeline to run on the foreign collection for an input document with these local values.
     fn stages(&self, local: &[RawBsonRef<'_>]) -> RawArrayBuf {
         let mut written = raw::members(&self.pipeline).peekable();
         let mut stages = RawArrayBuf::new();
@@ -289,8 +290,8 @@ impl Lookup {
         stages
     }
 
-    /// The number of random values drawn. Matches are cached only if computing them did not change
-    /// it, because `$rand` and `$sample`, even inside a view, are nondeterministic.
+    /// The number of random values drawn so far. Matches are cached only if computing them drew
+    /// none, because `$rand` and `$sample`, even inside a view, are nondeterministic.
     fn drawn(&self) -> Option<u64> {
         self.context.random_numbers().map(|numbers| numbers.drawn())
     }

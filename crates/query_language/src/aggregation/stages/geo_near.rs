@@ -1,6 +1,6 @@
 //! `$geoNear`: the documents of a collection, nearest first, with their distances.
 //!
-//! The search is a `$near` filter that the planner takes over; the rest of the stage only adds the
+//! The search is a `$near` filter that the planner executes; the rest of the stage only adds the
 //! output fields.
 
 use std::collections::BTreeSet;
@@ -35,7 +35,8 @@ const OPTIONS: &[&str] = &[
     "uniqueDocs",
 ];
 
-/// Options of the former `geoNear` command, with MongoDB's error and what replaces them.
+/// Options of the former `geoNear` command, each with MongoDB's error code and advice on what to
+/// use instead.
 const REMOVED_OPTIONS: &[(&str, i32, &str)] = &[
     ("collation", 40227, "set it on the aggregate command"),
     ("limit", 50858, "use a $limit stage"),
@@ -43,15 +44,16 @@ const REMOVED_OPTIONS: &[(&str, i32, &str)] = &[
     ("start", 50856, "use 'near'"),
 ];
 
-/// MongoDB's limits on the names in `key` and in the output paths, and its errors beyond them.
+/// MongoDB's maximum number of path components in `key` and in the output paths, each with the
+/// error code for exceeding it.
 const KEY_DEPTH: (usize, i32) = (180, 5_729_100);
 const OUTPUT_DEPTH: (usize, i32) = (199, 5_984_700);
 
-/// The stage as it is parsed. It cannot run before the planner has taken its search.
+/// The parsed stage. It cannot run until the planner has split off its search (`without_search`).
 #[derive(Debug)]
 struct GeoNear {
-    /// The filter and its `$near`. An error waits until the pipeline runs, because `$lookup` first
-    /// parses its pipeline without the values of its variables.
+    /// The filter and its `$near` condition. An error is deferred until the pipeline runs, because
+    /// `$lookup` first parses its sub-pipeline without the values of its variables.
     search: Result<(RawDocumentBuf, Arc<Near>), DocumentError>,
     output: Output,
 }
@@ -161,7 +163,8 @@ fn check_depth(path: &str, (names_max, code): (usize, i32)) -> Result<(), Docume
     Ok(())
 }
 
-/// An expression that may use `let` constants, but no document; `code` is the error if it does.
+/// Parses an expression that may use `let` constants but no document fields. Fails with `code` if
+/// it reads the document.
 fn parse_constant(
     name: &str,
     value: RawBsonRef<'_>,
@@ -177,7 +180,7 @@ fn parse_constant(
     Ok(expression)
 }
 
-/// `{$near: point, $minDistance: …, $maxDistance: …}`.
+/// Builds `{$near: point, $minDistance: …, $maxDistance: …}`.
 fn operators(
     near: &Expression,
     is_spherical: bool,
@@ -240,7 +243,8 @@ impl Output {
     /// Whether the output fields leave the value at `key` unchanged.
     fn preserves(&self, key: &Path) -> bool {
         let mut paths = std::iter::once(&self.distance).chain(&self.location);
-        // Top-level names decide, because an array on the way to an output field is replaced.
+        // Compare only top-level names, because writing an output field replaces any array along
+        // its path.
         paths.all(|path| path.components().next() != key.components().next())
     }
 }

@@ -8,7 +8,7 @@ use document::{DocumentError, display, raw};
 /// The allowed boundaries, besides zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Granularity {
-    /// Every n-th number of the series, times any power of ten.
+    /// A series and a stride n: the boundaries are every n-th number, times any power of ten.
     Series(&'static [u16], usize),
     PowersOfTwo,
 }
@@ -24,7 +24,7 @@ const R40: &[u16] = &[
     300, 315, 355, 375, 400, 425, 450, 475, 500, 530, 560, 600, 630, 670, 710, 750, 800, 850, 900,
     950,
 ];
-/// Only the numbers that are not in `R40`.
+/// The R80 series without the numbers that are in `R40`.
 const R80: &[u16] = &[
     103, 109, 115, 122, 128, 136, 145, 155, 165, 175, 185, 195, 206, 218, 230, 243, 258, 272, 290,
     307, 325, 345, 365, 387, 412, 437, 462, 487, 515, 545, 575, 615, 650, 690, 730, 775, 825, 875,
@@ -117,7 +117,7 @@ impl Granularity {
         })
     }
 
-    /// Applies `choose` to the boundaries near a number.
+    /// Computes the candidate boundaries around `value`, and returns the one that `choose` selects.
     fn beside(
         self,
         value: RawBsonRef<'_>,
@@ -176,7 +176,8 @@ fn scale(base: i64, exponent: i32, number: Numeric) -> Numeric {
     })
 }
 
-/// Typed like the result of `$pow`: an integer if it is integral and fits.
+/// 2 to the power of `exponent`, typed like the result of `$pow`: an integer if it is integral and
+/// fits, unless `number` is a decimal.
 fn power_of_two(exponent: i32, number: Numeric) -> Numeric {
     match (number, exponent) {
         (Numeric::Decimal(_), _) | (_, ..0) | (_, 63..) => scale(2, exponent, number),
@@ -185,7 +186,7 @@ fn power_of_two(exponent: i32, number: Numeric) -> Numeric {
     }
 }
 
-/// Doubles and decimals do not overflow.
+/// Multiplies doubles or decimals, for which `multiply` never reports an overflow.
 fn product(left: Numeric, right: Numeric) -> Numeric {
     left.multiply(right).unwrap_or(left)
 }

@@ -104,7 +104,7 @@ impl Matcher for GraphLookup {
         Ok(Box::new(matches.map(|found| Ok(found?.1))))
     }
 
-    /// In `_id` order.
+    /// Returns the matches in `_id` order.
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError> {
         let mut search = Search::new(self, document)?;
         let mut found = BTreeMap::new();
@@ -123,13 +123,13 @@ impl Matcher for GraphLookup {
 /// The traversal for one input document.
 struct Search {
     lookup: Arc<GraphLookup>,
-    /// The depth being read and its remaining documents.
+    /// The current depth of the search, and the documents still to be read at that depth.
     level: Option<(u64, DocumentStream)>,
     /// The values to query for at the next depth.
     frontier: Vec<RawBson>,
-    /// The keys of all values that have been in the frontier.
+    /// The encoded keys of all values that have been in the frontier, so that each is queried once.
     queued: BTreeSet<Vec<u8>>,
-    /// The keys of the ids found so far, which are compared without a collation.
+    /// The encoded `_id`s of the documents found so far. They are compared without a collation.
     visited: BTreeSet<Vec<u8>>,
     bytes: usize,
     share: MemoryShare,

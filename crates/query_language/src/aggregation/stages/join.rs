@@ -1,5 +1,5 @@
-//! The execution that `$lookup` and `$graphLookup` share: the matches of each document become an
-//! array in it, or, if an `$unwind` of that array follows, stream through without being collected.
+//! The join logic shared by `$lookup` and `$graphLookup`. Each document's matches are stored in it
+//! as an array. If an `$unwind` of that array follows, the matches are streamed instead.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -18,13 +18,14 @@ use crate::context::DocumentStream;
 
 /// Finds the documents that are joined to an input document.
 pub(super) trait Matcher: Debug + Send + Sync {
-    /// The matches, read as they are pulled.
+    /// The matches of `document`, as a lazy stream.
     fn stream(self: Arc<Self>, document: &RawDocument) -> Result<DocumentStream, DocumentError>;
 
     /// All matches; fails if they exceed the stage's size limit.
     fn array(self: Arc<Self>, document: &RawDocument) -> Result<Arc<RawArrayBuf>, DocumentError>;
 
-    /// Adds the top-level fields that the matches depend on. False if that may be any.
+    /// Adds the top-level input fields that the matches depend on to `fields`. Returns false if
+    /// they may depend on any field.
     fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool;
 }
 

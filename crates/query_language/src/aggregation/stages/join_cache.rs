@@ -1,8 +1,8 @@
 //! Caches the matches of a `$lookup` by the values that they depend on, so that a repeated local
-//! value, or a sub-pipeline without variables, is searched for once.
+//! value, or a sub-pipeline without variables, is queried only once.
 //!
-//! The cache takes only memory that the pool can spare and evicts nothing. If it fills up without
-//! being useful, it frees its memory and stays empty.
+//! The cache uses only memory that the pool can spare, and evicts nothing. If it fills up with too
+//! few hits, it frees its memory and disables itself.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -15,7 +15,7 @@ use crate::resources::{MemoryShare, QueryResources};
 
 /// The maximum size of one stage's cache.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// The memory of an entry besides its key and its matches.
+/// The memory overhead of an entry, in addition to its key and its matches.
 const ENTRY_BYTES: usize = 64;
 /// A full cache is kept only if it has fewer than this many entries per hit.
 const ENTRIES_PER_HIT_MAX: usize = 16;
@@ -36,7 +36,7 @@ struct Entries {
 /// The result of a cache lookup.
 pub(super) enum Cached {
     Hit(Arc<RawArrayBuf>),
-    /// The caller should offer the matches.
+    /// The key is not cached; the caller should pass the matches to `JoinCache::offer`.
     Miss,
     Disabled,
 }
@@ -87,7 +87,7 @@ impl JoinCache {
     }
 }
 
-/// Copies of cached matches, made as they are pulled.
+/// Streams cached matches, copying each one as it is pulled.
 pub(super) fn replay(matches: Arc<RawArrayBuf>) -> DocumentStream {
     let mut offset = size_of::<i32>();
     Box::new(std::iter::from_fn(move || {

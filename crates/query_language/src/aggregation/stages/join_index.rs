@@ -1,7 +1,8 @@
 //! Finds the matches of a join without parsing and planning a query for each input document.
 //!
-//! The first search is an ordinary query, because a join of one document gains nothing from a hash
-//! table. The second one asks for an [`EqualityIndex`], which serves all later ones that it can.
+//! The first lookup runs as an ordinary query, because a join with one input document gains nothing
+//! from a hash table. The second lookup requests an [`EqualityIndex`], which then serves every
+//! lookup that it can.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,7 +49,8 @@ impl JoinIndex {
             return Ok(None);
         }
         if self.index.get().is_none() {
-            // The plan for null, or for no value, says little about the plans for other values.
+            // The query plan for null or for an empty list is not representative of other values,
+            // so such a lookup is not used to choose the index.
             let is_null = |it: &RawBsonRef| matches!(it, RawBsonRef::Null | RawBsonRef::Undefined);
             if values.is_empty()
                 || values.iter().all(is_null)
@@ -71,7 +73,8 @@ impl JoinIndex {
     }
 }
 
-/// A query rejects such a value.
+/// Whether the value is a document whose first field starts with `$`. The query rejects such a
+/// value, so it must bypass the index to get the same error.
 fn has_operator(value: &RawBsonRef<'_>) -> bool {
     let first = value.as_document().and_then(|it| raw::elements(it).next());
     first.is_some_and(|field| field.name.starts_with('$'))
@@ -88,7 +91,7 @@ pub(super) struct Correlation {
 }
 
 impl Correlation {
-    /// The first such condition on one of `variables`.
+    /// Finds the first join condition in `pipeline` that uses one of `variables`.
     pub fn find(pipeline: &RawArray, variables: &[&str]) -> Option<Correlation> {
         let stages = raw::members(pipeline);
         let mut filters =
@@ -101,8 +104,9 @@ impl Correlation {
         Expression::parse(RawBsonRef::String(&self.operand), context)
     }
 
-    /// Values such that every document that satisfies the condition also matches `{field: {$in:
-    /// values}}`. `None` where expressions and filters disagree: about arrays and missing fields.
+    /// Values such that every document that satisfies the condition also matches
+    /// `{field: {$in: values}}`. `None` if a value is an array, null or missing, because
+    /// expressions and filters compare those differently.
     pub fn values<'v>(&self, operand: &'v Expression) -> Option<Vec<RawBsonRef<'v>>> {
         let value = operand.as_constant()?.as_raw_bson_ref();
         let values = if self.is_list {

@@ -1,4 +1,4 @@
-//! `$match`: documents that satisfy a query pass.
+//! `$match`: returns the documents that satisfy a filter.
 
 use bson::raw::RawBsonRef;
 use document::DocumentError;

@@ -1,4 +1,4 @@
-//! The registry of pipeline stages: one entry and one file each.
+//! The registry of pipeline stages. Each stage has an entry here and is implemented in a submodule.
 
 mod add_fields;
 mod bucket;
@@ -154,7 +154,7 @@ pub(super) fn run_borrowed(
 }
 
 /// Rejects oversized intermediate documents. Callers that return or store documents enforce a lower
-/// limit, which the first edition applies to every stage.
+/// limit; `Edition::First` applies that lower limit to the output of every stage.
 fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     let bytes_max = match context.edition() {
         Edition::First => DOCUMENT_BYTES_MAX,

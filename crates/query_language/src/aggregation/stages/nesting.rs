@@ -10,10 +10,11 @@ use crate::context::DocumentStream;
 use crate::expression::budget::refuse_depth;
 use crate::expression::check_depth;
 
-/// The nesting that a document may have when it leaves a sub-pipeline. Dotted paths add levels that
-/// the parser does not count, and without this limit those of all sub-pipelines would add up.
+/// The maximum nesting depth of a sub-pipeline's output document. Dotted paths add levels that the
+/// parser does not count, and without this limit the levels would add up across sub-pipelines.
 const OUTPUT_LEVELS_MAX: usize = 2_000;
-/// A level takes a type byte, a name terminator, a length and a document terminator.
+/// The minimum BSON size of one nesting level: a type byte, a name terminator, a length and a
+/// document terminator.
 const LEVEL_BYTES_MIN: usize = 7;
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ pub(super) struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// The argument of a stage, which must be an object.
+    /// Wraps a stage's argument. Fails with the error code `not_object` unless it is an object.
     pub fn of(
         stage: &'static str,
         argument: RawBsonRef<'a>,
@@ -80,7 +80,8 @@ impl<'a> Options<'a> {
             .map_err(|error| DocumentError::location(code, error.message))
     }
 
-    /// A non-negative integer. The codes are for non-numeric, negative and fractional values.
+    /// Takes an option that must be a non-negative integer. The three error codes are for
+    /// non-numeric, negative and fractional values.
     pub fn count_or(
         &mut self,
         name: &str,

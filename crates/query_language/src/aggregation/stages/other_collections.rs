@@ -18,7 +18,8 @@ pub(super) struct ForeignCollection {
 }
 
 impl ForeignCollection {
-    /// Fails if the context does not allow reading other collections.
+    /// Declares that `stage` reads the collection `name`. Fails if the context does not allow
+    /// reading other collections.
     pub(super) fn declare(
         context: &Context,
         stage: &str,

@@ -12,7 +12,7 @@ use crate::aggregation::stage::name_of;
 use crate::context::{Collections, Context};
 use crate::search::SearchKind;
 
-/// First stages that describe a collection.
+/// Stages that report on a collection, and must come first.
 const ABOUT_COLLECTION: &[&str] = &[
     "$collStats",
     "$indexStats",
@@ -20,7 +20,7 @@ const ABOUT_COLLECTION: &[&str] = &[
     "$planCacheStats",
 ];
 
-/// First stages that need `{aggregate: 1}`.
+/// Stages that need `{aggregate: 1}` instead of a collection, and must come first.
 const ABOUT_SERVER: &[&str] = &[
     "$currentOp",
     "$listClusterCatalog",
@@ -31,7 +31,8 @@ const ABOUT_SERVER: &[&str] = &[
 /// Other stages that `$facet` rejects at any depth.
 const NOT_IN_FACET: &[&str] = &["$changeStream", "$changeStreamSplitLargeEvent", "$geoNear"];
 
-/// Whether the stage ranks the documents of the pipeline's own collection, in place of its input.
+/// Whether `name` is a search stage or `$rankFusion`: a source stage that returns ranked documents
+/// of the pipeline's own collection.
 pub(crate) fn is_ranked_source(name: &str) -> bool {
     name == "$rankFusion" || SearchKind::of_stage(name).is_some()
 }
@@ -64,8 +65,8 @@ pub(super) fn check_ranked_source(
     Ok(())
 }
 
-/// The access of the stage `name` to the pipeline's own collection. There is none in an update, or
-/// after a stage that the server runs.
+/// Gives the stage `name` access to the pipeline's own collection. Fails in an update pipeline, or
+/// after a stage that the server runs, because there is no such collection.
 pub(super) fn own_collection(
     name: &str,
     context: &Context,
@@ -82,8 +83,8 @@ fn not_first_on_collection(name: &str) -> DocumentError {
     )
 }
 
-/// The error for a name that is not in the registry. `is_first` is its position in its own
-/// pipeline.
+/// The error for a stage name that is not in the registry. `is_first` is whether the stage comes
+/// first in its own pipeline.
 pub(super) fn unknown(name: &str, is_first: bool) -> DocumentError {
     if !is_first && (ABOUT_COLLECTION.contains(&name) || ABOUT_SERVER.contains(&name)) {
         let message = format!("{name} is only valid as the first stage in a pipeline");
@@ -118,7 +119,7 @@ pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError>
         return Err(DocumentError::location(40171, message));
     };
     match raw::elements(stage).next() {
-        // Further down, these are allowed or rejected by the stage that contains them.
+        // Only checked at the top level: in a sub-pipeline, the enclosing stage checks for these.
         Some(stage) if matches!(stage.name, "$facet" | "$merge" | "$out") => {
             Err(not_in_facet(stage.name))
         }
@@ -128,7 +129,8 @@ pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError>
     }
 }
 
-/// Recursion is bounded by the nesting of requests.
+/// Checks a stage inside `$facet` and, recursively, its sub-pipelines. The nesting limit for
+/// requests bounds the recursion.
 fn check_below_facet(name: &str, argument: RawBsonRef<'_>) -> Result<(), DocumentError> {
     if name == "$listClusterCatalog" {
         return Err(needs_database(name));

@@ -16,7 +16,7 @@ struct Redact {
     expression: Arc<Expression>,
 }
 
-/// The system variables; the expression must return one of them.
+/// The system variables of `$redact`; the expression must return one of them.
 const DECISIONS: [&str; 3] = ["DESCEND", "PRUNE", "KEEP"];
 
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {

@@ -88,7 +88,8 @@ impl RunStage for ReplaceRoot {
     }
 
     fn needs(&self, _: Needs) -> Needs {
-        // The error for a value that is not a document shows the whole input.
+        // Unless the root is an object expression, keep all fields: the error for a result that is
+        // not a document prints the whole input.
         self.root.as_object()?;
         let mut fields = BTreeSet::new();
         self.root.add_needs(&mut fields).then_some(fields)

@@ -36,7 +36,7 @@ fn count(argument: RawBsonRef<'_>, stage: &str, code: i32) -> Result<u64, Docume
 pub(super) fn skip(rows: u64, input: DocumentStream) -> DocumentStream {
     let mut left = rows;
     Box::new(input.filter(move |document| {
-        // An error is not a row.
+        // Errors are passed on, and do not count as skipped rows.
         let skipped = left > 0 && document.is_ok();
         left -= u64::from(skipped);
         !skipped

@@ -21,7 +21,8 @@ pub(super) type FieldValues<'d> = [Option<RawBsonRef<'d>>; FOUND_MAX];
 pub(super) struct Names(Vec<String>);
 
 impl Names {
-    /// The first field of each name; `None` if the document is malformed before it.
+    /// Extracts the first value of each named field. A value is `None` if the field is absent, or
+    /// if the document is malformed before the field.
     pub fn find<'d>(&self, document: &'d RawDocument) -> FieldValues<'d> {
         raw::first_values(document, &self.0)
     }
@@ -45,7 +46,8 @@ impl Names {
 pub(super) struct Input {
     pub expression: Expression,
     place: Option<usize>,
-    /// The value of a single-field object whose field is missing: `{a: "$a"}` yields `{a: null}`.
+    /// For an object expression with a single field, the result if that field's value is missing:
+    /// `{a: "$a"}` yields `{a: null}`.
     without_field: Option<RawBson>,
 }
 
@@ -91,7 +93,7 @@ pub(super) struct Field {
 /// The source of an accumulator's argument.
 #[derive(Debug)]
 enum Argument {
-    /// An extracted field.
+    /// The slot of an extracted field.
     Found(usize),
     Constant(RawBson),
     /// Evaluated for each document.
@@ -119,7 +121,8 @@ impl Field {
         }
     }
 
-    /// Adds what it reads to `demand`; `None` unless it can take columns without growing.
+    /// Adds the field that the accumulator reads to `demand`. Returns `None` if the accumulator
+    /// cannot take columnar input in bounded memory.
     pub fn add_to(&self, demand: &mut ColumnDemand, names: &Names) -> Option<()> {
         let name = self.specification.name();
         let keeps_one = matches!(name, "$first" | "$last" | "$min" | "$max");
@@ -144,7 +147,8 @@ impl Field {
         (keeps_one || sums).then_some(())
     }
 
-    /// Accumulates the followers of a document, after [`Field::add_to`] built `demand`.
+    /// Accumulates the columns of the documents that follow the last one in its group. `demand`
+    /// must have been built by [`Field::add_to`].
     pub fn feed_followers(
         &self,
         followers: &Followers<'_>,
@@ -160,7 +164,8 @@ impl Field {
                 let value = Some(value.as_raw_bson_ref());
                 (0..followers.count).try_for_each(|_| accumulator.add(value))
             }
-            // The accumulator keeps one value, and has already seen this one.
+            // The path has the same value as in the preceding document, so `$first`, `$last`,
+            // `$min` and `$max`, the only accumulators that get here, would not change.
             Argument::Expression => Ok(()),
         }
     }

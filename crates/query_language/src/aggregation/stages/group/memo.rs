@@ -1,22 +1,22 @@
 //! A direct-mapped cache from recent keys to their groups, which saves encoding and looking up the
 //! key.
 //!
-//! A hit has the same type and bytes as an earlier key, and therefore the same group. An evicted
-//! key is looked up again, so collisions affect only performance.
+//! A key hits only if it has the same type and bytes as a cached key, so it belongs to the same
+//! group. An evicted key is looked up again, so collisions affect only performance.
 
 use bson::raw::RawBsonRef;
 
 /// The number of slots; a power of two.
 const PLACES: usize = 512;
 const _: () = assert!(PLACES.is_power_of_two());
-/// Longer keys are not cached.
+/// The maximum length of a cached key.
 const KEY_BYTES_MAX: usize = 30;
 /// The multiplier for Fibonacci hashing: 2^64 divided by the golden ratio.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Maps recent keys to their groups.
 pub(super) struct Memo {
-    /// Empty until the first insertion.
+    /// The cache slots, allocated on the first insertion.
     places: Vec<Option<MemoEntry>>,
 }
 
@@ -31,7 +31,7 @@ struct MemoEntry {
 pub(super) struct Key {
     kind: u8,
     length: u8,
-    /// Zero-padded.
+    /// The key's bytes, padded with zeros.
     bytes: [u8; KEY_BYTES_MAX],
 }
 

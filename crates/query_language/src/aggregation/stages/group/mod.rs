@@ -1,12 +1,13 @@
 //! `$group`: one document per distinct key, with accumulators over the documents of the group.
 //!
-//! Keys are equal when their values are (`1` and `1.0` are one group); the first one seen is
-//! returned. Groups are returned in key order.
+//! Keys are compared by value (`1` and `1.0` are one group), and the first key seen becomes the
+//! group's `_id`. Groups are returned in key order.
 //!
-//! When memory is full the stage spills, if it has spill space: open groups may still grow a
-//! little, and the documents of other groups go to an external sort by key. The output merges both
-//! in key order. A single group has to fit in memory in the end, so one that holds most of the
-//! memory is never spilled: it waits if the pool is full, and fails above the limit.
+//! When memory is full the stage spills, if it has spill space: the groups in memory may still grow
+//! a little, and the documents of other groups go to an external sort by key. The output merges
+//! both in key order. Each group must eventually fit in memory, so a dominant group, one that holds
+//! more than half of the stage's memory, is never spilled: it waits if the memory pool is full, and
+//! fails if it exceeds the limit.
 
 mod fields;
 mod memo;
@@ -48,7 +49,7 @@ struct Inner {
     fields: Vec<Field>,
     /// The top-level fields that `id` and `fields` read.
     names: Names,
-    /// Set if it can take columns.
+    /// Set if the stage accepts columnar input.
     demand: Option<ColumnDemand>,
     /// How keys are compared.
     order: ValueOrder,
@@ -73,7 +74,8 @@ pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage
     )?)))
 }
 
-/// `{_id: {a: 1}}` looks like a projection, but would put all documents into one group.
+/// Rejects an `_id` such as `{a: 1}`, which looks like a projection but would put all documents
+/// into one group.
 fn check_id(id: RawBsonRef<'_>) -> Result<(), DocumentError> {
     let fields = id.as_document().into_iter().flat_map(raw::elements);
     for field in fields.take_while(|field| !field.name.starts_with('$')) {
@@ -87,7 +89,8 @@ fn check_id(id: RawBsonRef<'_>) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// `$group` has one error code for every invalid `n`, unlike expressions and window functions.
+/// Maps the errors for an invalid `n` to the single code that `$group` uses for them. Expressions
+/// and window functions have several codes.
 fn as_group_error(error: DocumentError) -> DocumentError {
     match error.kind.code() {
         5_787_902 | 5_787_903 | 5_787_908 => DocumentError::location(7_548_606, error.message),
@@ -170,7 +173,8 @@ impl RunStage for Group {
             let mut collector = Box::new(Collector::new(inner, input.keeping()));
             while let Some(document) = input.lend() {
                 collector.push(document?)?;
-                // Once it spills, the group of that document may not be in memory.
+                // Columns are added to the last document's group, which may not be in memory once
+                // spilling has begun.
                 if collector.away.is_none()
                     && let Some(followers) = input.followers()
                 {
@@ -218,13 +222,13 @@ impl RunStage for Group {
 /// The groups while the input is being read.
 struct Collector {
     inner: Arc<Inner>,
-    /// The fields of a document that are spilled.
+    /// The fields to keep when a document is spilled.
     keeping: FieldSelection,
     held: OpenGroups,
     bytes: usize,
     bytes_max: usize,
     share: MemoryShare,
-    /// No group grows any more, except the dominant one.
+    /// Whether memory is exhausted. From then on only the dominant group grows in memory.
     is_full: bool,
     dominant_key: Option<Vec<u8>>,
     away: Option<DocumentSorter>,
@@ -234,7 +238,7 @@ impl Collector {
     fn new(inner: Arc<Inner>, keeping: FieldSelection) -> Collector {
         let resources = inner.context.resources();
         let bytes_max = resources.bytes_max();
-        // Open groups may grow by an eighth after spilling has begun.
+        // The groups in memory may grow by an eighth of the limit after spilling has begun.
         let mut share = resources.share_of(bytes_max + bytes_max / 8);
         if resources.disk().is_some() {
             share = share.with_need(Need::MaySpill);
@@ -375,7 +379,7 @@ struct OpenGroups {
     memo: Memo,
     /// The index of the entry that was last found or inserted.
     last: usize,
-    /// The key that was looked up last, unless its group was found.
+    /// The encoded key of the last lookup that missed. Its content is unspecified after a hit.
     key: Vec<u8>,
 }
 
@@ -414,7 +418,7 @@ impl OpenGroups {
         order.encode(id, &mut self.key);
     }
 
-    /// Adds the entry of the key that was looked up last.
+    /// Adds an entry under the key of the last lookup, which must have missed.
     fn insert(&mut self, entry: Entry) -> &mut Entry {
         self.last = self.places.insert(&self.key);
         self.entries.push(entry);
@@ -432,7 +436,7 @@ impl OpenGroups {
     }
 }
 
-/// Keys and entries.
+/// The in-memory groups with their encoded keys, in key order.
 type OrderedGroups = Box<dyn Iterator<Item = (Vec<u8>, Entry)> + Send>;
 
 /// Merges the groups in memory with the fully or partly spilled groups, in key order.
@@ -444,7 +448,7 @@ struct Groups {
     next_away: Option<KeyedDocument>,
     /// The memory limit of one group.
     bytes_max: usize,
-    /// Released on drop.
+    /// The memory reservation of the in-memory groups, released on drop.
     _share: MemoryShare,
     /// The memory that spilled documents have added to the current group.
     restored: MemoryShare,
@@ -517,7 +521,7 @@ impl Iterator for Groups {
     }
 }
 
-/// A rough overestimate.
+/// A rough overestimate of a group's memory usage.
 fn entry_bytes(entry: &Entry) -> usize {
     let accumulators: usize = entry.accumulators.iter().map(|a| a.bytes()).sum();
     size_of::<Entry>() + 64 + accumulators

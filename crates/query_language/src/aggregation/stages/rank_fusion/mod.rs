@@ -1,9 +1,9 @@
 //! `$rankFusion`: reciprocal rank fusion of several pipelines on the pipeline's own collection.
 //!
 //! A document's score is the sum of `weight / (60 + rank)` over the inputs that return it. The
-//! output is ordered by descending score, then by `_id`. Two external sorts do the work, so the
-//! stage accounts for its memory and spills as `$sort` does: one brings the rows of each `_id`
-//! together, and one orders the result.
+//! output is ordered by descending score, then by `_id`. The stage uses two external sorts, so it
+//! accounts for its memory and spills as `$sort` does: the first sort groups the rows by `_id`, and
+//! the second orders the result.
 
 mod parse;
 
@@ -21,7 +21,8 @@ use crate::metadata::{self, Meta};
 use crate::spill::{DocumentSorter, KeyedDocument, KeyedStream};
 pub(super) use parse::{InputParser, parse};
 
-/// Added to each rank; it damps the lead of the first few.
+/// The constant k of reciprocal rank fusion. Adding it to each rank reduces the advantage of the
+/// top ranks.
 const RANK_CONSTANT: f64 = 60.0;
 
 const DESCRIPTION: &str = "reciprocal rank fusion: the sum of weight * (1 / (60 + rank)) over \
@@ -29,14 +30,14 @@ const DESCRIPTION: &str = "reciprocal rank fusion: the sum of weight * (1 / (60 
 
 #[derive(Debug, Clone)]
 struct RankFusion {
-    /// Ordered by name, as MongoDB sums and lists them.
+    /// The input pipelines, sorted by name because MongoDB sums and lists them in that order.
     inputs: Arc<[Input]>,
     has_details: bool,
     /// Whether the output carries metadata.
     is_carried: bool,
     provided: Provided,
     collections: Arc<dyn Collections>,
-    /// The context of the inputs.
+    /// The context in which the input pipelines run.
     context: Context,
 }
 
@@ -47,13 +48,14 @@ struct Input {
     weight: f64,
 }
 
-/// The rows of one document.
+/// One document, and its hits in the input pipelines.
 struct Fused {
     /// The encoded `_id`.
     id: Vec<u8>,
-    /// The row of the first input that returned it.
+    /// The document as returned by the first input pipeline that found it.
     row: RawDocumentBuf,
-    /// The position and metadata of each input that returned it, in the order of the inputs.
+    /// For each input pipeline that returned the document, its index in `inputs` and the row's
+    /// metadata, ordered by that index.
     hits: Vec<(usize, RawDocumentBuf)>,
 }
 
@@ -108,14 +110,15 @@ impl RankFusion {
         by_score.finish()
     }
 
-    /// The rows of all inputs. Their key is the `_id`, followed by the position of the input.
+    /// The rows of all input pipelines, sorted by `_id` and then by the pipeline's index.
     fn rows_by_id(&self) -> Result<KeyedStream, DocumentError> {
         let mut sorter = DocumentSorter::new(None, self.context.resources());
         for (position, input) in (0u32..).zip(self.inputs.iter()) {
             let rows = self.collections.aggregate_own(&input.stages, &self.context);
             for row in rows? {
                 let row = row?;
-                // Without the collation: `_id`s that it considers equal are different documents.
+                // Ignore the collation: `_id`s that are equal under it still identify different
+                // documents.
                 let id = raw::field(&row, "_id").ok_or_else(|| {
                     DocumentError::bad_value(
                         "$rankFusion needs the _id of each document, but a view has removed it",
@@ -149,7 +152,8 @@ impl RankFusion {
         })
     }
 
-    /// The fused score, and each other entry from the first input that has it.
+    /// The output metadata: the fused score, and every other entry copied from the first input
+    /// pipeline that has it.
     fn metadata(&self, score: f64, hits: &[(usize, RawDocumentBuf)]) -> RawDocumentBuf {
         let mut out = DocumentWriter::with_capacity(128);
         for meta in Meta::KEYWORDS {

@@ -24,10 +24,11 @@ const SELECTING: &[&str] = &[
     "$vectorSearch",
 ];
 
-/// An input needs one of these.
+/// The stages that rank documents; each input pipeline must contain at least one.
 const RANKING: &[&str] = &["$search", "$sort", "$vectorSearch"];
 
-/// What the registry of stages, which depends on this module, knows about an input.
+/// Callbacks into the stage registry for parsing input pipelines. They avoid a dependency cycle,
+/// since the registry depends on this module.
 #[derive(Clone, Copy)]
 pub(crate) struct InputParser {
     pub is_stage: fn(&str) -> bool,
@@ -97,7 +98,7 @@ pub(crate) fn parse(
     })))
 }
 
-/// The value of the one field of `object`, which is a document.
+/// The value of the field `name`, which must be the only field of `object` and a document.
 fn only_field<'a>(
     path: &'static str,
     object: &'a RawDocument,
@@ -127,7 +128,7 @@ fn parse_input(
     if stages.is_empty() {
         return invalid(9_834_300, "must not be empty");
     }
-    // The parser reports malformed and unknown stages.
+    // Malformed and unknown stages are skipped here, because `parser.parse` reports them.
     let listed = || raw::members(stages).filter_map(RawBsonRef::as_document);
     for (position, stage) in listed().enumerate() {
         match name_of(stage) {

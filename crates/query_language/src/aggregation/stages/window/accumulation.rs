@@ -1,5 +1,6 @@
-//! The accumulators of `$group` as window functions. Each step costs the documents that enter and
-//! leave the window plus the size of the result, not the width of the window.
+//! The accumulators of `$group` as window functions. The cost per document is proportional to the
+//! number of documents that enter and leave the window plus the size of the result, not to the
+//! width of the window.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::expression::{Value, bytes_of};
 pub(super) enum Accumulation {
     /// The window is the partition, so the result is computed once.
     Whole(Option<RawBson>),
-    /// The window only grows; documents before the index have been accumulated.
+    /// The window only grows. The `usize` is the index of the first document not yet accumulated.
     Running(Box<dyn Accumulator>, usize),
     Sliding(StretchKind, SlidingWindow<Stretch>),
     Ordered(OrderedValues),
@@ -45,7 +46,7 @@ impl Accumulation {
         })
     }
 
-    /// The result for `window`, neither end of which may move back.
+    /// The result for `window`. Neither end of the window may move backward between calls.
     pub fn over(
         &mut self,
         window: Range<usize>,

@@ -84,8 +84,9 @@ impl Bounds {
         matches!(self.ends().0, End::Unbounded)
     }
 
-    /// The window of the document at `index`, given that of the previous document. Neither end
-    /// moves back, even where the end of a month would make it.
+    /// The window of the document at `index`; `previous` is the window of the previous document.
+    /// Neither end moves backward, even where clamping a date to the end of a month would give an
+    /// earlier bound.
     pub(super) fn window(
         &self,
         index: usize,
@@ -96,11 +97,13 @@ impl Bounds {
             Bounds::Documents(..) => None,
             Bounds::Range { unit, .. } => Some((range_origin(partition, index, *unit)?, *unit)),
         };
-        // The first position in the window for the lower end, or after it for the upper end.
+        // Resolves one end to a document index: inclusive for the lower end, exclusive for the
+        // upper.
         let mut position = |end: End, is_upper: bool, mut position: usize| match (end, range) {
             (End::Unbounded, _) if is_upper => partition.len_up_to(usize::MAX),
             (End::Unbounded, _) => Ok(0),
-            // In a range too, "current" is this document and not its peers.
+            // Even in a range window, "current" means this document, excluding those that tie with
+            // it.
             (End::Current, _) => Ok(index + usize::from(is_upper)),
             (End::Offset(offset), None) => {
                 let own = (index + usize::from(is_upper)) as i64;
@@ -133,7 +136,8 @@ impl Bounds {
     }
 }
 
-/// The sort value that a range is relative to; a date in milliseconds.
+/// The sort value of the document at `index`, which range offsets are added to. A date is returned
+/// in milliseconds.
 fn range_origin(
     partition: &mut Partition,
     index: usize,

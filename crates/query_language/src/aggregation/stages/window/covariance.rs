@@ -27,7 +27,7 @@ struct Moments {
 impl Summary for Pairs {}
 
 impl Pairs {
-    /// One pair, or none unless both values are numbers.
+    /// The aggregate of a single pair; empty unless both values are numbers.
     pub fn of(x: &RawBson, y: &RawBson) -> Pairs {
         let number = |value: &RawBson| Numeric::of(value.as_raw_bson_ref());
         let Some((x, y)) = number(x).zip(number(y)) else {
@@ -53,7 +53,8 @@ impl Pairs {
         }
     }
 
-    /// As in MongoDB, infinities and NaNs affect the result only with two or more finite pairs.
+    /// The population or sample covariance. As in MongoDB, infinities and NaNs affect the result
+    /// only if there are at least two finite pairs.
     pub fn covariance(self, sample: bool) -> RawBson {
         match (self.finite, self.non_finite) {
             (None, _) => RawBson::Null,

@@ -21,7 +21,7 @@ use crate::sort::SortSpec;
 #[derive(Debug)]
 pub(super) enum Function {
     Accumulated(AccumulatedField, Bounds),
-    /// Ties share a rank; a `dense` rank has no gaps.
+    /// `$rank` and `$denseRank`. Ties share a rank; a `dense` rank has no gaps.
     Rank {
         dense: bool,
     },
@@ -43,12 +43,12 @@ pub(super) enum Function {
         sample: bool,
         bounds: Bounds,
     },
-    /// The last value that was not null.
+    /// `$locf`: the last value that was not null.
     CarriedForward(Expression),
     LinearFill(Expression),
 }
 
-/// The progress of one function through one partition.
+/// The state of one function within one partition.
 pub(super) struct Column {
     /// The window of the previous document, if the function has bounds.
     window: Range<usize>,
@@ -84,7 +84,7 @@ impl Function {
         }
     }
 
-    /// The column for a new partition.
+    /// The function's initial state for a new partition.
     pub fn start(&self) -> Result<Column, DocumentError> {
         let state = match self {
             Function::DocumentNumber | Function::Shift { .. } => State::Stateless,
@@ -178,7 +178,8 @@ impl Function {
         }
     }
 
-    /// No document before this one is read for the values from `index` on.
+    /// The index of the oldest document that the function may still read when it computes the
+    /// values from `index` on.
     pub fn oldest_needed(&self, column: &Column, index: usize) -> usize {
         match (self, self.bounds()) {
             (Function::Shift { by, .. }, _) => shifted(index, *by).unwrap_or(0),
@@ -217,7 +218,7 @@ fn integer(value: usize) -> RawBson {
     i32::try_from(value).map_or(RawBson::Int64(value as i64), RawBson::Int32)
 }
 
-/// `None` before the start of the partition.
+/// The index `by` documents away from `index`; `None` if that is before the partition's start.
 fn shifted(index: usize, by: i64) -> Option<usize> {
     usize::try_from((index as i64).saturating_add(by)).ok()
 }

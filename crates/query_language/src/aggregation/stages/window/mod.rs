@@ -1,7 +1,7 @@
-//! `$setWindowFields`: functions over the documents around each document, by partition and order.
+//! `$setWindowFields`: window functions over partitioned and sorted documents.
 //!
-//! The documents are sorted by partition and order, then stream through the functions. Only the
-//! documents that some window still covers are kept. Both the sort and those documents spill to
+//! The documents are sorted by partition and `sortBy`, then stream through the functions. Only the
+//! documents that some window still covers are buffered. Both the sort and the buffer spill to
 //! disk. The output is ordered by partition, then by `sortBy`.
 
 mod accumulation;
@@ -39,7 +39,7 @@ use partition::Partition;
 #[derive(Debug)]
 struct SetWindowFields {
     inner: Arc<Inner>,
-    /// The planner has taken over the sort.
+    /// Whether the planner provides the sort order, so that the stage need not sort.
     is_input_sorted: bool,
 }
 
@@ -47,7 +47,7 @@ struct SetWindowFields {
 struct Inner {
     partition_by: Option<Expression>,
     sort: Option<SortSpec>,
-    /// Positions in `functions`.
+    /// Maps each output field to its index in `functions`.
     targets: Assignments<usize>,
     functions: Vec<Function>,
     /// Compares partition values.
@@ -103,9 +103,9 @@ impl RunStage for SetWindowFields {
 struct Rows {
     inner: Arc<Inner>,
     partition: Partition,
-    /// The next document of the partition.
+    /// The index of the next document in the partition.
     index: usize,
-    /// One for each function.
+    /// The state of each function in the current partition.
     columns: Vec<Column>,
     has_ended: bool,
 }
@@ -158,7 +158,7 @@ impl Iterator for Rows {
             return None;
         }
         let row = self.next_row().transpose();
-        // An error leaves the columns at different positions.
+        // Stop after an error, which can leave the functions at different documents.
         self.has_ended = !matches!(row, Some(Ok(_)));
         row
     }
@@ -200,7 +200,7 @@ impl Inner {
         Ok(key)
     }
 
-    /// The document with the value of each function.
+    /// A copy of `document` with each function's value in its output field.
     fn output(
         &self,
         document: &RawDocument,

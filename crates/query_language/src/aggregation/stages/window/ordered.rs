@@ -1,6 +1,6 @@
-//! Window functions that pick from the window's values in some order: `$push`, `$addToSet`, the
-//! `$firstN`, `$minN` and `$top` families, and percentiles. As in MongoDB, these values must fit in
-//! memory; a window that only grows keeps just those that can still be in a result.
+//! Window functions that select from the window's values in some order: `$push`, `$addToSet`, the
+//! `$firstN`, `$minN` and `$top` families, and percentiles. As in MongoDB, the values must fit in
+//! memory. A window that only grows keeps just the values that can still appear in a result.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -18,12 +18,13 @@ use crate::interruption;
 /// The sort key of a value, then the index of its document.
 type Place = (Vec<u8>, usize);
 
-/// The values of a window, except for percentiles.
+/// The values in a window, for all functions of this module except percentiles.
 pub(super) struct OrderedValues {
     pick: Pick,
     n: usize,
     values: BTreeMap<Place, RawBson>,
-    /// The places in document order, for removal; `None` if the window only grows.
+    /// The keys of `values` in document order, for removing the values that leave the window.
+    /// `None` if the window only grows.
     arrivals: Option<VecDeque<Place>>,
     end: usize,
     bytes: usize,
@@ -33,9 +34,9 @@ pub(super) struct OrderedValues {
 enum Pick {
     All,
     Distinct,
-    /// `n` by position or by value.
+    /// `n` values, selected by position (`$firstN`, `$lastN`) or by value (`$minN`, `$maxN`).
     Some(Which),
-    /// `n` by `sortBy`.
+    /// `n` values, selected by `sortBy` (the `$top` and `$bottom` families).
     Sorted(Which),
 }
 
@@ -61,7 +62,7 @@ impl OrderedValues {
         })
     }
 
-    /// The result for `window`, neither end of which may move back.
+    /// The result for `window`. Neither end of the window may move backward between calls.
     pub fn over(
         &mut self,
         window: Range<usize>,
@@ -188,7 +189,8 @@ fn entry_bytes(place: &Place, value: &RawBson) -> usize {
 /// The numbers of a window, for `$median` and `$percentile`.
 pub(super) struct Percentiles {
     sorted: Vec<f64>,
-    /// The numbers with their documents' indexes, for removal; `None` if the window only grows.
+    /// The numbers with their documents' indexes, for removing those that leave the window. `None`
+    /// if the window only grows.
     arrivals: Option<VecDeque<(usize, f64)>>,
     end: usize,
 }
@@ -202,7 +204,7 @@ impl Percentiles {
         }
     }
 
-    /// The result for `window`, neither end of which may move back.
+    /// The result for `window`. Neither end of the window may move backward between calls.
     pub fn over(
         &mut self,
         window: Range<usize>,
@@ -246,7 +248,8 @@ impl Percentiles {
         self.sorted.len() * size_of::<f64>() + arrivals * size_of::<(usize, f64)>()
     }
 
-    /// The first position of `number`. Counts the work of moving the numbers after it.
+    /// The first position of `number` in `sorted`, or its insertion point. The cost of shifting the
+    /// later numbers counts toward the next interruption check.
     fn place_of(&self, number: f64) -> Result<usize, DocumentError> {
         const NUMBERS_PER_STEP: usize = 64;
         let place = self

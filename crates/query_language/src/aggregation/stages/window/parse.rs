@@ -233,7 +233,8 @@ fn of_name(
         "$mergeObjects" | "$accumulator" => fail(format!("Unrecognized window function, {name}")),
         _ => {
             let mut clause = DocumentWriter::with_capacity(64);
-            // Unlike in `$group`, an array here is the array expression, not a list of operands.
+            // Unlike in `$group`, an array here is an array expression, so wrap it as the only
+            // operand.
             let operands = argument.as_array().map(|_| raw::array_of([argument]));
             clause.append(
                 name,
@@ -241,7 +242,7 @@ fn of_name(
             );
             let clause = clause.finish();
             let clause: &RawDocument = &clause;
-            // Only the lenient syntax has lists of one operand.
+            // Strict syntax would reject the one-operand list that was just built.
             let is_strict = context.is_strict() && operands.is_none();
             let context = context.clone().with_strict_syntax(is_strict);
             let parsed = AccumulatedField::parse(

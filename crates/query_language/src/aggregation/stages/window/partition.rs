@@ -13,7 +13,7 @@ use crate::resources::{MemoryShare, QueryResources};
 use crate::sort::SortSpec;
 use crate::spill::{DocumentBuffer, KeyedDocument, KeyedStream};
 
-/// Documents are indexed from 0 within their partition.
+/// The current partition. Its documents are indexed from 0.
 pub(super) struct Partition {
     input: Peekable<KeyedStream>,
     /// Whether the keys of the input begin with the value of `partitionBy`.
@@ -23,9 +23,9 @@ pub(super) struct Partition {
     documents: DocumentBuffer,
     /// The sort field, if there is exactly one.
     sort_field: Option<(Path, Direction)>,
-    /// Accounts for the state of all functions.
+    /// The memory reservation for the state of all functions.
     functions: MemoryShare,
-    /// The state of the functions other than the one that is being computed.
+    /// The memory usage of all functions except the one being computed.
     other_functions_bytes: usize,
 }
 
@@ -59,7 +59,7 @@ impl Partition {
         self.other_functions_bytes = other_bytes;
     }
 
-    /// Charges the state of the function that is being computed. May wait for memory.
+    /// Reserves `bytes` for the state of the function being computed. May wait for memory.
     pub fn charge_function(&mut self, bytes: usize) -> Result<(), DocumentError> {
         self.functions.require(self.other_functions_bytes + bytes)
     }
@@ -93,7 +93,7 @@ impl Partition {
         Ok(self.len_up_to(index.saturating_add(1))? > index)
     }
 
-    /// A document that is known to exist and was not released.
+    /// The document at `index`, which must have been read and not yet released.
     pub fn document(&mut self, index: usize) -> Result<&RawDocument, DocumentError> {
         self.documents.get(index)
     }
@@ -134,7 +134,7 @@ fn partition_id(key: &[u8], is_partitioned: bool) -> &[u8] {
     &key[..bytes.expect("the key begins with the partition")]
 }
 
-/// MongoDB has a code of its own for a window that may not spill.
+/// Maps the error for exceeding memory without `allowDiskUse` to MongoDB's code for windows.
 fn window_error(error: DocumentError) -> DocumentError {
     match error.kind {
         ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed => {

@@ -32,7 +32,7 @@ impl Quantity {
     }
 }
 
-/// A position on the sort field, and the input there.
+/// A point of the series: `x` is the value of the sort field, and `y` the input value.
 #[derive(Debug, Clone, Copy)]
 struct Point {
     x: Numeric,
@@ -57,7 +57,8 @@ fn type_name(value: &RawBson) -> &'static str {
 /// `$derivative`: the slope between the ends of the window.
 #[derive(Default)]
 pub(super) struct Derivative {
-    /// The first point with its index, which outlives its document in a window that only grows.
+    /// The cached first point of the window: its index, the point, and whether its input is a date.
+    /// A window that only grows still needs it after the document has been released.
     first: Option<(usize, (Point, bool))>,
 }
 
@@ -139,7 +140,7 @@ pub(super) struct Area {
 impl Summary for Area {}
 
 impl Area {
-    /// The area of a single document.
+    /// The zero-width area of the document at `index`.
     pub fn of(
         input: &Expression,
         unit: Option<TimeUnit>,
@@ -179,11 +180,12 @@ impl Area {
         })
     }
 
-    /// This area, the one after it, and the trapezoid between them.
+    /// The sum of this area, the `later` one, and the trapezoid between them.
     pub fn joined(&self, later: &Area) -> Area {
         let (left, right) = (self.last, later.first);
         let twice = multiply(add(left.y, right.y), subtract(right.x, left.x));
-        // As a decimal, the double 2.0 has 14 trailing zeros, which the quotient loses as in MongoDB.
+        // Divide by the double 2.0, as MongoDB does. As a decimal it has 14 trailing zeros, so a
+        // decimal quotient has correspondingly fewer.
         let between = term(twice.divide(Numeric::Double(2.0)));
         let order = ValueOrder::default();
         Area {
@@ -219,13 +221,13 @@ pub(super) struct MovingAverage {
 }
 
 impl MovingAverage {
-    /// The weight of a new value for the option `N`.
+    /// The smoothing factor that corresponds to the option `N`: 2 / (N + 1).
     pub fn alpha_of_periods(n: i64) -> Decimal {
         let periods = decimal::add(Decimal::from_integer(n), Decimal::from_integer(1));
         decimal::divide(Decimal::from_integer(2), periods)
     }
 
-    /// The average after `value`, which is ignored unless it is a number.
+    /// Adds `value`, unless it is not a number, and returns the new average.
     pub fn next(&mut self, value: &RawBson, alpha: Decimal) -> RawBson {
         if let Some(number) = Numeric::of(value.as_raw_bson_ref()) {
             self.has_decimals |= matches!(number, Numeric::Decimal(_));
@@ -246,11 +248,11 @@ impl MovingAverage {
     }
 }
 
-/// `$linearFill`: nulls between two numbers are interpolated, others stay null.
+/// `$linearFill`: interpolates nulls that lie between two numbers. Other nulls are unchanged.
 #[derive(Default)]
 pub(super) struct LinearFill {
     previous_x: Option<Quantity>,
-    /// The last point that had a number.
+    /// The last point whose input was not null.
     left: Option<Point>,
     /// The slope across the current gap once it is known; `Some(None)` if no number follows.
     slope: Option<Option<Numeric>>,

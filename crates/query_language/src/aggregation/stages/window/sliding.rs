@@ -1,17 +1,18 @@
-//! Aggregation over a window that moves forward, with two stacks and no inverse operation, so that
+//! Sliding-window aggregation with the two-stacks algorithm. It needs no inverse operation, so
 //! rounding errors do not accumulate.
 //!
-//! The window has two halves. The later half is one summary that grows at its end. The earlier half
-//! is a stack of summaries, each from some position to the end of that half; when it is used up,
-//! the whole window becomes the earlier half. For a wide window the stack holds only every √n-th
-//! position and the gaps are filled when they are reached, so memory is O(√n) and each position is
-//! read O(log log n) times.
+//! A summary is the partial aggregate of consecutive positions. The window has two halves. The
+//! later half is a single summary, which new positions are appended to. The earlier half is a stack
+//! of summaries, each from some position to the end of that half. When the window has moved past
+//! the earlier half, the whole window becomes the new earlier half. For a wide window the stack
+//! holds only every √n-th position and the gaps are filled when they are reached, so memory is
+//! O(√n) and each position is read O(log log n) times.
 
 use std::ops::Range;
 
 use document::DocumentError;
 
-/// A gap of up to this many positions gets a summary for each.
+/// The longest gap in the stack that is filled with a summary for every position.
 const DENSE_POSITIONS_MAX: usize = 32;
 
 /// The aggregate of consecutive positions.
@@ -24,7 +25,7 @@ pub(super) trait Summary: Clone {
 
 /// The two-stack aggregation state of one window.
 pub(super) struct SlidingWindow<T> {
-    /// The start of each summary, the first position last.
+    /// The stack of the earlier half: each summary with its start position, the lowest on top.
     earlier: Vec<(usize, T)>,
     earlier_bytes: usize,
     /// Where the later half begins.
@@ -44,9 +45,9 @@ impl<T: Summary> SlidingWindow<T> {
         }
     }
 
-    /// The summary of `window`, or `None` if it is empty. Neither end may move back. `of`
-    /// summarizes one position and is only called inside the window; `join` combines adjacent
-    /// summaries.
+    /// The summary of `window`, or `None` if it is empty. Neither end may move backward between
+    /// calls. `of` summarizes one position and is only called inside the window; `join` combines
+    /// adjacent summaries.
     pub fn over(
         &mut self,
         window: Range<usize>,
@@ -81,7 +82,7 @@ impl<T: Summary> SlidingWindow<T> {
         self.earlier_bytes + self.later.as_ref().map_or(0, Summary::bytes)
     }
 
-    /// Makes the summary from `start` the top of the stack.
+    /// Pushes summaries until the top of the stack is the summary that begins at `start`.
     fn extend_earlier(
         &mut self,
         start: usize,

@@ -17,7 +17,7 @@ pub(super) struct Constants {
     /// The value of `$$USER_ROLES`.
     pub user_roles: Option<Arc<RawArrayBuf>>,
     pub random_numbers: Option<Arc<RandomSequence>>,
-    /// `None` is a missing value.
+    /// The variables by name; `None` stands for a missing value.
     variables: Arc<Vec<(String, Option<RawBson>)>>,
 }
 
@@ -73,12 +73,12 @@ impl RandomSequence {
         })
     }
 
-    /// The same sequence from its start.
+    /// A new sequence with the same seed, positioned at its first number.
     pub fn restarted(&self) -> Arc<RandomSequence> {
         RandomSequence::new(self.seed, self.is_repeatable)
     }
 
-    /// The next 64 bits.
+    /// Draws the next 64 random bits.
     pub fn next(&self) -> u64 {
         splitmix::number_at(self.seed, self.drawn.fetch_add(1, Ordering::Relaxed))
     }
@@ -99,7 +99,8 @@ impl RandomSequence {
     }
 }
 
-/// A user variable begins with a lower-case or non-ASCII character; `CURRENT` may be rebound.
+/// Validates a user variable's name. It must begin with a lower-case or non-ASCII character, except
+/// for `CURRENT`, which may be rebound.
 pub(crate) fn check_variable_name(name: &str) -> Result<(), DocumentError> {
     let invalid = |what: String| Err(DocumentError::failed_to_parse(what));
     let Some(first) = name.chars().next() else {

@@ -1,7 +1,8 @@
-//! What the parser knows about the metadata of the input rows, and where `$meta` finds it.
+//! Parse-time tracking of the metadata that the input rows have, and of where `$meta` finds it.
 //!
-//! A text score is computed from the stored document for as long as that is unchanged. All other
-//! metadata is carried in the row (see [`crate::metadata`] and `aggregation::metadata_propagation`).
+//! A text score is computed from the stored document as long as no stage has changed the document.
+//! All other metadata is carried in a hidden field of the row (see [`crate::metadata`] and
+//! `aggregation::metadata_propagation`).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -20,7 +21,7 @@ pub(crate) enum TextScores {
     /// There is no text search.
     #[default]
     None,
-    /// There is no text index, which the planner will report.
+    /// The filter has `$text`, but no text index is known. The planner will report the error.
     NoIndex,
     /// The score is in the row's metadata. Documents that a stage has created have none.
     Carried,
@@ -38,14 +39,15 @@ pub(crate) struct RowMetadata {
     pub available: Available,
     /// Whether this or an enclosing pipeline reads `searchSequenceToken`.
     pub wants_sequence_tokens: bool,
-    /// Set by a stage for its sub-pipeline; the parser of that pipeline takes it.
+    /// Set by a stage that needs metadata in its sub-pipeline's output. The parser of the
+    /// sub-pipeline reads and clears it.
     pub export: Option<Export>,
-    /// Set if the pipeline begins with `$search` or `$searchMeta`.
+    /// The value of `$$SEARCH_META`; set if the pipeline begins with `$search` or `$searchMeta`.
     pub search_meta: Option<Arc<SearchMeta>>,
 }
 
-/// The entries that are an error to read unless an earlier stage provides them. The others are
-/// then missing, as in MongoDB.
+/// Whether an earlier stage provides `score` and `scoreDetails`. Reading either is an error if it
+/// is not provided, whereas the other search metadata evaluates to missing, as in MongoDB.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Available {
     pub score: bool,
@@ -56,7 +58,7 @@ pub(crate) struct Available {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Export {
     Plain,
-    /// With [`Meta::Rank`].
+    /// Also adds each row's rank, as [`Meta::Rank`].
     Ranked,
 }
 
@@ -76,7 +78,7 @@ pub(crate) enum MetaSource {
 }
 
 impl SearchMeta {
-    /// Whether an expression of the pipeline refers to it.
+    /// Whether an expression of the pipeline refers to `$$SEARCH_META`.
     pub fn is_read(&self) -> bool {
         self.is_read.load(Ordering::Relaxed)
     }
@@ -127,13 +129,14 @@ impl Context {
         self
     }
 
-    /// The entry that `{$meta: keyword}` names, if it is supported here.
+    /// The metadata entry that `{$meta: keyword}` names, if it is supported in this context.
     pub(crate) fn meta_of(&self, keyword: &str) -> Option<Meta> {
         let meta = Meta::of_keyword(keyword)?;
         (meta == Meta::TextScore || self.supports_search()).then_some(meta)
     }
 
-    /// The source of `meta`; error 40218 if it must be provided and is not.
+    /// Where the value of `meta` comes from. Fails with error 40218 if the entry requires an
+    /// earlier stage to provide it and no stage does.
     pub(crate) fn meta_source(&self, meta: Meta) -> Result<MetaSource, DocumentError> {
         let Available {
             score,
@@ -155,7 +158,7 @@ impl Context {
         }
     }
 
-    /// `$$SEARCH_META`, for an expression that reads it.
+    /// Returns `$$SEARCH_META` and marks it as read, so that the search stage computes it.
     pub(crate) fn search_meta(&self) -> Result<Arc<SearchMeta>, DocumentError> {
         let meta = self.metadata.search_meta.clone().ok_or_else(|| {
             let message =
@@ -166,8 +169,8 @@ impl Context {
         Ok(meta)
     }
 
-    /// Whether the search stages and their metadata exist. The frozen editions lack them, and so
-    /// does everything outside pipelines, parts of which apply parses.
+    /// Whether the search stages and their metadata are available. They are not in the frozen
+    /// editions, nor outside pipelines, because applying a log entry can parse such expressions.
     pub(crate) fn supports_search(&self) -> bool {
         self.metadata.is_in_pipeline && self.edition() >= Edition::Fourth
     }

@@ -2,8 +2,11 @@
 //! them, so that every replica computes the same results: nothing here reads a clock or system
 //! randomness.
 //!
-//! A [`Context`] consists of parts, and code that needs only one part takes just that: a
-//! [`Comparison`], resources or metadata.
+//! A [`Context`] consists of parts, and code that needs only one part takes just that part: a
+//! [`Comparison`], the resources or the metadata.
+//!
+//! An edition (`document::Edition`) is a version of the query language. Older editions are frozen,
+//! because applying old log entries must always give the same results.
 
 mod comparison;
 mod constants;
@@ -29,7 +32,8 @@ pub(crate) use metadata::{Available, Export, MetaSource, RowMetadata, SearchMeta
 pub(crate) use near_source::NearSource;
 pub(crate) use stop::StopSignal;
 
-/// In [`Context::constants`], precedes the name of a constant whose value is missing.
+/// The prefix that marks a constant whose value is missing, in the document that
+/// [`Context::constants`] returns.
 const MISSING_PREFIX: char = '$';
 
 const USER_ROLES: &str = "USER_ROLES";
@@ -59,7 +63,8 @@ pub type DocumentStream = Box<dyn Iterator<Item = Result<RawDocumentBuf, Documen
 
 /// Gives stages access to collections, at the pipeline's own snapshot.
 pub trait Collections: std::fmt::Debug + Send + Sync {
-    /// Called during parsing for each collection that a stage will read.
+    /// Called during parsing for each collection that a stage will read, so that the read can be
+    /// authorized.
     fn declare(&self, _collection: &str) {}
 
     /// Runs `pipeline` on `collection`; without a collection, the pipeline generates its input. A
@@ -71,7 +76,8 @@ pub trait Collections: std::fmt::Debug + Send + Sync {
         context: &Context,
     ) -> Result<DocumentStream, DocumentError>;
 
-    /// A faster way to run many queries like `query` on `collection`, if there is one.
+    /// An index that answers queries like `query` on `collection` without planning each one; `None`
+    /// if no such index is available.
     fn equality_index(
         &self,
         _collection: &str,
@@ -99,11 +105,11 @@ fn no_own_collection() -> DocumentError {
 /// The query that a join would run for one of its input documents.
 #[derive(Debug)]
 pub struct JoinQuery<'a> {
-    /// The field that is compared with values of the input document.
+    /// The foreign collection's field that is compared with values of the input document.
     pub field: &'a Path,
-    /// The whole query.
+    /// The whole query, as a pipeline on the foreign collection.
     pub pipeline: &'a RawArray,
-    /// Whether that comparison is all that `pipeline` does.
+    /// Whether `pipeline` consists only of the equality match on `field`.
     pub is_plain: bool,
     /// The context of `pipeline`.
     pub context: &'a Context,
@@ -111,8 +117,9 @@ pub struct JoinQuery<'a> {
 
 /// Finds the documents of one collection by the value of one field.
 pub trait EqualityIndex: std::fmt::Debug + Send + Sync {
-    /// The documents whose field equals one of `values` as in a filter, in the order in which the
-    /// query would read them; `None` if the query has to be run for these values.
+    /// The documents whose field equals one of `values` under filter semantics, in the order in
+    /// which the join's query would return them. `None` if the index cannot serve these values, in
+    /// which case the caller runs the query.
     fn matches(
         self: Arc<Self>,
         values: &[RawBsonRef<'_>],
@@ -153,8 +160,9 @@ impl Context {
         self
     }
 
-    /// Whether to reject syntax that MongoDB rejects and earlier releases accepted. Off by default,
-    /// because log entries, validators, views and partial filters may contain such syntax.
+    /// Sets whether to reject syntax that MongoDB rejects but earlier releases of this server
+    /// accepted. Off by default, because log entries, validators, views and partial filters may
+    /// contain such syntax.
     pub fn with_strict_syntax(mut self, is_strict: bool) -> Context {
         self.is_strict = is_strict;
         self
@@ -165,7 +173,7 @@ impl Context {
         self.is_strict
     }
 
-    /// Whether to reject the stages that are not in version 1 of MongoDB's Stable API.
+    /// Sets whether to reject the stages that are not in version 1 of MongoDB's Stable API.
     pub fn with_strict_api(mut self, is_strict: bool) -> Context {
         self.is_api_strict = is_strict;
         self
@@ -176,7 +184,7 @@ impl Context {
         self.is_api_strict
     }
 
-    /// The collation of comparisons; `None` compares bytes.
+    /// Sets the collation for string comparisons; `None` compares bytes.
     pub fn with_collation(mut self, collation: Option<Collation>) -> Context {
         self.comparison = self.comparison.with_collation(collation);
         self
@@ -213,14 +221,16 @@ impl Context {
         self
     }
 
-    /// For the filter of a write, which is evaluated in the search and again before the change:
-    /// `$rand` gives the same numbers for the same document, in every filter parsed with this seed.
+    /// Makes `$rand` return the same numbers for the same document in every filter parsed with this
+    /// seed. A write needs this because its filter is evaluated twice: to find a document, and
+    /// again before the document is changed.
     pub fn with_repeatable_random(mut self, seed: u64) -> Context {
         self.constants.random_numbers = Some(RandomSequence::new(seed, true));
         self
     }
 
-    /// The context for parsing one filter, if its random numbers are repeatable.
+    /// A copy of this context with its random sequence reset, so that each parse of a filter draws
+    /// the same numbers. `None` unless the random numbers are repeatable.
     pub(crate) fn with_restarted_random(&self) -> Option<Context> {
         let numbers = self.random_numbers().filter(|it| it.is_repeatable)?;
         let mut context = self.clone();
@@ -228,8 +238,8 @@ impl Context {
         Some(context)
     }
 
-    /// Adds the values of constants that were computed before: see [`Context::constants`]. The
-    /// edition must be set first.
+    /// Adds already evaluated constants, in the form that [`Context::constants`] returns. The
+    /// edition must be set first, because it determines how missing values are encoded.
     pub fn with_constants(self, constants: &RawDocument) -> Context {
         if constants.is_empty() {
             return self;
@@ -243,8 +253,8 @@ impl Context {
         self.with_optional_variables(bound)
     }
 
-    /// The values of all constants, for a write that is evaluated in `edition`. The frozen editions
-    /// get null for a missing value.
+    /// Exports the values of all constants for a write that is evaluated in `edition`. In the
+    /// frozen editions a missing value is exported as null.
     pub fn constants(&self, edition: Edition) -> RawDocumentBuf {
         let mut constants = RawDocumentBuf::new();
         for (name, value) in self.constants.variables() {
@@ -290,7 +300,8 @@ impl Context {
         self.constants.now
     }
 
-    /// Sets `$$CLUSTER_TIME`. It is not among the [`Context::constants`], so it never reaches apply.
+    /// Sets `$$CLUSTER_TIME`. [`Context::constants`] does not export it, so it is not available
+    /// when a log entry is applied.
     pub fn with_cluster_time(mut self, time: Timestamp) -> Context {
         self.constants.cluster_time = Some(time);
         self
@@ -300,7 +311,7 @@ impl Context {
         self.constants.cluster_time
     }
 
-    /// Sets `$$USER_ROLES`. It is among the [`Context::constants`] only after
+    /// Sets `$$USER_ROLES`. [`Context::constants`] exports it only after a call to
     /// [`Context::exporting_user_roles`].
     pub fn with_user_roles(mut self, roles: Arc<RawArrayBuf>) -> Context {
         self.constants.user_roles = Some(roles);

@@ -1,6 +1,6 @@
 //! The source of `{$meta: "geoNearDistance"}` and `{$meta: "geoNearPoint"}`.
 //!
-//! Documents carry no metadata: both are computed again from the location in the document.
+//! Neither value is stored as metadata: both are recomputed from the location in the document.
 
 use std::sync::Arc;
 
@@ -15,15 +15,16 @@ pub(crate) enum NearSource {
     /// There is no proximity search.
     #[default]
     None,
-    /// The search will fail when it is planned.
+    /// The search is invalid, and will fail when it is planned.
     Unavailable,
-    /// A stage may have changed the locations since.
+    /// A stage after the search may have changed the documents' locations.
     Changed,
     Of(Arc<Near>),
 }
 
 impl Context {
-    /// Sets the field that `$geoNear` searches without `key`, or the reason why there is none.
+    /// Sets the field that `$geoNear` searches if its `key` option is omitted, or the error to
+    /// return if there is no default field.
     pub fn with_default_near_key(mut self, key: Result<String, DocumentError>) -> Context {
         self.default_near_key = Some(Arc::new(key));
         self
@@ -52,7 +53,8 @@ impl Context {
         self
     }
 
-    /// The search that `{$meta: name}` refers to; `None` if it will never return a document.
+    /// The proximity search that `{$meta: name}` refers to; `None` if the search will fail before
+    /// it returns a document.
     pub(crate) fn near_for(&self, name: &str) -> Result<Option<Arc<Near>>, DocumentError> {
         match &self.near_source {
             NearSource::Of(near) => Ok(Some(Arc::clone(near))),

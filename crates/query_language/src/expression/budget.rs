@@ -55,8 +55,9 @@ pub(crate) fn check_bytes(bytes: usize) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// Like [`check_bytes`] for a result that can be many times larger than its operands. Log entries of
-/// the first two editions had no such check, so they fail only near the largest BSON length.
+/// Like [`check_bytes`], for a result that can be many times larger than its operands. Log entries
+/// of the first two editions (`document::Edition`) were applied without this check, so for them the
+/// limit is close to the maximum BSON length.
 pub(crate) fn check_growth(bytes: usize) -> Result<(), DocumentError> {
     const UNMETERED_BYTES_MAX: usize = i32::MAX as usize - 2 * VALUE_BYTES_MAX;
     if bytes <= VALUE_BYTES_MAX {
@@ -80,7 +81,7 @@ pub(crate) fn bytes_of(value: RawBsonRef<'_>) -> usize {
     }
 }
 
-/// Bytes of a value that was computed rather than found in the document.
+/// The size of a computed value; 0 for a value that is borrowed from the document.
 pub(super) fn owned_bytes(value: &Option<Value<'_>>) -> usize {
     match value {
         Some(Value::Owned(value)) => bytes_of(value.as_raw_bson_ref()),

@@ -10,8 +10,8 @@ use document::{Edition, raw};
 use super::tree::Expression;
 use crate::context::Comparison;
 
-/// Operators that look values up in arrays. Those after the first two need distinct members in any
-/// case.
+/// Operators that look values up in arrays, and so benefit from a precomputed set. Unlike `$in` and
+/// `$indexOfArray`, the `$set…` operators need a set whatever the array's size.
 const LOOKING_UP: [&str; 6] = [
     "$in",
     "$indexOfArray",
@@ -20,10 +20,10 @@ const LOOKING_UP: [&str; 6] = [
     "$setIntersection",
     "$setIsSubset",
 ];
-/// Up to this many members, `$in` and `$indexOfArray` are quicker without preparation.
+/// The largest array for which `$in` and `$indexOfArray` use a linear search instead of a set.
 const FEW: usize = 8;
 
-/// Operators that honor the collation in the first edition.
+/// The only operators that honor the collation in `Edition::First`.
 const COLLATED_AT_FIRST: [&str; 11] = [
     "$cmp",
     "$eq",
@@ -67,7 +67,7 @@ impl Comparer {
         Comparer { order, sets }
     }
 
-    /// The members of an operand that is a constant array.
+    /// The precomputed set for the operand at this index, if it is a constant array that has one.
     pub fn set(&self, operand: usize) -> Option<&ValueSet> {
         self.sets.get(operand)?.as_ref()
     }

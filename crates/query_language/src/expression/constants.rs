@@ -14,7 +14,8 @@ impl Context {
     pub fn with_let(mut self, variables: &RawDocument) -> Result<Context, DocumentError> {
         let nothing = RawDocumentBuf::new();
         for (position, variable) in raw::elements(variables).enumerate() {
-            // Adding and finding a variable visit all before it.
+            // Adding or looking up a variable scans all earlier ones, so the cost grows with
+            // `position`.
             interruption::count(position)?;
             check_variable_name(variable.name)?;
             let expression = Expression::parse(variable.value(), &self)?;

@@ -7,14 +7,14 @@ use super::value::Value;
 /// The document and the variables bound around an expression.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Environment<'a> {
-    /// `$$ROOT`.
+    /// The value of `$$ROOT`.
     pub root: &'a RawDocument,
     /// `$$CURRENT`, where plain field paths start.
     pub current: RawBsonRef<'a>,
     innermost: Option<&'a Frame<'a>>,
 }
 
-/// One bound variable; `None` is "missing".
+/// One bound variable, linked to the enclosing ones. A `value` of `None` means missing.
 #[derive(Debug)]
 pub(crate) struct Frame<'a> {
     value: Option<Value<'a>>,
@@ -22,7 +22,7 @@ pub(crate) struct Frame<'a> {
 }
 
 impl<'a> Environment<'a> {
-    /// A document without variables.
+    /// An environment for `document` without bound variables.
     pub fn of(document: &'a RawDocument) -> Environment<'a> {
         Environment {
             root: document,
@@ -31,7 +31,7 @@ impl<'a> Environment<'a> {
         }
     }
 
-    /// The frame of one more variable.
+    /// Creates the frame that binds one more variable to `value`.
     pub fn bind(self, value: Option<Value<'a>>) -> Frame<'a> {
         Frame {
             value,
@@ -55,7 +55,7 @@ impl<'a> Environment<'a> {
         Environment { current, ..self }
     }
 
-    /// The variable at `above` frames outside the innermost one.
+    /// The value of the variable that is `above` frames out from the innermost one.
     pub fn variable(self, above: usize) -> Option<RawBsonRef<'a>> {
         let mut frame = self.innermost?;
         for _ in 0..above {

@@ -1,13 +1,14 @@
 //! Aggregation expressions: field paths, variables, literals, objects, arrays and operators from a
 //! registry.
 //!
-//! Evaluation is deterministic: it sees one document, variables, and what the [`Context`] given to
-//! the parser holds; there is no clock. A missing value is `None`, as distinct from null. Values
-//! are borrowed from the document where nothing is computed. The nesting of expressions and
-//! computed values is bounded.
+//! Evaluation is deterministic: its only inputs are one document, the variables, and the
+//! [`Context`] given to the parser; it reads no clock. A missing value is `None`, as distinct from
+//! null. Values that need no computation are borrowed from the document. The nesting of expressions
+//! and computed values is bounded.
 //!
-//! Expressions also run in apply, so log entries before the third edition keep their old results:
-//! operators check `Operands::is_legacy`. Error codes need no edition, because they are not stored.
+//! Expressions also run when old log entries are applied, and those must keep their results.
+//! Operators therefore check the version of the query language (`document::Edition`), usually with
+//! `Operands::is_legacy`. Error codes may change in all editions, because they are not stored.
 
 pub(crate) mod budget;
 mod comparer;

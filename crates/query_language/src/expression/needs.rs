@@ -23,8 +23,8 @@ impl Expression {
         Ok(Some(value.map_or(RawBson::Null, Value::into_owned)))
     }
 
-    /// Adds the top-level fields that the value depends on. False if it may depend on any field, in
-    /// which case none may be dropped.
+    /// Adds the top-level fields that the value depends on to `fields`. Returns false if it may
+    /// depend on any field, in which case no field may be dropped.
     pub(crate) fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
         match &self.node {
             Node::Constant(_) | Node::Folded(_) | Node::Missing | Node::NotGiven => true,
@@ -65,8 +65,8 @@ impl Expression {
                 operands,
                 ..
             } => {
-                // Only one operand may have the field: if a later one lacks it, an earlier value is
-                // used.
+                // The origin is certain only if a single operand can have the field. With several,
+                // an earlier operand's value is used whenever a later operand lacks the field.
                 let mut sources = operands.iter().filter(|operand| operand.may_have(name));
                 match (sources.next()?, sources.next()) {
                     (only, None) => only.origin(path),

@@ -18,7 +18,7 @@ use crate::math::Math;
 
 /// The evaluated operands of one operator; `None` is "missing".
 pub(crate) struct Operands<'a> {
-    /// The operator.
+    /// The operator's name.
     pub name: &'static str,
     values: &'a [Option<Value<'a>>],
     expressions: &'a [Expression],
@@ -63,7 +63,8 @@ impl<'a> Operands<'a> {
         self.edition
     }
 
-    /// Whether this evaluates a log entry before the third edition, whose results must not change.
+    /// Whether this evaluates a log entry from before `Edition::Third`, whose results must not
+    /// change.
     pub fn is_legacy(&self) -> bool {
         self.edition < Edition::Third
     }
@@ -87,7 +88,7 @@ impl<'a> Operands<'a> {
         &self.comparer.order
     }
 
-    /// The members of an operand that is a constant array, prepared for looking values up.
+    /// The precomputed lookup set of an operand that is a constant array, if it has one.
     pub fn constant_set(&self, index: usize) -> Option<&ValueSet> {
         self.comparer.set(index)
     }
@@ -101,7 +102,7 @@ impl<'a> Operands<'a> {
         Some(Cow::Owned(ValueSet::new(array, self.order())))
     }
 
-    /// The value; missing as undefined.
+    /// The value of an operand, with missing represented as undefined.
     pub fn value(&self, index: usize) -> RawBsonRef<'_> {
         self.values
             .get(index)
@@ -116,7 +117,7 @@ impl<'a> Operands<'a> {
             .is_some_and(|expression| !expression.is_absent())
     }
 
-    /// Missing, null or undefined.
+    /// Whether the operand is missing, null or undefined.
     pub fn nullish(&self, index: usize) -> bool {
         self.values.get(index).is_none_or(is_nullish)
     }
@@ -130,7 +131,7 @@ impl<'a> Operands<'a> {
         Numeric::of(self.value(index))
     }
 
-    /// A number that the operator computed from these operands.
+    /// Converts a computed number to the operator's BSON result.
     pub fn result(&self, number: Numeric) -> Computation {
         Ok(Some(number.to_bson(self.edition)))
     }
@@ -159,7 +160,7 @@ impl<'a> Operands<'a> {
         }
     }
 
-    /// A whole number in the range of int32.
+    /// The operand as an `i32`, if it is a whole number in that range.
     pub fn int32(&self, index: usize) -> Option<i32> {
         let whole = self.number(index)?.as_whole()?;
         i32::try_from(whole).ok()
@@ -167,7 +168,7 @@ impl<'a> Operands<'a> {
 }
 
 /// MongoDB's coercion to a long: a double is truncated and a decimal is rounded. A decimal that is
-/// out of range gives the least long.
+/// out of range gives `i64::MIN`.
 pub(super) fn coerce_to_long(number: Numeric) -> Result<i64, DocumentError> {
     match number {
         Numeric::Int32(integer) => Ok(integer.into()),
@@ -209,7 +210,7 @@ pub(super) fn date(millis: i64) -> Computation {
     Ok(Some(RawBson::DateTime(DateTime::from_millis(millis))))
 }
 
-/// A count or position: int32, or int64 where it does not fit.
+/// A count or position as an int32, or as an int64 if it is too large.
 pub(super) fn count(value: usize) -> Computation {
     Ok(Some(match i32::try_from(value) {
         Ok(value) => RawBson::Int32(value),

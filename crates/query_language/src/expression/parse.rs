@@ -120,7 +120,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         }
         check_path_in(path, scope.context().edition())?;
         let names = names_of(path);
-        // CURRENT may have been rebound.
+        // A plain path starts at `$$CURRENT`, which `$let` may have rebound.
         return Ok(match scope.position("CURRENT") {
             Some(above) => Node::Variable { above, names },
             None => Node::Path(names),
@@ -145,7 +145,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
     }
     let context = scope.context();
     let missing = || match context.edition() {
-        // The first edition treats a missing argument as an omitted one.
+        // `Edition::First` treats an argument whose value is missing as if it were omitted.
         Edition::First => Node::NotGiven,
         Edition::Second | Edition::Third | Edition::Fourth => Node::Missing,
     };
@@ -182,7 +182,7 @@ fn parse_path(path: &str, scope: &Scope<'_>) -> Result<Node, DocumentError> {
         "SEARCH_META" | "JS_SCOPE" | "IS_MR" => Err(unavailable(name)),
         _ => match context.variable(name) {
             Some(value) => {
-                // Each reference copies the value.
+                // Each reference to the variable copies its value, so account for the memory.
                 let value = value.and_then(|value| follow(value, &names));
                 resources::hold_copy(
                     value

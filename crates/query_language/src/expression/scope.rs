@@ -11,7 +11,7 @@ use crate::context::Context;
 pub(super) type ParseOperator =
     fn(&str, RawBsonRef<'_>, &Scope<'_>) -> Result<Expression, DocumentError>;
 
-/// The names bound around an expression, innermost first.
+/// The variables that are in scope for an expression, as a linked list from the innermost outward.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Scope<'p> {
     context: &'p Context,
@@ -59,7 +59,7 @@ impl<'p> Scope<'p> {
         })
     }
 
-    /// How many variables were bound after `name`.
+    /// The number of variables that were bound after `name`; `None` if it is not in scope.
     pub fn position(&self, name: &str) -> Option<usize> {
         let mut scope = self;
         let mut above = 0;

@@ -16,7 +16,8 @@ pub(super) struct SearchMetaPath {
     pub names: Vec<String>,
 }
 
-// It reads no field, but `add_needs` must stay false: an expression without needs is a constant.
+// This reads no field, but `add_needs` must keep its default of false. Otherwise the expression
+// would be treated as a constant and evaluated before the search has run.
 impl Compute for SearchMetaPath {
     fn compute(&self, _: Environment<'_>) -> Computation {
         let meta = self.meta.value.get();

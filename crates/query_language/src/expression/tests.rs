@@ -1,4 +1,4 @@
-//! Strings of expressions against those of the standard library.
+//! Tests string operators against Rust's standard library.
 
 use proptest::prelude::*;
 

@@ -19,9 +19,10 @@ use crate::resources::TransientMemory;
 
 /// The operand bytes that count as one [`interruption`] step.
 const BYTES_PER_STEP: usize = 64;
-/// The values of this many operands need no allocation.
+/// The number of operand values that are stored on the stack instead of the heap.
 const INLINE_OPERANDS: usize = 2;
-/// Operators that read only a part of their first operand, and charge the [`work`] meter for it.
+/// Operators that read only part of their first operand, and so charge the [`work`] meter for that
+/// part themselves.
 const SHALLOW_OPERATORS: [&str; 7] = [
     "$arrayElemAt",
     "$first",
@@ -51,7 +52,7 @@ pub(super) enum Node {
     Path(Vec<String>),
     /// A path from `$$ROOT`.
     RootPath(Vec<String>),
-    /// A path from a bound variable, given by how many were bound after it.
+    /// A path from a bound variable. `above` is the number of variables bound after that one.
     Variable {
         above: usize,
         names: Vec<String>,
@@ -164,7 +165,7 @@ impl Expression {
         Ok(value.is_some_and(|value| value.is_true()))
     }
 
-    /// Charges the [`work`] meter for reading the whole result.
+    /// Evaluates in `environment`, and charges the [`work`] meter for reading the whole result.
     pub(crate) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         if !work::is_metered() {
             return self.evaluate_node(environment);
@@ -178,8 +179,9 @@ impl Expression {
         Ok(value)
     }
 
-    /// Like [`Self::evaluate_in`], but the caller charges for what it reads of a borrowed array or
-    /// document. A computed result counts as held until the enclosing expression has its own.
+    /// Like [`Self::evaluate_in`], but for a borrowed array or document the caller must charge for
+    /// the part that it reads. A computed result counts toward the memory limit until the enclosing
+    /// expression has produced its result.
     pub(super) fn evaluate_shallow<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         let held = work::held();
         let value = self.evaluate_node(environment)?;
@@ -232,7 +234,8 @@ impl Expression {
                     for (position, operand) in operands.iter().enumerate() {
                         let is_shallow = work::is_metered()
                             && match (*name, position, operands.len()) {
-                                // A lookup in a constant array does not cost the array's size.
+                                // A lookup in a precomputed set is not charged for the array's
+                                // size.
                                 ("$in", 1, _) | ("$indexOfArray", 0, 2) => {
                                     comparer.set(position).is_some()
                                 }
@@ -270,7 +273,7 @@ impl Expression {
 }
 
 impl Node {
-    /// An operator that compares nothing and does no floating-point arithmetic.
+    /// Builds the node for an operator that needs no comparisons and no floating-point arithmetic.
     pub fn operator(
         name: &'static str,
         operands: Vec<Expression>,
@@ -283,7 +286,7 @@ impl Node {
             evaluate,
             comparer: Comparer::default(),
             edition,
-            // Leaves the bits of a NaN that is passed through unchanged.
+            // `Math::System` does not canonicalize a NaN that the operator passes through.
             math: Math::System,
         }
     }
@@ -325,7 +328,8 @@ fn array<'a>(items: &'a [Expression], environment: Environment<'a>) -> Evaluatio
     Ok(Some(Value::Owned(RawBson::Array(values))))
 }
 
-/// [`follow`] during an evaluation, where it may scan all of `value`.
+/// Like [`follow`], but counts the size of `value`, all of which may be scanned, toward the next
+/// interruption check.
 #[inline]
 fn search<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Value<'a>> {
     if !names.is_empty() {
@@ -349,7 +353,7 @@ pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Valu
             Some(Value::Owned(RawBson::Array(follow_members(array, names))))
         }
         _ => {
-            // Reading a string has validated all of it.
+            // Charge for the value's size, because reading a string validates all of its bytes.
             work::charge_value(value).ok();
             None
         }
@@ -359,7 +363,7 @@ pub(crate) fn follow<'a>(value: RawBsonRef<'a>, names: &[String]) -> Option<Valu
 fn follow_members(array: &RawArray, names: &[String]) -> bson::RawArrayBuf {
     let mut found = bson::RawArrayBuf::new();
     for member in raw::metered_members(array) {
-        // A member that is an array itself has no fields.
+        // A path does not descend into an array nested directly in an array.
         if matches!(member, RawBsonRef::Array(_)) {
             work::charge_steps(1).ok();
             continue;
@@ -375,18 +379,20 @@ fn follow_members(array: &RawArray, names: &[String]) -> bson::RawArrayBuf {
 /// How an operator's operands are evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Evaluate {
-    /// From the values of all operands.
+    /// All operands are evaluated before the function is called.
     Values(fn(&Operands<'_>) -> Computation),
-    /// From the values up to the first null, which decides the result.
+    /// Operands are evaluated up to the first null, which decides the result.
     UntilNull(fn(&Operands<'_>) -> Computation),
-    /// From this many values; the others are fallbacks for [`Operands::deferred`].
+    /// Only this many operands are evaluated eagerly. The rest are fallbacks, which the function
+    /// evaluates through [`Operands::deferred`].
     Deferring(usize, fn(&Operands<'_>) -> Computation),
     /// The operator evaluates its operands on demand.
     Lazily(for<'a> fn(&'a [Expression], Environment<'a>) -> Evaluation<'a>),
 }
 
 impl Evaluate {
-    /// Whether to skip the operands after the first `count`. Earlier editions evaluate them all.
+    /// Whether to skip the operands after the first `count`. Before `Edition::Third`, all operands
+    /// are evaluated.
     pub fn stops(self, count: usize, is_last_null: bool, edition: Edition) -> bool {
         edition >= Edition::Third
             && match self {

@@ -12,9 +12,9 @@ pub(crate) type Computation = Result<Option<RawBson>, DocumentError>;
 /// The value of an expression, borrowed from the document where possible.
 #[derive(Debug, Clone)]
 pub enum Value<'a> {
-    /// Part of the document or of the expression.
+    /// A value borrowed from the document or from a constant in the expression.
     Borrowed(RawBsonRef<'a>),
-    /// Computed.
+    /// A computed value.
     Owned(RawBson),
 }
 

@@ -21,7 +21,8 @@ impl Compute for WithoutMetadata {
             WithoutMetadata::Current => environment.current,
         };
         Ok(Some(match value {
-            // In `$redact`, `$$CURRENT` may be an embedded document, whose fields are all its own.
+            // Only the root has metadata. In `$redact`, `$$CURRENT` may be an embedded document,
+            // which must keep all of its fields.
             RawBsonRef::Document(row) if std::ptr::eq(row, environment.root) => {
                 metadata::detach(row).into()
             }

@@ -1,5 +1,5 @@
-//! `$sum $avg $min $max $stdDevPop $stdDevSamp` over the operands of an expression: a single
-//! operand that is an array stands for its members.
+//! `$sum $avg $min $max $stdDevPop $stdDevSamp` as expressions. They accumulate their operands, or
+//! the members of a single operand that is an array.
 
 use bson::raw::RawBsonRef;
 use document::raw;

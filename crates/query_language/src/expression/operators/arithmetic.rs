@@ -1,5 +1,5 @@
-//! `$add $subtract $multiply $divide $mod $abs`: null operands give null; int64 results that
-//! overflow become doubles; dates take part in sums and differences as milliseconds.
+//! `$add $subtract $multiply $divide $mod $abs`. A null operand gives null, an int64 result that
+//! overflows becomes a double, and dates are added and subtracted as milliseconds.
 
 use bson::DateTime;
 use bson::raw::{RawBson, RawBsonRef};

@@ -110,7 +110,7 @@ fn members_from(array: &RawArray, position: usize) -> impl Iterator<Item = RawBs
 
 /// Skips up to `limit` elements without reading their values, and returns their number.
 fn skip(elements: &mut raw::Elements<'_>, limit: usize) -> usize {
-    /// The charge to the [`work`] meter for an element, in addition to its name.
+    /// The bytes charged to the [`work`] meter for each skipped element, in addition to its name.
     const ELEMENT_BYTES: usize = 6;
     let (mut skipped, mut bytes) = (0, 0);
     for element in elements.take(limit) {

@@ -59,7 +59,8 @@ pub(super) fn array_to_object(operands: &Operands<'_>) -> Computation {
     Ok(Some(RawBson::Document(out.finish())))
 }
 
-/// `[key, value]` or `{k: key, v: value}`; all members have the same shape.
+/// Parses a member of the form `[key, value]` or `{k: key, v: value}`. All members must have the
+/// same form; `shape` records whether the first member was an array.
 fn pair<'a>(
     member: RawBsonRef<'a>,
     shape: &mut Option<bool>,
@@ -173,7 +174,8 @@ const ZIP: NamedParameters = NamedParameters {
     ],
 };
 
-/// The operands are the defaults (as many as inputs, or none), then the inputs.
+/// Parses `$zip`. The resulting operands are the defaults (one per input, or none), followed by the
+/// inputs.
 pub(super) fn parse_zip(
     name: &str,
     argument: RawBsonRef<'_>,

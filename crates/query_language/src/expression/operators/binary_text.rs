@@ -25,7 +25,7 @@ const UUID_TEXT_BYTES: usize = 36;
 /// The `format` parameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
-    /// A UUID as a UUID and other data as base64; only for output.
+    /// The UUID format for the UUID subtype, and base64 for other data. Valid only for encoding.
     Auto,
     Base64,
     Base64Url,

@@ -13,15 +13,15 @@ use crate::expression::value::{Computation, Value};
 #[derive(Debug)]
 struct Bucketing {
     value: Expression,
-    /// Ascending.
+    /// The boundaries with their encoded keys, in ascending order.
     boundaries: Vec<(Vec<u8>, RawBson)>,
     default: Option<RawBson>,
     order: ValueOrder,
 }
 
 impl Expression {
-    /// The greatest of the ascending `boundaries` that does not exceed `value`. For a value outside
-    /// all buckets it is `default`, or an error if there is none.
+    /// An expression for the greatest of the ascending `boundaries` that does not exceed `value`.
+    /// For a value outside all buckets it returns `default`, or fails if there is no default.
     pub(crate) fn bucket_of(
         value: Expression,
         boundaries: Vec<RawBson>,
@@ -44,7 +44,7 @@ impl Expression {
 impl Compute for Bucketing {
     fn compute(&self, environment: Environment<'_>) -> Computation {
         let value = self.value.evaluate_in(environment)?;
-        // A missing value is below null.
+        // Treat a missing value as undefined, which sorts before null.
         let value = value.as_ref().map_or(RawBsonRef::Undefined, Value::as_ref);
         let key = self.order.key(value);
         let reached = self.boundaries.partition_point(|(known, _)| *known <= key);

@@ -22,7 +22,7 @@ const COND: NamedParameters = NamedParameters {
     ],
 };
 
-/// `[if, then, else]` or `{if, then, else}`.
+/// Parses `[if, then, else]` or `{if, then, else}`.
 pub(super) fn parse_cond(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -85,7 +85,8 @@ const SWITCH: NamedParameters = NamedParameters {
     parameters: &[("branches", Some(40068)), ("default", None)],
 };
 
-/// The operands are alternating cases and results, then the default if there is one.
+/// Parses `$switch`. The resulting operands are alternating cases and results, followed by the
+/// default if there is one.
 pub(super) fn parse_switch(
     name: &str,
     argument: RawBsonRef<'_>,

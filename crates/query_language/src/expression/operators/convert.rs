@@ -108,7 +108,8 @@ pub(super) fn parse_convert(
             convert(operands, environment, Edition::Second, false)
         })
     } else if edition >= Edition::Fourth && !scope.context().is_strict() {
-        // A view or validator may be older than `format`, and rely on `onError` for binary data.
+        // A stored view or validator may predate the `format` parameter and rely on `onError` for
+        // binary data, so let `onError` catch the error for a missing format.
         Evaluate::Lazily(|operands, environment| {
             convert(operands, environment, Edition::Third, true)
         })
@@ -123,7 +124,7 @@ pub(super) fn parse_convert(
 /// The target type of a conversion.
 #[derive(Clone, Copy)]
 struct Target {
-    /// `None` is the type "missing", to which nothing converts.
+    /// The BSON type; `None` stands for the type "missing", to which nothing converts.
     kind: Option<ElementType>,
     subtype: BinarySubtype,
     format: Option<Format>,
@@ -493,7 +494,7 @@ fn double(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, Doc
     })))
 }
 
-/// Rejects an empty string and leading or trailing whitespace.
+/// Whether `text` is non-empty and has no leading or trailing whitespace.
 fn is_number_text(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with(char::is_whitespace)
@@ -520,7 +521,8 @@ fn decimal(value: RawBsonRef<'_>, is_legacy: bool) -> Result<Option<RawBson>, Do
     Ok(Some(RawBson::Decimal128(decimal::to_bits(exact))))
 }
 
-/// An array is the operand itself; before the third edition it was a list of one operand.
+/// Parses `$toHashedIndexKey`. An array argument is itself the operand; before `Edition::Third` it
+/// was a list of one operand.
 pub(super) fn parse_hashed_index_key(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -539,7 +541,7 @@ pub(super) fn parse_hashed_index_key(
     Ok(Node::operator("$toHashedIndexKey", operands, evaluate, edition).into())
 }
 
-/// `$toHashedIndexKey`: the value that MongoDB's hashed index has for the operand; a missing one counts as
+/// `$toHashedIndexKey`: the operand's key in a MongoDB hashed index. A missing operand is hashed as
 /// null.
 fn to_hashed_index_key(operands: &Operands<'_>) -> Computation {
     let operand = operands[0].as_ref().map_or(RawBsonRef::Null, Value::as_ref);

@@ -51,7 +51,8 @@ fn variable<'a>(given: Option<RawBsonRef<'a>>) -> Result<&'a str, DocumentError>
     }
 }
 
-/// The array in `input`; `None` if it is null. Other types fail with `code` and `refusal`.
+/// The array in `input`; `None` if it is null or missing. Other types fail with `code` and the
+/// message `refusal`, followed by the type's name.
 pub(super) fn members_of<'v>(
     input: &'v Option<Value<'_>>,
     (code, refusal): (i32, &str),

@@ -11,7 +11,7 @@ use document::value_order::ValueOrder;
 #[derive(Debug, Default)]
 pub(super) struct GrowingSet {
     members: BTreeMap<Vec<u8>, RawBson>,
-    /// Bytes of the values.
+    /// The total size of the values in bytes.
     bytes: usize,
 }
 
@@ -34,7 +34,7 @@ impl GrowingSet {
         let count = self.members.len();
         // Each member has a type byte and its index as a NUL-terminated string.
         let mut bytes = EMPTY + self.bytes + 3 * count;
-        // Positions from 10 on have a second digit, from 100 on a third.
+        // Add a byte for each index from 10 on, another for each from 100 on, and so forth.
         let mut longer = 10;
         while longer < count {
             bytes += count - longer;

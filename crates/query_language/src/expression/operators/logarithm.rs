@@ -1,6 +1,6 @@
-//! `$exp $ln $log $log10 $pow $sqrt`. Results are doubles, or decimals if an operand is one; powers
-//! of integers stay integers while they fit. Before the third edition, decimal results had a
-//! double's precision.
+//! `$exp $ln $log $log10 $pow $sqrt`. Results are doubles, or decimals if an operand is a decimal;
+//! powers of integers stay integers if they fit. Before `Edition::Third`, decimal results have only
+//! a double's precision.
 
 use document::DocumentError;
 use document::number::{Numeric, decimal};
@@ -11,7 +11,7 @@ use crate::expression::operands::{Operands, fail, null};
 use crate::expression::value::Computation;
 use crate::math::Math;
 
-/// Digits of a double that a decimal result keeps.
+/// The significant digits that are kept when a double result is converted to a decimal.
 const DOUBLE_DIGITS: usize = 15;
 
 /// Converts `result` to a decimal if any operand is one.
@@ -28,7 +28,8 @@ pub(super) fn in_type_of(operands: &[Numeric], result: f64) -> Numeric {
     }
 }
 
-/// The operands as decimals, if any of them is one and the edition computes with all their digits.
+/// The operands as decimals, if any of them is a decimal. Always `None` before `Edition::Third`,
+/// where these functions compute with doubles.
 pub(super) fn as_decimals<const N: usize>(
     operands: &Operands<'_>,
     numbers: [Numeric; N],
@@ -62,7 +63,7 @@ pub(super) fn single(operands: &Operands<'_>) -> Result<Option<Numeric>, Documen
     }
 }
 
-/// A double with the sign of `value`. A tiny decimal would become zero.
+/// A double with the sign of `value`. A plain conversion would round a tiny decimal to zero.
 fn signum(operands: &Operands<'_>, value: Numeric) -> f64 {
     match value {
         Numeric::Decimal(finite @ Decimal::Finite { .. }) if !operands.is_legacy() => {
@@ -72,7 +73,7 @@ fn signum(operands: &Operands<'_>, value: Numeric) -> f64 {
     }
 }
 
-/// True for NaN too.
+/// Whether `value` is positive or NaN.
 fn is_positive(operands: &Operands<'_>, value: Numeric) -> bool {
     let sign = signum(operands, value);
     sign.is_nan() || sign > 0.0
@@ -116,7 +117,7 @@ fn positive(
         );
     }
     operands.result(match as_decimals(operands, [value])? {
-        // MongoDB's logarithms of a decimal NaN are doubles.
+        // For a decimal NaN, MongoDB's logarithms return a double NaN.
         Some([Decimal::NaN { .. }]) => Numeric::Double(f64::NAN),
         Some([value]) => Numeric::Decimal(decimals(value)),
         None => in_type_of(&[value], doubles(operands.math(), value.as_double())),
@@ -151,7 +152,7 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
             ),
         );
     }
-    // MongoDB falls back to doubles if the decimals have no logarithm.
+    // MongoDB falls back to doubles if an operand is NaN or the base is 1.
     let decimals = as_decimals(operands, [value, base])?.filter(|pair| {
         !pair.iter().any(Decimal::is_nan) && pair[1].compare(&Decimal::from_integer(1)).is_ne()
     });
@@ -165,7 +166,8 @@ pub(super) fn log(operands: &Operands<'_>) -> Computation {
         );
     }
     if let Some([value, base]) = decimals.map(|pair| pair.map(decimal_math::ln)) {
-        // Without trailing zeros, so that an exact power gives an integer, as it mostly does in MongoDB.
+        // Divide as the frozen editions do, without trailing zeros, so that an exact power gives an
+        // integer, as it mostly does in MongoDB.
         return operands.result(Numeric::Decimal(decimal::divide_in(
             document::Edition::LAST_FROZEN,
             value,

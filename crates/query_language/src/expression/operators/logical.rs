@@ -25,7 +25,8 @@ pub(super) fn parse_or(
     parse("$or", Evaluate::Lazily(or), true, argument, scope)
 }
 
-/// A constant operand whose truth is `deciding` settles the result, even if an earlier one would fail.
+/// Parses `$and` or `$or`. A constant operand whose truth value equals `deciding` determines the
+/// result, even if evaluating an earlier operand would fail.
 fn parse(
     name: &'static str,
     evaluate: Evaluate,

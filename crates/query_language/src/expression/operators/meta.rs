@@ -13,7 +13,8 @@ use crate::expression::tree::{Compute, Expression, Node};
 use crate::expression::value::Computation;
 use crate::near::Near;
 
-/// MongoDB's keywords that are unsupported, everywhere or outside pipelines.
+/// MongoDB's `$meta` keywords that get a "not supported" error here: the search keywords outside
+/// pipelines, and the others everywhere.
 const OTHERS: &[&str] = &[
     "indexKey",
     "randVal",
@@ -28,7 +29,7 @@ const OTHERS: &[&str] = &[
 #[derive(Debug)]
 struct Proximity {
     near: Arc<Near>,
-    /// The location instead of the distance.
+    /// Whether to return the location (`geoNearPoint`) instead of the distance.
     is_point: bool,
 }
 

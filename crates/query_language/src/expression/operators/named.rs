@@ -10,9 +10,9 @@ use crate::expression::tree::Expression;
 /// An operator's parameters, and MongoDB's error codes for invalid arguments.
 #[derive(Debug)]
 pub(super) struct NamedParameters {
-    /// The argument is not an object.
+    /// The error code for an argument that is not an object.
     pub not_object: i32,
-    /// An unknown parameter.
+    /// The error code for an unknown parameter.
     pub unknown: i32,
     pub wording: Wording,
     pub parameters: &'static [Parameter],
@@ -21,7 +21,7 @@ pub(super) struct NamedParameters {
 /// A parameter's name and, if it is required, the error code for omitting it.
 pub(super) type Parameter = (&'static str, Option<i32>);
 
-/// MongoDB has two wordings for the same errors.
+/// Which of MongoDB's two wordings an operator uses for these errors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wording {
     /// "$map only supports an object as its argument"

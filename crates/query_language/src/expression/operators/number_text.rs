@@ -40,7 +40,7 @@ pub(super) fn general(double: f64, digits: Option<usize>) -> String {
     }
 }
 
-/// Like C's `strtod` for the whole text: overflow and underflow are errors.
+/// Parses the whole text like C's `strtod`, except that overflow and underflow are errors.
 pub(super) fn parse_double(text: &str) -> Result<f64, &'static str> {
     const INVALID: &str = "Did not consume whole string.";
     // MongoDB rejects hexadecimal input by this prefix alone, so "-0x1" and "0X1" are valid.
@@ -64,7 +64,7 @@ pub(super) fn parse_double(text: &str) -> Result<f64, &'static str> {
             let double = text.parse().map_err(|_| INVALID)?;
             match Digits::parse(unsigned, 10, ['e', 'E'], 1) {
                 Some(digits) => (double, digits.coefficient == 0),
-                // Infinity or NaN.
+                // The text is a spelling of infinity or NaN.
                 None => return Ok(double),
             }
         }
@@ -76,10 +76,11 @@ pub(super) fn parse_double(text: &str) -> Result<f64, &'static str> {
     }
 }
 
-/// Digits beyond the 34th are dropped; overflow and underflow are errors.
+/// Parses a decimal. Digits beyond the 34th are dropped; overflow and underflow are errors.
 pub(super) fn parse_decimal(text: &str) -> Result<Decimal128, &'static str> {
     const INVALID: &str = "Failed to parse string to decimal";
-    /// Far outside the range of decimals, and safe to compute with.
+    /// The exponent is clamped to this bound, which is far outside the range of decimals but small
+    /// enough not to overflow in arithmetic.
     const EXPONENT_BOUND: i32 = 1 << 20;
     let (negative, unsigned) = split_sign(text);
     if ["inf", "infinity", "nan"]
@@ -95,7 +96,8 @@ pub(super) fn parse_decimal(text: &str) -> Result<Decimal128, &'static str> {
         coefficient: digits.coefficient,
         exponent: exponent.clamp(-EXPONENT_BOUND, EXPONENT_BOUND),
     };
-    // Multiplying by one brings the number into range, which must not change its value.
+    // Multiplying by one brings the exponent into the decimal128 range. If that changes the value,
+    // the number is out of range.
     let stored = decimal::multiply(written, Decimal::from_integer(1));
     if stored.compare(&written).is_eq() {
         Ok(decimal::to_bits(stored))
@@ -115,9 +117,9 @@ fn split_sign(text: &str) -> (bool, &str) {
 struct Digits {
     /// The leading significant digits.
     coefficient: u128,
-    /// The place of the coefficient's last digit relative to the point.
+    /// The power of the radix that scales the coefficient, not counting `exponent`.
     shift: i32,
-    /// As written, saturated.
+    /// The exponent as written, saturated to the range of `i32`.
     exponent: i32,
 }
 

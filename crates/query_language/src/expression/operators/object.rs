@@ -34,7 +34,7 @@ const GET_FIELD: NamedParameters = NamedParameters {
     parameters: &[("field", Some(3_041_702)), ("input", Some(3_041_703))],
 };
 
-/// `{$getField: "a"}` reads from the current document.
+/// Parses `$getField`. The short form `{$getField: "a"}` reads from the current document.
 pub(super) fn parse_get(
     name: &str,
     argument: RawBsonRef<'_>,
@@ -121,7 +121,7 @@ pub(super) fn parse_set(
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
     let mut operands = SET_FIELD.parse(name, argument, scope)?;
-    // A missing value is reported before a missing input, but evaluated after it.
+    // An omitted `value` is reported before an omitted `input`, but `input` is evaluated first.
     operands.swap(1, 2);
     changed(operands, "$setField", scope)
 }

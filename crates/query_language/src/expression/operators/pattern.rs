@@ -44,7 +44,8 @@ struct Search {
     regex: Expression,
     options: Option<Expression>,
     edition: Edition,
-    /// Compiled once when pattern and options are constants.
+    /// The precompiled pattern if `regex` and `options` are constants; `Some(None)` for a null
+    /// `regex`.
     compiled: Option<Option<Pattern>>,
 }
 
@@ -228,7 +229,7 @@ impl Position {
     }
 }
 
-/// `{match, idx, captures}`; positions are code points.
+/// Builds the result `{match, idx, captures}` for one match; `idx` counts code points.
 fn shown(
     text: &str,
     found: &Groups,

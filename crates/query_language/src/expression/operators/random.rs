@@ -49,7 +49,8 @@ impl Compute for Random {
     }
 }
 
-/// A function of the document, the loop iteration and a number drawn for this occurrence of `$rand`.
+/// A `$rand` that is repeatable for each document: it hashes the document, the loop iteration, and
+/// a seed drawn for this occurrence of `$rand`.
 #[derive(Debug)]
 struct RepeatableRandom(u64);
 

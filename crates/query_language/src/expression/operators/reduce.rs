@@ -93,10 +93,12 @@ impl Compute for Reduce {
 /// The accumulated `$$value`.
 struct ReducedValue {
     value: Option<RawBson>,
-    /// Holds the value in incremental form until it is read.
+    /// The value as a set or object that can be updated in place. While this is set, `value` is
+    /// `None`; `settled` converts it back.
     collector: Option<Collector>,
     depth: usize,
-    /// For an array, whether its keys are consecutive indexes, so that it can be appended to.
+    /// For an array, whether its BSON keys are known to be consecutive indexes, which appending in
+    /// place requires.
     is_numbered: bool,
 }
 
@@ -266,7 +268,7 @@ impl ReducedValue {
                 .as_ref()
                 .map_or(0, |value| budget::bytes_of(value.as_raw_bson_ref()));
             budget::check_bytes(bytes)?;
-            // Borrowed operands have been copied too.
+            // Count all operands as held memory, because borrowed ones were copied too.
             work::release_to(held + bytes - self.bytes())?;
             added.push(value.map(Value::Owned));
             if stops_at_null && added.last().is_some_and(is_nullish) {
@@ -402,7 +404,7 @@ fn looks_at_value(expression: &Expression) -> bool {
         | Node::NotGiven
         | Node::Path(_)
         | Node::RootPath(_) => false,
-        // It may bind variables of its own.
+        // A prepared operator is opaque and may bind variables of its own, so assume that it does.
         Node::Prepared(_) => true,
     }
 }

@@ -18,7 +18,7 @@ use crate::expression::tree::Expression;
 pub(super) enum Entry {
     /// An exact number of operands.
     Exactly(usize, Evaluate),
-    /// The one operand of a short form of `$convert`.
+    /// Exactly one operand, for a shorthand of `$convert` such as `$toInt`.
     Conversion(Evaluate),
     /// A minimum and a maximum number of operands.
     Between(usize, usize, Evaluate),
@@ -198,7 +198,7 @@ pub(crate) fn operator_names() -> Vec<&'static str> {
     REGISTRY.iter().map(|(name, _)| *name).collect()
 }
 
-/// The operator and how it is parsed.
+/// Looks up an operator, and returns its static name and its registry entry.
 pub(super) fn find(name: &str) -> Option<(&'static str, &'static Entry)> {
     let found = REGISTRY
         .binary_search_by(|(known, _)| (*known).cmp(name))

@@ -31,7 +31,8 @@ fn whole(operands: &Operands<'_>, doubles: fn(f64) -> f64, decimals: Rounding) -
                 match to_exponent(operands, value, 0, decimals) {
                     whole @ Decimal::Finite { exponent: 0, .. } => whole,
                     other if other.is_nan() || operands.is_legacy() => other,
-                    // MongoDB quantizes, which is invalid for infinities and more than 34 digits.
+                    // MongoDB uses the IEEE 754 quantize operation, which gives NaN for infinities
+                    // and for results of more than 34 digits.
                     _ => Decimal::NAN,
                 },
             ))

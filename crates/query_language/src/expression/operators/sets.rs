@@ -75,10 +75,11 @@ pub(super) fn intersection(operands: &Operands<'_>) -> Computation {
     Ok(Some(RawBson::Array(raw::array_of(common))))
 }
 
-/// The operand whose members appear in the result, which matters where equal members differ in type.
-/// MongoDB intersects from left to right and keeps the members of the smaller side.
+/// The index of the operand whose members appear in the result, which matters if equal members
+/// differ in type. MongoDB intersects from left to right and keeps the members of the smaller side.
 fn source_of_intersection(sets: &[Cow<'_, ValueSet>]) -> usize {
-    // A large constant set is not read if the next one is smaller.
+    // `common` starts from the smaller of the first two sets, to avoid scanning a large constant
+    // set.
     let (mut source, mut common) = (0, None::<Vec<&[u8]>>);
     for (index, next) in sets.iter().enumerate().skip(1) {
         let is_smaller = next.len() < common.as_ref().map_or(sets[0].len(), Vec::len);
@@ -92,7 +93,7 @@ fn source_of_intersection(sets: &[Cow<'_, ValueSet>]) -> usize {
     source
 }
 
-/// Two arrays of an operator that takes exactly two.
+/// The two operands as arrays. Fails with the corresponding entry of `codes` for a non-array.
 fn both<'o>(
     operands: &'o Operands<'_>,
     codes: [i32; 2],

@@ -29,7 +29,7 @@ const SORT_ARRAY: NamedParameters = NamedParameters {
     parameters: &[("input", Some(2_942_502)), ("sortBy", Some(2_942_503))],
 };
 
-/// What one sort key counts against the size limit of intermediate values.
+/// The overhead in bytes that each sort key counts toward the size limit of intermediate values.
 const KEY_BYTES: usize = 8;
 
 #[derive(Debug)]
@@ -41,11 +41,11 @@ struct SortArray {
 
 #[derive(Debug)]
 enum By {
-    /// The members themselves.
+    /// Sort by the members themselves.
     Values(Direction),
-    /// Dotted paths in the members.
+    /// Sort by dotted paths in the members.
     Fields(Vec<(String, Direction)>),
-    /// Fields with the keys of `$sort`, before the third edition.
+    /// Sort by fields with the semantics of `$sort`, as before `Edition::Third`.
     LegacyFields(SortSpec),
 }
 
@@ -183,7 +183,8 @@ impl SortArray {
     }
 }
 
-/// A path enters an array only by position, and a member that is no document has no fields.
+/// The value at `path` in `member`; `None` if the member is not a document. A path can enter an
+/// array only through a numeric index.
 fn at_path<'a>(member: RawBsonRef<'a>, path: &str) -> Option<RawBsonRef<'a>> {
     member.as_document()?;
     path.split('.').try_fold(member, |value, name| {

@@ -33,7 +33,7 @@ pub(super) fn bytes(operands: &Operands<'_>) -> Computation {
     if start >= whole.len() {
         return text("");
     }
-    // A negative length means the rest.
+    // A negative length means the rest of the string.
     let end = match usize::try_from(length) {
         Ok(length) => start.saturating_add(length).min(whole.len()),
         Err(_) => whole.len(),
@@ -107,7 +107,7 @@ fn code_point_number(
     }
 }
 
-/// The optional position of `$indexOf…`; `None` when it is not given.
+/// The optional start or end position of an `$indexOf…` operator; `None` if it is omitted.
 pub(super) fn index_operand(
     operands: &Operands<'_>,
     index: usize,
@@ -168,8 +168,8 @@ pub(super) fn index_of_code_points(operands: &Operands<'_>) -> Computation {
     )
 }
 
-/// `to_offset` converts a position to a byte offset (`None` past the end); `to_position` is its
-/// inverse.
+/// Implements `$indexOfBytes` and `$indexOfCP`. `to_offset` converts a position to a byte offset
+/// (`None` past the end); `to_position` is its inverse.
 fn index_of(
     operands: &Operands<'_>,
     codes: (i32, i32),

@@ -23,7 +23,7 @@ impl Domain {
         let compare = |bound: f64| Number::Decimal(value).compare(&Number::Double(bound));
         match value {
             Decimal::NaN { .. } => true,
-            // Finite decimals reach beyond the largest double.
+            // A domain of all finite numbers includes the decimals beyond the largest double.
             Decimal::Finite { .. } if self.to == f64::MAX => true,
             _ => compare(self.from).is_ge() && compare(self.to).is_le(),
         }

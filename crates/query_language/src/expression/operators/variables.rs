@@ -22,7 +22,7 @@ const LET: NamedParameters = NamedParameters {
     parameters: &[("vars", Some(16876)), ("in", Some(16877))],
 };
 
-/// The values are evaluated in the outer scope, and bound in order.
+/// A parsed `$let`. Its values are evaluated in the outer scope, and bound in order.
 #[derive(Debug)]
 struct Let {
     values: Vec<Expression>,

@@ -1,5 +1,5 @@
-//! `$dateAdd $dateSubtract $dateDiff $dateTrunc`. Units of a day and more follow the local
-//! calendar, smaller ones elapsed time.
+//! `$dateAdd $dateSubtract $dateDiff $dateTrunc`. Units of a day or longer follow the local
+//! calendar; shorter units measure elapsed time.
 
 use bson::raw::{RawBson, RawBsonRef};
 use document::DocumentError;
@@ -174,7 +174,7 @@ fn moved(operands: &Operands<'_>, sign: i64) -> Computation {
     }
 }
 
-/// The number of days from Monday at which weeks begin.
+/// The option `startOfWeek` as days since Monday; Sunday if it is omitted, `None` if it is null.
 fn start_of_week(operands: &Operands<'_>, index: usize) -> Result<Option<i64>, DocumentError> {
     if !operands.given(index) {
         return Ok(Some(6));
@@ -263,7 +263,7 @@ pub(crate) fn difference(operands: &Operands<'_>) -> Computation {
             let months = civil.year * 12 + civil.month - 1;
             match (unit.months(), unit) {
                 (Some(length), _) => months.div_euclid(length),
-                // The epoch's day is a Thursday.
+                // Day 0, 1970-01-01, is a Thursday: 3 days after Monday.
                 (None, TimeUnit::Week) => (civil.day_number() + 3 - first_day).div_euclid(7),
                 _ => civil.day_number(),
             }
@@ -292,7 +292,7 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
     let Some(zone) = Zone::of(operands, 3)? else {
         return null();
     };
-    // MongoDB's optimizer makes the result null for a constant null, whatever the unit.
+    // MongoDB's optimizer folds a constant null `startOfWeek` to a null result, whatever the unit.
     let is_week_start_null = operands.is_constant(4)
         && operands.nullish(4)
         && !operands.is_constant(0)
@@ -353,7 +353,8 @@ pub(crate) fn truncate(operands: &Operands<'_>) -> Computation {
 /// The start of the bin that holds `instant`; bins are counted from the year 2000.
 fn truncated(instant: i64, unit: TimeUnit, bin: i64, first_day: i64, zone: &Zone) -> Option<i64> {
     let origin_day = days(2000, 1, 1);
-    // A bin that starts before the first date wraps around to a positive one; the caller checks.
+    // A bin start below the earliest date wraps around to a positive value, which the caller
+    // detects.
     let floor = |value: i64, size: i64| value.wrapping_sub(value.rem_euclid(size));
     if let TimeUnit::Fixed(millis) = unit {
         let origin = zone.instant(origin_day * DAY_MS);

@@ -9,9 +9,9 @@ pub(crate) const DAY_MS: i64 = 86_400_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Civil {
     pub year: i64,
-    /// From 1.
+    /// The month, from 1 to 12.
     pub month: i64,
-    /// From 1.
+    /// The day of the month, starting at 1.
     pub day: i64,
     pub hour: i64,
     pub minute: i64,
@@ -23,7 +23,7 @@ pub(crate) struct Civil {
 pub(crate) fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = year + (month - 1).div_euclid(12);
     let month = (month - 1).rem_euclid(12) + 1;
-    // Years that begin in March have the leap day at their end.
+    // Count years from March, so that the leap day comes at the end of a year.
     let shifted = if month <= 2 { year - 1 } else { year };
     let era = shifted.div_euclid(400);
     let year_of_era = shifted.rem_euclid(400);
@@ -41,12 +41,12 @@ pub(crate) fn days_in_month(year: i64, month: i64) -> i64 {
 }
 
 impl Civil {
-    /// From milliseconds since the epoch, local.
+    /// Converts local milliseconds since the epoch.
     pub fn of(millis: i64) -> Civil {
         Civil::on_day(millis.div_euclid(DAY_MS), millis.rem_euclid(DAY_MS))
     }
 
-    /// From days since the epoch, and the `rest` in milliseconds.
+    /// Converts days since the epoch and `rest`, the time of day in milliseconds.
     pub fn on_day(day_number: i64, rest: i64) -> Civil {
         let shifted = day_number + 719_468;
         let era = shifted.div_euclid(146_097);
@@ -71,8 +71,8 @@ impl Civil {
         }
     }
 
-    /// Milliseconds since the epoch, local; parts beyond their range carry over. `None` beyond the
-    /// range of dates.
+    /// Local milliseconds since the epoch; out-of-range parts carry over. `None` if the result is
+    /// outside the range of dates.
     pub fn millis(&self) -> Option<i64> {
         let millis = i128::from(days(self.year, self.month, 1) + self.day - 1) * i128::from(DAY_MS)
             + i128::from(self.hour) * 3_600_000
@@ -87,35 +87,36 @@ impl Civil {
         days(self.year, self.month, self.day)
     }
 
-    /// From 1.
+    /// The day of the year, starting at 1.
     pub fn day_of_year(&self) -> i64 {
         self.day_number() - days(self.year, 1, 1) + 1
     }
 
-    /// From 1 (Monday) to 7 (Sunday).
+    /// The day of the week, from 1 (Monday) to 7 (Sunday).
     pub fn iso_weekday(&self) -> i64 {
         iso_weekday(self.day_number())
     }
 
-    /// Weeks begin on Sunday; days before the first Sunday are in week 0.
+    /// The week of the year. Weeks begin on Sunday; days before the first Sunday are in week 0.
     pub fn week(&self) -> i64 {
         (self.day_of_year() + 6 - self.iso_weekday() % 7) / 7
     }
 
-    /// ISO 8601: year and week.
+    /// The ISO 8601 week-numbering year and week.
     pub fn iso_week(&self, edition: Edition) -> (i64, i64) {
         let day_number = self.day_number() + 4 - self.iso_weekday();
         let thursday = if edition >= Edition::Fourth {
             Civil::on_day(day_number, 0)
         } else {
-            // Wraps in the very first week of the range of dates.
+            // This overflows in the earliest week of the date range; older editions keep that
+            // result.
             Civil::of(day_number.wrapping_mul(DAY_MS))
         };
         (thursday.year, (thursday.day_of_year() - 1) / 7 + 1)
     }
 }
 
-/// From 1 (Monday) to 7 (Sunday).
+/// The day of the week for a day since the epoch, from 1 (Monday) to 7 (Sunday).
 pub(crate) fn iso_weekday(day_number: i64) -> i64 {
     (day_number + 3).rem_euclid(7) + 1
 }

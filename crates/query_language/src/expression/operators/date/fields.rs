@@ -3,7 +3,7 @@
 use super::relative::Relative;
 use super::zone::Zone;
 
-/// Parts as written; their ranges are checked when they become an instant.
+/// The parts of a date as written. Their ranges are checked when they are converted to an instant.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DateFields {
     pub year: Option<i64>,
@@ -13,7 +13,7 @@ pub(super) struct DateFields {
     pub iso_year: Option<i64>,
     pub iso_week: Option<i64>,
     pub iso_weekday: Option<i64>,
-    /// A named day, from 1 (Monday). The date moves forward to the next such day.
+    /// A weekday given by name, from 1 (Monday) to 7. The date moves forward to that weekday.
     pub weekday: Option<i64>,
     pub hour: i64,
     pub minute: i64,

@@ -104,7 +104,7 @@ pub(crate) fn timestamp(timestamp: bson::Timestamp) -> String {
     )
 }
 
-/// `2020-01-31T12:00:00.000Z`, for years of any length.
+/// Formats an instant like `2020-01-31T12:00:00.000Z`, allowing years of any length.
 pub(crate) fn iso(instant: i64) -> String {
     let civil = Civil::of(instant);
     format!(

@@ -1,8 +1,8 @@
-//! Dates from text without a format, in the notations that MongoDB accepts.
+//! Parses date strings without a format, in the notations that MongoDB accepts.
 //!
-//! A text is a sequence of a date, a time, a year, a weekday and a zone in any order. At each position
-//! the longest pattern wins. From the fourth edition on, the terms of [`super::relative`] can appear
-//! between them.
+//! A string is a sequence of a date, a time, a year, a weekday and a time zone, in any order. At
+//! each position the longest pattern wins. From `Edition::Fourth` on, the relative terms of
+//! [`super::relative`] can appear between these components.
 
 use document::Edition;
 
@@ -13,7 +13,7 @@ use super::relative::Term;
 use super::zone::Zone;
 use crate::interruption;
 
-// The components that a pattern sets; each may appear at most once.
+// Bit flags for the components that a pattern sets. Each component may appear at most once.
 const YEAR: u8 = 1;
 const DAY: u8 = 2;
 const TIME: u8 = 4;
@@ -23,7 +23,8 @@ const WEEKDAY: u8 = 16;
 /// The [`interruption`] steps for trying every pattern at one position.
 const STEPS_PER_TERM: usize = 32;
 
-/// [`Scanner::step`] defines the symbols. Of equally long matches the first wins.
+/// The accepted patterns, grouped by the components that they set. [`Scanner::step`] defines the
+/// symbols. Among equally long matches, the first pattern wins.
 const PATTERNS: [(u8, &[&str]); 7] = [
     (
         YEAR | DAY,
@@ -70,8 +71,8 @@ const ABBREVIATIONS: &[(&str, i64)] = &[
     ("HST", -600),
 ];
 
-/// Abbreviations that the fourth edition added, with the offsets in seconds that MongoDB 8.0 returns
-/// for them. Most are historical: "KST" is +08:30.
+/// Abbreviations accepted from `Edition::Fourth` on, with the offsets in seconds that MongoDB 8.0
+/// returns for them. Most are historical: "KST" is +08:30.
 #[rustfmt::skip]
 const RARE_ABBREVIATIONS: &[(&str, i64)] = &[
     ("ADDT", -7200), ("AHDT", -32400), ("AHST", -36000), ("AMT", -13840), ("APT", -10800),
@@ -109,7 +110,8 @@ pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
             && seen & ZONE == 0
             && let Some((millis, after)) = unix_millis(rest, edition)
         {
-            // As in MongoDB, this replaces the date and time, and a later date replaces the epoch.
+            // As in MongoDB, `@seconds` replaces any earlier date and time with the epoch plus an
+            // offset. A later date in the text then replaces the epoch, but the offset remains.
             fields.set_new_year(1970);
             fields.reset_time();
             fields.zone = Some(Zone::Fixed(0));
@@ -153,8 +155,8 @@ pub(super) fn parse(text: &str, edition: Edition) -> Option<DateFields> {
     }
 }
 
-/// MongoDB reads an ISO week date as 1 January and a number of days, which other terms can negate
-/// or replace.
+/// Converts an ISO week date to 1 January plus a relative number of days. MongoDB does the same, so
+/// other relative terms can negate or replace those days.
 fn make_week_date_relative(fields: &mut DateFields) {
     if let (Some(year), Some(week)) = (fields.iso_year.take(), fields.iso_week.take()) {
         let day = iso_days(year, week, fields.iso_weekday.take().unwrap_or(1));
@@ -170,7 +172,8 @@ pub(super) fn zone(text: &str, edition: Edition) -> Option<(Zone, &str)> {
     Some((scanner.fields.zone?, scanner.rest))
 }
 
-/// `@` and the seconds since the epoch, with an optional fraction, and the text after them.
+/// Parses `@seconds` since the epoch, with an optional fraction. Returns the milliseconds and the
+/// remaining text.
 fn unix_millis(text: &str, edition: Edition) -> Option<(i64, &str)> {
     let mut scanner = Scanner {
         rest: text.strip_prefix('@')?,
@@ -188,7 +191,7 @@ fn unix_millis(text: &str, edition: Edition) -> Option<(i64, &str)> {
     (!is_cut).then_some((sign * (seconds * 1000 + millis), scanner.rest))
 }
 
-/// Parses `@seconds` as the entire text, as the third edition requires.
+/// Parses `@seconds` for `Edition::Third`, in which it must be the entire text.
 fn unix_time(text: &str, edition: Edition) -> Option<DateFields> {
     let (millis, rest) = unix_millis(text, edition)?;
     let civil = Civil::of(millis);
@@ -297,7 +300,8 @@ impl<'t> Scanner<'t> {
             .filter(|number| digits.len() >= least && *number <= greatest)
     }
 
-    /// Exactly two digits for an upper-case symbol; otherwise a whole number of one or two.
+    /// Reads exactly two digits for an upper-case symbol. For a lower-case symbol, reads one or two
+    /// digits that are not followed by another digit.
     fn two_digits(&mut self, symbol: char, greatest: i64) -> Option<i64> {
         if symbol.is_ascii_uppercase() {
             return self.number(2, 2, greatest);
@@ -312,7 +316,8 @@ impl<'t> Scanner<'t> {
             .or_else(|| self.skip('-').map(|()| -1))
     }
 
-    /// One to four digits, of which two or fewer mean 1970 to 2069. An hour is not a year.
+    /// Reads a year of one to four digits. A value below 100 means a year from 1970 to 2069, unless
+    /// it is written with four digits. Digits followed by `:` are an hour, and do not match.
     fn short_year(&mut self) -> Option<i64> {
         let digits = self.take(4, u8::is_ascii_digit);
         let year = digits
@@ -336,7 +341,7 @@ impl<'t> Scanner<'t> {
             .filter(|_| !digits.is_empty())
     }
 
-    /// The position in `names`, from 1, of a name or its usual abbreviation.
+    /// Reads a name or its usual abbreviation, and returns its 1-based position in `names`.
     fn name(&mut self, names: &[&str]) -> Option<i64> {
         let word = self.take(usize::MAX, u8::is_ascii_alphabetic);
         let is_abbreviation = word.len() == 3
@@ -362,7 +367,8 @@ impl<'t> Scanner<'t> {
         (1..=12).contains(hour).then(|| *hour = *hour % 12 + added)
     }
 
-    /// An abbreviation, a military letter, or `[GMT]±h[h][[:]mm[:ss]]`.
+    /// Reads a time zone as an offset in seconds: an abbreviation, a military letter, or
+    /// `[GMT]±h[h][[:]mm[:ss]]`.
     fn offset_seconds(&mut self) -> Option<i64> {
         let word = self.take(usize::MAX, u8::is_ascii_alphabetic);
         let has_offset = word.is_empty() || word == "GMT" && self.rest.starts_with(['+', '-']);
@@ -392,7 +398,8 @@ impl<'t> Scanner<'t> {
     }
 }
 
-/// The hours that "am", "pm", "a.m." or "p.m." at the start of `text` adds, and the text after it.
+/// Parses "am", "pm", "a.m." or "p.m." at the start of `text`. Returns the hours to add (0 or 12)
+/// and the remaining text.
 pub(super) fn meridiem(text: &str) -> Option<(i64, &str)> {
     let text = text.trim_start_matches([' ', '\t']);
     let is_part = |byte: &u8| byte.is_ascii_alphabetic() || *byte == b'.';

@@ -1,6 +1,6 @@
-//! Date expressions. A date is an instant in milliseconds; a BSON timestamp and an ObjectId stand
-//! for the instant inside them. Zones come from data built into the program, so all members of one
-//! version agree.
+//! Date expressions. A date is an instant in milliseconds; a BSON timestamp or an ObjectId is
+//! converted to the instant that it contains. The time zone database is built into the program, so
+//! all members that run the same version agree.
 
 pub(crate) mod arithmetic;
 pub(crate) mod civil;

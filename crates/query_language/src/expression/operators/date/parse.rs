@@ -1,5 +1,5 @@
-//! Dates from text with a format, and without one for log entries before the third edition. Later
-//! editions use [`free_form`].
+//! Parses date strings with an explicit format. Strings without a format are parsed by
+//! [`free_form`], except in log entries from before `Edition::Third`, whose parser is also here.
 
 use document::{DocumentError, Edition, ErrorKind};
 
@@ -17,7 +17,7 @@ struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// From `least` to `most` digits.
+    /// Reads a number of `least` to `most` digits.
     fn number(&mut self, least: usize, most: usize) -> Option<i64> {
         let digits = self
             .rest
@@ -76,7 +76,8 @@ impl<'t> Reader<'t> {
         padded[..3].parse().ok()
     }
 
-    /// The rest as a zone, for the first two editions; `None` if it is not one.
+    /// Parses the remaining text as a time zone, for the first two editions. Returns `Some(None)`
+    /// if no text remains, and `None` if it is not a time zone.
     fn zone(&mut self) -> Option<Option<Zone>> {
         let text = self.rest.trim();
         self.rest = "";
@@ -116,7 +117,7 @@ fn failure(written: &str, why: &str) -> DocumentError {
     )
 }
 
-/// Parses `written` to an instant. A zone in the text conflicts with a non-UTC `zone`.
+/// Parses `written` to an instant. Fails if the text has a time zone and `zone` is not UTC.
 pub(crate) fn parse(
     written: &str,
     pattern: Option<&str>,
@@ -125,8 +126,9 @@ pub(crate) fn parse(
 ) -> Result<i64, DocumentError> {
     let parsed = parse_in(written, pattern, zone, edition);
     if parsed.is_err() && pattern.is_none() && edition >= Edition::Fourth {
-        // A relative term can take a number that earlier releases read as a year or an offset, as
-        // in "June 15 10:00 2024 Saturday". Such a text remains valid.
+        // A relative term can consume a number that earlier releases read as a year or an offset,
+        // as in "June 15 10:00 2024 Saturday". Retry without relative terms so that such a text
+        // stays valid.
         return parse_in(written, pattern, zone, Edition::Third).or(parsed);
     }
     parsed
@@ -145,7 +147,8 @@ fn parse_in(
         None if is_legacy => legacy_free_form(written).ok_or_else(unknown)?,
         None => {
             let read = free_form::parse(written, edition);
-            // `onError` must not mistake an interruption for an unknown notation.
+            // An interruption also yields `None`. Report it here, or `onError` would catch it as a
+            // parse error.
             interruption::count(0)?;
             read.ok_or_else(unknown)?
         }
@@ -190,7 +193,8 @@ fn local(read: &DateFields, written: &str, is_legacy: bool) -> Result<i64, Docum
         ),
         (None, None) => return Err(incomplete()),
         (None, Some(year)) => match (read.day_of_year, read.month, read.day) {
-            // MongoDB counts from 0 here, although `$dateToString` counts from 1.
+            // MongoDB parses the day of the year as 0-based, although `$dateToString` writes it
+            // 1-based.
             (Some(day @ 0..=365), _, _) if !is_legacy => days(year, 1, day + 1),
             (Some(_), _, _) if !is_legacy => return Err(invalid()),
             (Some(day), _, _) => {
@@ -263,7 +267,7 @@ fn iso(text: &str) -> Option<DateFields> {
     finish(reader, read)
 }
 
-/// A time and a zone may follow a date.
+/// Parses the optional time and time zone that follow a date.
 fn finish(mut reader: Reader<'_>, mut read: DateFields) -> Option<DateFields> {
     if reader.rest.is_empty() {
         return Some(read);

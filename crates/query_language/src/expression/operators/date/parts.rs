@@ -13,7 +13,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::Computation;
 
-/// `date`, or `{date, timezone}`, or a list of one date.
+/// Parses a date part operator. Its argument is a date, `{date, timezone}`, or a list of one date.
 fn parse(
     name: &'static str,
     evaluate: fn(&Operands<'_>) -> Computation,
@@ -134,7 +134,7 @@ pub(crate) fn iso_week_year(
     argument: RawBsonRef<'_>,
     scope: &Scope<'_>,
 ) -> Result<Expression, DocumentError> {
-    // The only part that is a long.
+    // `$isoWeekYear` is the only date part that is returned as a long.
     let evaluate = |operands: &Operands<'_>| {
         Ok(
             match part(operands, |civil| civil.iso_week(operands.edition()).0)? {

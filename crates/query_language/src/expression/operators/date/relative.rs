@@ -1,15 +1,16 @@
 //! Relative terms in a date string: "+1 day", "3 weeks ago", "next Monday", "last day of".
 //!
-//! They move the date that the same text names, never the current time. Whatever their order in the
-//! text, the weekday applies first, then months, days and time, and business days last. All of it is
-//! wall-clock arithmetic, and a day beyond the end of a month carries over.
+//! The terms are relative to the date in the same string, never to the current time. Whatever their
+//! order in the string, the weekday applies first, then months, days and time, and business days
+//! last. All arithmetic is in wall-clock time, and a day beyond the end of a month carries over.
 
 use super::civil::{Civil, DAY_MS, days, iso_weekday};
 use super::free_form::{WEEKDAYS, look_up, meridiem};
 
-/// The longest count that MongoDB accepts in a relative term.
+/// The maximum number of digits that MongoDB accepts for the count in a relative term.
 const COUNT_DIGITS_MAX: usize = 13;
-/// Beyond the range of dates in any unit from a day on, and too small to overflow the calendar.
+/// The maximum shift in years, months or days. It exceeds the range of dates in each of those
+/// units, but is small enough not to overflow the calendar arithmetic.
 const SHIFT_MAX: i64 = 1 << 40;
 const BLANKS: [char; 2] = [' ', '\t'];
 
@@ -52,20 +53,20 @@ pub(super) enum Unit {
     Months,
     Years,
     BusinessDays,
-    /// From 0 (Sunday).
+    /// A day of the week, from 0 (Sunday) to 6.
     Weekday(i64),
 }
 
 /// One relative term.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Term {
-    /// "+3 days".
+    /// A number and a unit, such as "+3 days".
     Counted(i64, Unit),
-    /// "next month", "third Friday".
+    /// A direction or an ordinal, and a unit, such as "next month" or "third Friday".
     Named(i64, Unit),
-    /// "Friday".
+    /// A weekday alone, such as "Friday", from 0 (Sunday) to 6.
     Weekday(i64),
-    /// "next week".
+    /// "last week", "this week" or "next week", as an offset in weeks.
     Week(i64),
     /// "yesterday", "today" or "tomorrow".
     Day(i64),
@@ -75,7 +76,7 @@ pub(super) enum Term {
     EndOfMonth(End),
     /// "second Friday of", as the count and the weekday.
     WeekdayOfMonth(i64, i64),
-    /// Negates the terms before it.
+    /// "ago", which negates the terms before it.
     Ago,
 }
 
@@ -94,7 +95,7 @@ enum Search {
     StartOfWeek,
 }
 
-/// The sum of the terms of a text.
+/// The combined effect of all relative terms in a date string.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Relative {
     years: i64,
@@ -103,10 +104,11 @@ pub(super) struct Relative {
     seconds: i128,
     micros: i128,
     business_days: Option<i64>,
-    /// From 0 (Sunday). "ago" negates it, and makes Sunday -7.
+    /// The weekday to move to, from 0 (Sunday) to 6. "ago" negates it, and makes Sunday -7.
     weekday: Option<i64>,
     search: Search,
-    /// The end of the month from which weekdays are counted.
+    /// For terms like "second Friday of": whether weekdays are counted from the start or the end of
+    /// the month.
     weekday_from: Option<End>,
     day_of_month: Option<End>,
 }
@@ -123,7 +125,7 @@ impl Term {
             return Some((term, rest));
         }
         if first.eq_ignore_ascii_case("back") || first.eq_ignore_ascii_case("front") {
-            // MongoDB reads "Back" as "front".
+            // Only a lower-case "b" means "back": MongoDB reads "Back" as "front".
             return Term::scan_quarter(first.starts_with('b'), rest);
         }
         let direction = look_up(DIRECTIONS, first);
@@ -155,7 +157,8 @@ impl Term {
         }
     }
 
-    /// " of 7pm" after "back" (a quarter past) or "front" (a quarter to).
+    /// Parses the rest of "back of 7pm" (a quarter past) or "front of 7pm" (a quarter to), after
+    /// the first word.
     fn scan_quarter(is_past: bool, text: &str) -> Option<(Term, &str)> {
         let (of, text) = text.split_at_checked(4)?;
         let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
@@ -190,7 +193,7 @@ impl Term {
 }
 
 impl Relative {
-    /// Adds the next term of a text; `None` if it cannot follow the earlier ones.
+    /// Adds the next term of a date string; `None` if a total shift then exceeds `SHIFT_MAX`.
     pub fn add(&mut self, term: Term) -> Option<()> {
         match term {
             Term::Counted(count, unit) => self.add_units(count, unit, Search::Today),
@@ -237,7 +240,8 @@ impl Relative {
         shifts.iter().all(|it| it.abs() <= SHIFT_MAX).then_some(())
     }
 
-    /// Adds the value of "@seconds". Its fraction replaces those of the earlier terms.
+    /// Adds the value of "@seconds". A non-zero fraction replaces the fractional seconds of earlier
+    /// terms.
     pub fn add_millis(&mut self, millis: i64) {
         self.seconds += i128::from(millis / 1000);
         if millis % 1000 != 0 {
@@ -245,7 +249,7 @@ impl Relative {
         }
     }
 
-    /// Replaces the days of the earlier terms.
+    /// Replaces the shift in days that earlier terms have accumulated.
     pub fn set_days(&mut self, days: i64) {
         self.days = days;
     }
@@ -273,7 +277,8 @@ impl Relative {
             Unit::Years => self.years += count,
             Unit::BusinessDays => (self.business_days, self.weekday_from) = (Some(count), None),
             Unit::Weekday(day) => {
-                // The search itself finds the first such day.
+                // The weekday search finds the first occurrence, so add a week for each further
+                // one.
                 self.days += 7 * if count > 0 { count - 1 } else { count };
                 (self.weekday, self.search) = (Some(day), search);
             }
@@ -293,9 +298,11 @@ impl Relative {
             day += match self.search {
                 Search::StartOfWeek if weekday == 0 => 7 - today,
                 Search::StartOfWeek => weekday - today,
-                // That day of the previous week, with weeks that begin on Sunday.
+                // A weekday that "ago" has negated means that day of the previous week, where weeks
+                // begin on Sunday.
                 _ if weekday < 0 => -weekday - today % 7 - 7,
-                // "last Friday" on a Friday finds that day, and then goes back a week.
+                // "next Friday" on a Friday skips today. "last Friday" does not, because its
+                // negative `self.days` already goes back a week.
                 Search::Tomorrow if ahead == 0 && self.days >= 0 => 7,
                 _ if ahead < 0 => ahead + 7,
                 _ => ahead,
@@ -304,7 +311,8 @@ impl Relative {
         self.moved(day, months + 12 * self.years, self.days)
     }
 
-    /// Moves a day number. "first day of" and "last day of" override `more_days`.
+    /// Adds `months` and `more_days` to a day number. "first day of" and "last day of" override
+    /// `more_days`.
     fn moved(&self, day: i64, months: i64, more_days: i64) -> i64 {
         let date = Civil::on_day(day, 0);
         let month = date.month + months;
@@ -338,7 +346,7 @@ fn unit(word: &str) -> Option<Unit> {
         .or_else(|| weekday(word).map(Unit::Weekday))
 }
 
-/// From 0 (Sunday), for a full name, its plural or its first three letters.
+/// Parses a weekday's full name, its plural or its first three letters, as 0 (Sunday) to 6.
 fn weekday(word: &str) -> Option<i64> {
     let singular = word.strip_suffix(['s', 'S']).unwrap_or(word);
     let is_named =

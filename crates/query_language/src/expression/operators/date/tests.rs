@@ -1,5 +1,5 @@
-//! The calendar against counting days one by one, zones against their rules, formats against
-//! reading them back.
+//! Tests the calendar against counting days one by one, time zones against their rules, and
+//! formatting against parsing.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ proptest! {
         prop_assert_eq!(fixed.instant(fixed.local(millis)), millis);
         let named = Zone::parse("Europe/Berlin", document::Edition::CURRENT).expect("built in");
         let back = named.instant(named.local(millis));
-        // The hour that comes twice is read as the second of the two.
+        // A local time that occurs twice when the clocks go back maps to its second occurrence.
         prop_assert!(back == millis || back == millis + 3_600_000);
         prop_assert_eq!(later(millis, TimeUnit::Day, 0, &named), Some(millis));
     }
@@ -87,7 +87,7 @@ fn clocks_that_change() {
     assert_eq!(twice, parse("2024-11-03T06:30:00Z", None, None));
 }
 
-/// Texts that the third edition rejects or reads otherwise, with the results of MongoDB 8.0.
+/// Strings that `Edition::Third` rejects or parses differently, with the results of MongoDB 8.0.
 #[rustfmt::skip]
 const RELATIVE_TEXTS: &[(&str, Option<&str>)] = &[
     ("2024-W24-3 +1 day", Some("2024-06-13T00:00:00.000Z")),

@@ -128,7 +128,8 @@ fn fallback(operands: &Operands<'_>, index: usize) -> Computation {
     }
 }
 
-/// The result if the format or time zone is null: a null input takes precedence.
+/// The result if the format or time zone is null: `onNull` if the input is null too, and otherwise
+/// null. Before `Edition::Third` it is always null.
 fn on_null_option(operands: &Operands<'_>, index: usize) -> Computation {
     if operands.nullish(0) && !operands.is_legacy() {
         fallback(operands, index)

@@ -1,4 +1,4 @@
-//! Time zones: UTC, fixed offsets and the names of the zone data that is built into the program.
+//! Time zones: UTC, fixed offsets, and named zones from the built-in IANA time zone database.
 
 use std::sync::OnceLock;
 
@@ -13,9 +13,9 @@ use crate::expression::operands::{Operands, fail};
 /// A time zone.
 #[derive(Debug, Clone)]
 pub(crate) enum Zone {
-    /// Seconds east of Greenwich.
+    /// A fixed UTC offset in seconds.
     Fixed(i64),
-    /// The edition decides which instant a local time means if it occurs twice.
+    /// An IANA time zone. The edition decides which instant an ambiguous local time means.
     Named(TimeZone, Edition),
 }
 
@@ -27,7 +27,7 @@ fn database() -> &'static TimeZoneDatabase {
 }
 
 impl Zone {
-    /// `Z`, `UTC`, `+hh`, `+hhmm`, `+hh:mm` or a name of the zone data.
+    /// Parses `Z`, `UTC`, `+hh`, `+hhmm`, `+hh:mm` or an IANA time zone name.
     pub fn parse(text: &str, edition: Edition) -> Result<Zone, DocumentError> {
         if matches!(text, "Z" | "UTC" | "GMT") {
             return Ok(UTC);
@@ -62,7 +62,7 @@ impl Zone {
         }
     }
 
-    /// Milliseconds east of Greenwich at an instant.
+    /// The UTC offset in milliseconds at an instant.
     pub fn offset(&self, millis: i64) -> i64 {
         match self {
             Zone::Fixed(seconds) => seconds * 1000,
@@ -75,13 +75,14 @@ impl Zone {
         }
     }
 
-    /// Local milliseconds of an instant.
+    /// Converts an instant to local time, both in milliseconds.
     pub fn local(&self, millis: i64) -> i64 {
         millis.saturating_add(self.offset(millis))
     }
 
-    /// The instant of a local time. A skipped time has the offset from before the change. A time
-    /// that occurs twice means the second occurrence, but the first in the frozen editions.
+    /// Converts a local time to an instant. A time that a clock change skips uses the offset from
+    /// before the change. A time that occurs twice means its second occurrence, or its first before
+    /// `Edition::Fourth`.
     pub fn instant(&self, local: i64) -> i64 {
         let offset = match self {
             Zone::Fixed(seconds) => seconds * 1000,
@@ -101,8 +102,8 @@ impl Zone {
         local.saturating_sub(offset)
     }
 
-    /// The instant of a local time that was computed from the instant `start`. If it occurs twice,
-    /// it keeps the offset of `start`.
+    /// Converts a local time that was computed from the instant `start` back to an instant. From
+    /// `Edition::Fourth` on, a time that occurs twice keeps the UTC offset of `start`.
     pub fn instant_from(&self, start: i64, local: i64) -> i64 {
         let with_same_offset = local.saturating_sub(self.offset(start));
         match self {

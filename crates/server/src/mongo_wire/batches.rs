@@ -1,4 +1,4 @@
-//! Batches of a cursor: the first one of a read, and the later ones of `getMore`.
+//! Builds the batches of a cursor: the first batch of a read, and later batches for `getMore`.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,8 @@ use crate::security::Ownership;
 
 /// Initial buffer capacity: enough for a small document and the rest of the reply.
 const FIRST_BATCH_BYTES_USUAL: usize = 1_024;
-/// Parsing and planning have no checkpoints, and take time in proportion to the command.
+/// The largest command that is parsed without first moving the thread's other tasks away. Parsing
+/// and planning never pause to hand those tasks off, and take time in proportion to the size.
 const QUICKLY_PARSED_BYTES_MAX: usize = 4 << 10;
 
 /// The cursor options of a read.
@@ -26,7 +27,7 @@ const QUICKLY_PARSED_BYTES_MAX: usize = 4 << 10;
 pub(crate) struct Shape {
     /// Rows in the first batch; 0 opens the cursor without reading.
     pub batch_size: Option<u64>,
-    /// Total number of rows.
+    /// The maximum number of rows over all batches.
     pub limit: Option<u64>,
     /// Close the cursor after the first batch.
     pub single_batch: bool,
@@ -139,7 +140,8 @@ pub(crate) fn first_of(
         })
     };
     if !shape.may_be_long {
-        // The number of worker threads already limits these reads.
+        // Short reads bypass the admission queue for large reads: the number of worker threads
+        // already limits how many run at once.
         return run();
     }
     let large_reads = invocation.server.database.large_reads();
@@ -150,7 +152,8 @@ pub(crate) fn first_of(
     Ok(answer)
 }
 
-/// A command that has written, or has consumed rows of its cursor, must not be retried.
+/// The error for a cursor that cannot stay open within the memory limit. `is_retryable` must be
+/// false if the command has written, or has consumed rows that a retry could not read again.
 fn cursor_limit(is_retryable: bool) -> Failure {
     let message = "open cursors have reached their memory limit; close unused cursors and change streams, or raise --memory";
     if is_retryable {
@@ -213,7 +216,9 @@ pub(crate) async fn next(
     }
     let limiter = match cursor.awaited() {
         Some(tail) => tail.limiter(),
-        // An oplog scan, or a stream whose previous batch was full.
+        // A tailable cursor that did not wait may have much to read, so it counts against the
+        // client's limit for lagging readers: an oplog scan, or a stream whose previous batch was
+        // full.
         None => (cursor.is_tail() && cursor.may_be_long()).then(|| {
             let quotas = &invocation.server.database.changes().quotas;
             quotas
@@ -274,7 +279,8 @@ pub(crate) async fn next(
 /// The wait time of a `getMore` on an `awaitData` cursor, from its `maxTimeMS`.
 fn await_time(invocation: &Invocation<'_>) -> Duration {
     let request = &invocation.request;
-    // The parsed options omit zero, which means no limit for other commands.
+    // Read the raw field: the parsed options drop `maxTimeMS: 0`, which means "no limit" for other
+    // commands but "do not wait" here.
     let zero = request.body.get("maxTimeMS").ok().flatten();
     let zero = zero.filter(|it| !values::is_absent(*it)).map(|_| 0);
     let given = request.options.await_ms.or(zero);

@@ -1,6 +1,6 @@
 //! The memory budget for large messages and replies of all connections.
 //!
-//! It has two pools, so that no connection waits for memory that a slow peer holds:
+//! The budget has two pools, so that no connection waits for memory that a slow peer holds:
 //!
 //! - The *transfer pool* may be held while waiting on a socket, and is never waited for. When it is
 //!   exhausted, cursor batches shrink and messages are spooled to disk ([`database::spool`]).
@@ -19,11 +19,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::clients::Client;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_STEP_BYTES, MESSAGE_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 
-/// One client's allowance, and a remainder for the others. A smaller pool is divided in the same
-/// proportion.
+/// The full size of the execution pool: one client's allowance plus 8 MiB for other clients. A
+/// smaller pool is divided in the same proportion.
 const EXECUTION_BYTES_FULL: usize = MESSAGE_BYTES_MAX + (8 << 20);
 
-/// Shared by all connections. A permit is a byte.
+/// The two pools, shared by all connections. Each semaphore permit is one byte.
 #[derive(Debug)]
 pub(crate) struct Budget {
     transfer: Arc<Semaphore>,
@@ -40,7 +40,8 @@ pub(crate) struct Reservation {
     pub copying: CopyPermits,
 }
 
-/// Covers a reply that the pool may have had no room for. Must be released before any wait.
+/// Permits to copy large change events or documents into a reply, which limit memory even when the
+/// transfer pool has no room for that reply. They must be released before any wait.
 #[derive(Debug, Default)]
 pub(crate) struct CopyPermits {
     pub event: Option<LargeEventPermit>,
@@ -58,7 +59,8 @@ pub(crate) struct ExecutionReservation {
 #[derive(Debug)]
 pub(crate) struct BatchCapacity<'a> {
     budget: &'a Budget,
-    /// False if there is no later batch to take the remaining rows.
+    /// Whether the batch may end early when memory is short. False if no later batch would return
+    /// the remaining rows.
     may_shrink: bool,
     pub reservation: Reservation,
 }
@@ -134,8 +136,8 @@ impl Budget {
         })
     }
 
-    /// The permits that a message takes from its client and from the pool. A client's
-    /// [`MESSAGE_BYTES_MAX`] permits stand for its allowance.
+    /// The permits that a message takes from its client's semaphore and from the pool. The client's
+    /// share is scaled so that all its [`MESSAGE_BYTES_MAX`] permits equal `allowance_bytes`.
     fn charges(&self, bytes: usize) -> (u32, u32) {
         let bytes = bytes.min(self.allowance_bytes);
         let of_client = (bytes * MESSAGE_BYTES_MAX).div_ceil(self.allowance_bytes);

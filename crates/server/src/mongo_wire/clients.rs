@@ -18,16 +18,16 @@ use crate::limits::{
     CLIENT_SPOOL_UNITS_MAX, CLIENT_THREADS_MAX, MESSAGE_BYTES_MAX, SPOOL_UNIT_BYTES,
 };
 
-/// The unused allowances of one client.
+/// One client's limits, as semaphores whose permits are the capacity that it has left.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub id: ClientId,
-    /// Bytes of the execution pool, see [`super::budget`].
+    /// The client's share of the execution pool; see [`super::budget`].
     pub execution_bytes: Arc<Semaphore>,
     spool_units: Arc<Semaphore>,
     pub query_threads: Semaphore,
-    /// Separate from queries, because a write that waits for a thread may hold a lock that other
-    /// clients need.
+    /// Thread permits for commands other than queries. They are separate from `query_threads`
+    /// because a write that waits for a thread may hold a lock that other clients need.
     pub other_threads: Semaphore,
 }
 

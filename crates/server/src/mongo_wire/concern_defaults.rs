@@ -1,8 +1,8 @@
 //! The cluster-wide default read and write concerns. As in MongoDB, they are stored in one document
 //! of `config.settings`.
 //!
-//! Each member caches the document, and reloads it when that collection changes. A command costs
-//! one integer comparison.
+//! Each member caches the document, and reloads it when that collection changes. Checking the cache
+//! costs a command one integer comparison.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -181,9 +181,9 @@ impl ConcernDefaults {
         reads_changes: bool,
         request: &mut Request<'_>,
     ) -> Result<(), Failure> {
-        // Other commands have no read concern, or one that the client cannot choose.
+        // Other commands have no read concern, or a fixed read concern that the client cannot set.
         let reads = command.class.reads_documents();
-        // A pipeline may write.
+        // `writes_if` covers `aggregate`, which writes if it ends in `$out` or `$merge`.
         let writes = command.access == Access::Write || command.writes_if.is_some();
         if !(reads || writes) || request.options.is_in_transaction() {
             return Ok(());

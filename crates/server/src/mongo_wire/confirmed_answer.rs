@@ -1,4 +1,5 @@
-//! Holds back the answer of a query that ran during its ReadIndex round.
+//! Holds back the reply of a query that read early, that is, before its ReadIndex round had
+//! confirmed this member's leadership.
 
 use database::Database;
 

@@ -52,7 +52,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         address: peer.ip(),
         user: None,
     });
-    // This fails for a Unix domain socket.
+    // `local_addr` fails for a Unix domain socket, which has no IP address.
     let local = stream.local_addr().ok().map(|address| address.ip());
     let identity = Identity::new(peer, local, server.settings.auth);
     let mut connection = Connection {
@@ -130,7 +130,7 @@ impl Connection<'_> {
             while let NextStep::Repeat(cursor) = then {
                 then = self.repeat(&message, cursor).await?;
             }
-            // Its memory must be released before waiting for the client to read.
+            // Release the message's memory before waiting for the client to read the reply.
             drop(message);
             let client = self.session.client_id();
             if client != self.io.client.id {
@@ -147,7 +147,8 @@ impl Connection<'_> {
             if self.io.output.len() + self.io.large_body.len() >= REPLY_BATCH_BYTES_MAX {
                 self.io.flush().await?;
             }
-            // A small reply may stay queued while the next command waits.
+            // Release the copy permits now: a small reply may stay queued while the next command
+            // waits.
             self.io.output_memory.copying = CopyPermits::default();
         }
     }
@@ -157,7 +158,7 @@ impl Connection<'_> {
             return Ok(());
         };
         let mongod = self.server.settings.mongod.as_ref();
-        // Boxed to keep the handshake's state out of the connection's.
+        // Boxed so that the handshake's state does not enlarge every connection's future.
         match Box::pin(encryption::agree(
             encryption,
             mongod.is_some_and(|it| it.requires_client_certificate),
@@ -192,7 +193,8 @@ impl Connection<'_> {
             OP_MSG => {
                 let mut parsed = frame::parse_message(&message.bytes)?;
                 if is_large {
-                    // Streaming would hold the request's memory while the client reads.
+                    // Disable exhaust mode, which would hold the large request's memory for as long
+                    // as the client takes to read all replies.
                     parsed.flags &= !frame::EXHAUST_ALLOWED;
                 }
                 let silent = parsed.more_to_come();
@@ -299,7 +301,8 @@ impl Connection<'_> {
     }
 }
 
-/// The thread limit that a message counts against. A malformed one fails at once.
+/// The thread limit that a message counts against. A malformed message is exempt, because it fails
+/// at once.
 fn threads_of(body: &[u8]) -> Threads {
     let body = bson::RawDocument::from_bytes(body).ok();
     let Some(Ok((name, target))) = body.and_then(|body| body.iter().next()) else {

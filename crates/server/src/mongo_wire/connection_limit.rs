@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-/// The fraction of the limit that is reserved.
+/// The reserve is the connection limit divided by this number.
 const RESERVE_DIVISOR: usize = 16;
-/// An address has few connections if they are fewer than this fraction of the reserve.
+/// An address may use the reserve while it has fewer connections than the reserve divided by this
+/// number.
 const FEW_DIVISOR: usize = 4;
 
 /// Counts the open connections by source address.

@@ -150,16 +150,16 @@ fn check_documents(message: &Message<'_>) -> Result<(), Failure> {
 /// The properties of a request that determine the common reply fields.
 #[derive(Default)]
 struct Context {
-    /// A write under a `txnNumber`.
+    /// Whether the request is a retryable write, that is, a write with a `txnNumber`.
     retryable: bool,
     is_handshake: bool,
     may_compress: bool,
-    /// The client reads no reply.
+    /// Whether the client expects no reply (`moreToCome`).
     is_silent: bool,
     part: Part,
-    /// It reads a change stream.
+    /// Whether the request opens or continues a change stream.
     reads_changes: bool,
-    /// The log index of the last entry that it wrote.
+    /// The log index of the last entry that the request wrote.
     written: Option<u64>,
 }
 
@@ -264,7 +264,8 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     if let Err(failure) = &outcome
         && failure.code.is_not_primary()
     {
-        // Delay the error until a leader is known, because the driver looks for one immediately.
+        // Delay the error until a leader is known, because the driver searches for the new primary
+        // as soon as it gets the error.
         server.database.topology().await_leader().await;
     }
     let concern = if cut.close {
@@ -321,7 +322,8 @@ fn reads_changes(server: &Server, command: &Command, request: &Request<'_>) -> b
     }
 }
 
-/// Breaks with the reply if a fail point replaces the command.
+/// Applies the fail points to a request. Returns `Break` with the reply if a fail point replaces
+/// the command.
 async fn meet_fail_points(
     server: &Server,
     session: &Session,
@@ -371,7 +373,8 @@ async fn execute(
     }
 }
 
-/// Reports a kill or a timeout as such, and words an error for the client's protocol version.
+/// Maps an interruption to the error for a kill or for a timeout. For a client without `helloOk`,
+/// also switches not-primary errors to their legacy "not master" messages.
 fn with_interruption(session: &Session, command: &Command, outcome: Outcome) -> Outcome {
     let outcome = match outcome {
         // An interrupted filter evaluates to false, so the result may be incomplete.
@@ -442,7 +445,8 @@ async fn await_write_concern(
             }
         }
         Ok(_) => injected.write_concern_error,
-        // The error depends on replicated state, so it must satisfy the write concern too.
+        // The command failed after it had proposed a write. Its error depends on replicated state,
+        // so the write concern applies to the error too.
         Err(failure)
             if invocation.context.write.has_proposed() && !failure.code.is_state_change() =>
         {
@@ -461,7 +465,8 @@ fn record(
     reply: &Reply,
 ) {
     let (server, session) = (invocation.server, invocation.session);
-    // A handshake may wait on purpose. Only authorized commands may fill a database's profile.
+    // Skip handshakes, which may wait on purpose and would look slow. Also skip commands that
+    // failed before their privilege check: only authorized commands may fill a database's profile.
     let is_unchecked =
         server.settings.auth && command.needs.is_parsed() && !invocation.clearance.is_granted();
     if command.class != Class::Handshake && !is_unchecked {
@@ -536,7 +541,8 @@ async fn for_client(
 }
 
 fn check_access(command: &Command, request: &Request<'_>) -> Result<(), Failure> {
-    // MongoDB reports a command that no transaction may contain before a wrong database.
+    // If a command is both forbidden in a transaction and sent to the wrong database, MongoDB
+    // reports the transaction error.
     let is_misplaced =
         request.options.is_in_transaction() && command.in_transaction == InTransaction::Never;
     if command.admin_only && request.database != "admin" && !is_misplaced {

@@ -1,18 +1,18 @@
-//! Whether a command may read before leadership is confirmed, and whether it has; see
-//! [`database::early_read`].
+//! Tracks whether a command may read before leadership is confirmed (an *early read*), and whether
+//! it has done so; see [`database::early_read`].
 
 use database::OperationContext;
 use database::early_read::{self, Confirmation};
 use parking_lot::Mutex;
 use state_machine::Snapshot;
 
-/// The early read of one command.
+/// The early-read state of one command.
 #[derive(Default)]
 pub(crate) struct EarlyRead(Mutex<State>);
 
 #[derive(Default)]
 enum State {
-    /// No caller would wait for the confirmation.
+    /// An early read is unsafe, because no caller would wait for its confirmation.
     #[default]
     Forbidden,
     Allowed,
@@ -20,12 +20,14 @@ enum State {
 }
 
 impl EarlyRead {
-    /// The caller must call [`EarlyRead::finish`] before it replies.
+    /// Permits an early read. The caller must call [`EarlyRead::finish`] before it replies.
     pub(super) fn allow(&self) {
         *self.0.lock() = State::Allowed;
     }
 
-    /// Takes a snapshot that is confirmed afterwards. The command must be safe to run twice.
+    /// Takes a snapshot before leadership is confirmed; `None` if an early read is not allowed or
+    /// not possible. The command must be safe to run twice, since it is rerun if confirmation
+    /// fails.
     pub(super) fn snapshot(&self, context: &OperationContext<'_>) -> Option<Snapshot> {
         let mut state = self.0.lock();
         if !matches!(*state, State::Allowed) {
@@ -36,7 +38,8 @@ impl EarlyRead {
         Some(snapshot)
     }
 
-    /// Forbids further early reads, and returns the round that the answer must wait for.
+    /// Forbids further early reads. If one has begun, returns the ReadIndex round that the reply
+    /// must wait for.
     pub(super) fn finish(&self) -> Option<Confirmation> {
         match std::mem::take(&mut *self.0.lock()) {
             State::Begun(confirmation) => Some(confirmation),

@@ -17,14 +17,15 @@ use wire_protocol::frame::{HEADER_BYTES, Header};
 
 use crate::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 
-/// Rate limit on logging rejected connections, because any client can cause them.
+/// The minimum interval between log lines about rejected connections, because any client could
+/// otherwise flood the log.
 const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
 
 /// A client's TLS identity.
 #[derive(Debug)]
 pub(crate) struct TlsClient {
-    /// The RFC 2253 subject of its certificate, verified against the CA file. `None` if it
-    /// presented no certificate.
+    /// The RFC 2253 subject of the client's certificate, verified against the CA file. `None` if
+    /// the client presented no certificate.
     pub certificate_subject: Option<tls::Subject>,
 }
 
@@ -79,6 +80,8 @@ pub(crate) async fn agree(
     Ok(agreed)
 }
 
+/// Whether a connection's first bytes are a plaintext message header rather than a ClientHello.
+///
 /// A message starts with its length, which can look like a TLS record header. But bytes 8 to 11 of
 /// a request (`responseTo`) are zero, and a ClientHello has its major version, 3, in byte 9.
 fn is_message_header(start: &[u8; HEADER_BYTES]) -> bool {
@@ -132,7 +135,8 @@ async fn introduce(
     let mut wire = Vec::new();
     let mut heard = Ok(1);
     loop {
-        // Also after an error, so that the client receives the alert.
+        // Send pending handshake records even after an error, so that the client receives the
+        // alert.
         session.seal(b"", &mut wire);
         let mut rest = &wire[..];
         while !rest.is_empty() {

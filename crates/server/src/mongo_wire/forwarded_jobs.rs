@@ -1,4 +1,5 @@
-//! The state that forwarded `$out` and `$merge` stages share with the threads of peer connections.
+//! The state that `$out` and `$merge` stages share with the threads of peer connections, while a
+//! secondary forwards their rows to the leader. Each forwarded stage is a *job*.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +20,13 @@ pub(super) const PENDING: &[u8] = &[];
 /// The jobs in progress on one member.
 #[derive(Default)]
 pub(super) struct ForwardedOutputs {
-    /// On a secondary.
+    /// On a secondary: the rows that each job offers to the leader, by job id.
     pub sources: Mutex<BTreeMap<ObjectId, Arc<Source>>>,
-    /// On the leader.
+    /// On the leader: the state of the task that writes each job's rows, by job id.
     pub outcomes: Mutex<BTreeMap<ObjectId, Arc<Writer>>>,
 }
 
-/// The task that writes a job's rows.
+/// The outcome, deadline and cancellation state of the leader's task that writes a job's rows.
 #[derive(Default)]
 pub(super) struct Writer {
     pub outcome: Slot,
@@ -70,7 +71,7 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// Returns once the reply has been taken.
+    /// Stores `reply`, and waits until a peer connection has taken it.
     pub async fn offer(&self, reply: Vec<u8>) {
         *self.reply.lock() = Some(reply);
         self.filled.notify_one();

@@ -21,7 +21,7 @@ pub(crate) struct Invocation<'a> {
     pub command: &'static Entry,
     pub request: Request<'a>,
     pub clearance: Clearance,
-    /// The same request, as the database sees it.
+    /// The request's deadline, concerns and transaction, in the form that `database` takes.
     pub context: OperationContext<'a>,
     pub early_read: EarlyRead,
 }
@@ -38,7 +38,8 @@ impl<'a> Invocation<'a> {
         request.member = Some(&server.database);
         if command.access != Access::Free {
             let subject = server.security.subject(&session.operation.identity);
-            // After a storage fault the variable is unavailable, which fails any use of it.
+            // After a storage fault `$$USER_ROLES` stays unset, so only a command that uses it
+            // fails.
             request.user_roles = subject.user_roles().ok();
         }
         let options = &request.options;
@@ -77,7 +78,7 @@ impl<'a> Invocation<'a> {
     }
 }
 
-/// A command's reply fields. The dispatcher adds the common ones.
+/// A command's own reply fields. The dispatcher adds the common fields, such as `ok`.
 pub(crate) struct Answer {
     pub fields: DocumentWriter,
     pub reservation: Option<Reservation>,
@@ -86,9 +87,9 @@ pub(crate) struct Answer {
     pub repeat: Option<i64>,
     /// The cursor that this command has left open.
     pub opened_cursor: Option<i64>,
-    /// A command that usually reads has written, so its write concern applies.
+    /// Whether a command that usually only reads has written, so that its write concern applies.
     pub wrote: bool,
-    /// The connection is closed instead of replying.
+    /// Whether the connection is closed without a reply.
     pub closes: bool,
 }
 

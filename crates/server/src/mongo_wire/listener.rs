@@ -1,4 +1,4 @@
-//! Accepts client connections within their limits, and notices clients that disconnect.
+//! Accepts client connections up to the connection limits, and detects clients that disconnect.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -17,8 +17,9 @@ use crate::diagnostics::Counters;
 use crate::failure::{Code, Failure};
 use crate::limits::DISCONNECT_CHECK_PERIOD;
 
-/// Accepts clients, and interrupts the reads of those that disconnect, until the task is
-/// dropped. Drop it before [`Server::close_connections`], which looks like a disconnect.
+/// Accepts clients, and interrupts the reads of those that disconnect, until the task is dropped.
+/// Drop it before calling [`Server::close_connections`]: the connections which that closes would be
+/// mistaken for disconnected clients.
 pub(crate) async fn accept(server: Arc<Server>, listener: ClientListeners) {
     tokio::join!(
         accept_connections(&server, listener),
@@ -26,7 +27,8 @@ pub(crate) async fn accept(server: Arc<Server>, listener: ClientListeners) {
     );
 }
 
-/// A connection's own task cannot do this, because a long read blocks it.
+/// Periodically kills the reads of clients that have disconnected. A connection's own task cannot
+/// do this, because a long read blocks that task.
 async fn watch_disconnects(server: &Server) {
     loop {
         tokio::time::sleep(DISCONNECT_CHECK_PERIOD).await;
@@ -107,8 +109,9 @@ fn admit(server: Arc<Server>, stream: TcpStream, peer: SocketAddr) {
     });
 }
 
-/// Uses the readiness that the reactor has recorded: this needs no system call, and works when
-/// unread bytes, such as a TLS close alert, precede the end of the stream.
+/// Whether the client has closed the connection. Uses the readiness that tokio's reactor has
+/// recorded: this needs no system call, and works when unread bytes, such as a TLS close alert,
+/// precede the end of the stream.
 fn is_closed_by_peer(stream: &TcpStream) -> bool {
     let ready = pin!(stream.ready(Interest::READABLE));
     let ready = ready.poll(&mut Context::from_waker(Waker::noop()));

@@ -1,5 +1,6 @@
-//! Read-only virtual collections that each member generates on read. The small ones extend a
-//! snapshot; the oplog is too large for that, so [`super::reads`] streams it from [`super::oplog`].
+//! Read-only virtual collections, which each member generates when they are read. The small ones
+//! are overlaid on a snapshot; the oplog is too large for that, so [`super::reads`] streams it from
+//! [`super::oplog`].
 
 use bson::{RawDocumentBuf, rawdoc};
 use document::raw::DocumentWriter;
@@ -46,7 +47,7 @@ pub(crate) struct MemberCollectionSize {
     pub bytes_max: Option<u64>,
 }
 
-/// Whether a collection is a database's profile.
+/// Whether `collection` is a database's `system.profile`.
 pub(crate) fn is_profile(collection: &str) -> bool {
     collection == PROFILE
 }
@@ -93,7 +94,8 @@ pub(crate) fn size(
     })
 }
 
-/// `below` extended with the named virtual collection; `None` for other collections.
+/// Overlays the named virtual collection on the snapshot `below`. `None` for a stored collection,
+/// and for the oplog.
 pub(crate) fn extend(
     server: &Server,
     database: &str,
@@ -110,7 +112,7 @@ pub(crate) fn extend(
     Ok(Some(below.clone().with_collection(namespace, documents)))
 }
 
-/// `below` extended with the virtual collection that `request` targets, if it targets one.
+/// Like `extend`, for the collection that `request` targets.
 pub(crate) fn extend_for(
     server: &Server,
     request: &Request<'_>,
@@ -177,7 +179,8 @@ pub(crate) fn check(command: &Entry, request: &Request<'_>) -> Result<(), Failur
     }
 }
 
-/// The write commands that `applyOps` runs do not pass [`check`].
+/// Rejects a write to the oplog. Needed because the write commands that `applyOps` runs skip
+/// [`check`].
 pub(crate) fn refuse_oplog_write(namespace: &Namespace) -> Result<(), Failure> {
     if is_oplog(&namespace.database, &namespace.collection) {
         return Err(read_only(Kind::Oplog, "local.oplog.rs"));

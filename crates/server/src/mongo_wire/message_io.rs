@@ -1,8 +1,9 @@
 //! Receives the messages and sends the replies of one connection within the memory budget.
 //!
-//! Memory is reserved in proportion to the bytes received, not to the header's claim. While
-//! the connection waits on its peer, a large message or reply is either in the transfer pool or in
-//! a spool file, so a slow peer delays no other connection; see [`super::budget`].
+//! Memory is reserved in proportion to the bytes received, not to the length that the header
+//! declares. While the connection waits on its peer, a large message or reply is either in the
+//! transfer pool or in a spool file, so a slow peer delays no other connection; see
+//! [`super::budget`].
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
@@ -80,8 +81,8 @@ pub(super) struct MessageIo<'s> {
     pub input: BytesMut,
     /// Replies that have not been sent.
     pub output: Vec<u8>,
-    /// The body of the last reply, if it is too large to be copied to `output`, which ends with its
-    /// header. Never set on an encrypted connection.
+    /// The body of the last reply, if it is too large to be worth copying into `output`. That
+    /// reply's header is then at the end of `output`. Never set on an encrypted connection.
     pub large_body: Vec<u8>,
     pub output_memory: Reservation,
 }
@@ -179,13 +180,14 @@ impl<'s> MessageIo<'s> {
                     drop(memory);
                     return self.receive_spooled(spool, missing, peak_bytes).await;
                 }
-                // A full disk must not make large messages fail.
+                // Spooling failed. Use the execution pool, so that a full disk does not make large
+                // messages fail.
                 memory = self.execution_memory(peak_bytes).await;
             }
             self.fill(capacity).await?;
         }
         let message = self.input.split_to(length);
-        // The start of the next message must not keep this one's buffer alive.
+        // Copy the bytes of the next message, which would otherwise keep this large buffer alive.
         self.input = BytesMut::from(&self.input[..]);
         if memory.execution.is_none() && !server.budget.try_grow(&mut memory.transfer, peak_bytes) {
             self.require_login()?;
@@ -241,7 +243,8 @@ impl<'s> MessageIo<'s> {
         self.server.settings.auth && self.client.id.user.is_none()
     }
 
-    /// Reads until `input` holds `bytes` of a message that has begun.
+    /// Reads until `input` holds at least `bytes` bytes. The message has already begun, so a
+    /// stalled sender times out.
     async fn fill(&mut self, bytes: usize) -> Result<(), Ending> {
         while self.input.len() < bytes {
             self.flush().await?;
@@ -309,8 +312,8 @@ impl<'s> MessageIo<'s> {
         Ok(())
     }
 
-    /// Writes as much of `output` and `large_body` as the socket takes. Leaves the rest in `output`,
-    /// from the returned position on.
+    /// Writes as much of `output` and `large_body` as the socket accepts. Leaves the unsent bytes
+    /// in `output`, and returns the offset at which they start.
     fn write_large_body(&mut self) -> io::Result<usize> {
         let body = std::mem::take(&mut self.large_body);
         let parts = [IoSlice::new(&self.output), IoSlice::new(&body)];
@@ -323,12 +326,13 @@ impl<'s> MessageIo<'s> {
         Ok(of_body)
     }
 
-    /// Sends the output that did not fit the socket buffer. Every reply is accounted for here,
-    /// whether or not its command reserved memory.
+    /// Sends the output that did not fit the socket buffer. The output is charged to the memory
+    /// budget or spooled here, whether or not its command reserved memory.
     async fn flush_blocked(&mut self, written: usize) -> Result<(), Ending> {
         let server = self.server;
         let mut output = std::mem::take(&mut self.output);
-        // Spare capacity may be resident, if the allocator has reused the pages of another reply.
+        // Free unused capacity: it may occupy physical memory, if the allocator has reused the
+        // pages of another reply.
         if output.capacity() > 2 * output.len() {
             output.shrink_to_fit();
         }

@@ -17,8 +17,8 @@ use super::system_version;
 use crate::failure::Failure;
 use crate::request::Request;
 
-/// The evaluation context of a command: the time, a random seed, its collation, its user's roles
-/// and its `let`.
+/// The evaluation context of a command: the current time, a random seed, the collation, the user's
+/// roles and the `let` variables.
 pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
     let mut context = database::query_context(wall_ms(), ObjectId::new());
     if let Some(collation) = collation(request)? {
@@ -33,8 +33,8 @@ pub(crate) fn context(request: &Request<'_>) -> Result<Context, Failure> {
     }
 }
 
-/// [`context`] for a write, whose statements are evaluated with only its constants. `None` if it has
-/// no constants.
+/// [`context`] for a write. Only the context's constants (`let` variables and `$$USER_ROLES`) reach
+/// the write's statements, so this is `None` if the write has no `let` and uses no `$$USER_ROLES`.
 pub(crate) fn write_context(request: &Request<'_>) -> Result<Option<Context>, Failure> {
     static REFERENCE: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new("$$USER_ROLES"));
     let statements = request.sequences.iter().flat_map(|it| it.documents());
@@ -68,7 +68,8 @@ pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
     let Some(value) = request.field("hint")? else {
         return Ok(None);
     };
-    // That collection lists an `_id` index, which dump tools name, but is generated without one.
+    // Ignore hints on `admin.system.version`. It lists an `_id` index, which dump tools hint, but
+    // the collection is generated on read and has no real index.
     let collection = request.target.as_str().unwrap_or_default();
     let is_generated = system_version::is_meant(request.database, collection);
     Ok(Hint::parse(value)?.filter(|_| !is_generated))

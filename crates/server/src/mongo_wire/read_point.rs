@@ -1,5 +1,5 @@
-//! The snapshot that a command reads: [`database::read_point`], plus MongoDB's rule for snapshot
-//! reads and the member's virtual collections.
+//! Chooses the snapshot that a command reads. Adds to [`database::read_point`] MongoDB's
+//! restriction on the `snapshot` read concern, and the member's virtual collections.
 
 use database::ReadLevel;
 use database::read_point::{self, ReadView};
@@ -12,7 +12,7 @@ use crate::failure::{Code, Failure};
 
 pub(crate) use read_point::{await_live_leader, confirm, leader_snapshot, wait_applied};
 
-/// The view for a read, inside or outside a transaction.
+/// The state that a read sees, inside or outside a transaction.
 pub(crate) async fn view(invocation: &Invocation<'_>) -> Result<ReadView, Failure> {
     if invocation.context.transaction.is_some() {
         return Ok(read_point::view(&invocation.context).await?);
@@ -37,7 +37,8 @@ fn extended(invocation: &Invocation<'_>, snapshot: Snapshot) -> Result<ReadView,
 /// The snapshot that this request reads.
 pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Failure> {
     let concern = invocation.context.read_concern;
-    // These members serve no replicated data, but scripts and tools still read their own state.
+    // A member that is uninitiated or in maintenance mode serves no replicated data, but scripts
+    // and tools still read its `local` database.
     let serves_only_local = || {
         invocation.server.database.topology().is_uninitiated()
             || invocation.server.database.view().kind == Kind::Maintenance
@@ -45,7 +46,8 @@ pub(crate) async fn snapshot(invocation: &Invocation<'_>) -> Result<Snapshot, Fa
     if invocation.request.database == "local" && serves_only_local() {
         return Ok(invocation.server.database.local_snapshot());
     }
-    // The not-primary error takes precedence over this one.
+    // A member that cannot serve the read skips this check, because its not-primary error takes
+    // precedence.
     if concern.level == Some(ReadLevel::Snapshot)
         && !invocation.command.reads_snapshots
         && (concern.allows_follower || invocation.server.database.view().is_primary())

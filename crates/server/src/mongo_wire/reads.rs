@@ -1,5 +1,5 @@
-//! Runs a parsed read on its collection, whether that is stored or virtual, so that the commands
-//! need not know the difference. Only the oplog is not read from a snapshot.
+//! Runs a parsed read on its collection, whether stored or virtual, so that the commands need not
+//! know the difference. Every collection except the oplog is read from a snapshot.
 
 use bson::{RawArrayBuf, Timestamp};
 use database::cursors::Rows;
@@ -12,7 +12,7 @@ use super::query_options::spilling;
 use super::{member_collections, oplog, read_point, tailable};
 use crate::failure::Failure;
 
-/// Starts a pipeline on the snapshot that its output stage chooses.
+/// A function that starts a pipeline on the snapshot chosen by its `$out` or `$merge` stage.
 type OutputRows<'a> = Box<dyn FnOnce(&Snapshot) -> Result<Rows, Failure> + Send + 'a>;
 
 pub(crate) async fn find(
@@ -84,7 +84,7 @@ pub(crate) async fn aggregate(
     })
 }
 
-/// The input of `$out` or `$merge`.
+/// Prepares the pipeline whose rows `$out` or `$merge` will write.
 pub(crate) async fn output_rows<'a>(
     invocation: &'a Invocation<'_>,
     mut request: AggregateRequest,

@@ -15,7 +15,8 @@ use wire_protocol::frame::{self, HEADER_BYTES, Header, OP_QUERY};
 
 use crate::failure::Failure;
 
-/// Further rejected connections are closed without an answer.
+/// The maximum number of rejected connections that wait for an answer. Further rejected connections
+/// are closed without one.
 const PENDING_MAX: usize = 8;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -47,7 +48,8 @@ async fn answer(
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await?;
     let header = Header::parse(&header).map_err(io::Error::other)?;
-    // Closing a socket with unread bytes resets the connection, which can discard the answer.
+    // Discard the body first: closing a socket with unread bytes resets the connection, and the
+    // client could lose the answer.
     let mut body = (&mut stream).take((header.length - HEADER_BYTES) as u64);
     tokio::io::copy(&mut body, &mut tokio::io::sink()).await?;
 

@@ -31,7 +31,7 @@ pub(crate) struct Server {
     pub settings: Settings,
     pub security: Security,
     pub diagnostics: Arc<Diagnostics>,
-    /// Set by the `shutdown` command, for the program that subscribes to it.
+    /// Set to true by the `shutdown` command. The program that runs the server subscribes to it.
     pub shutdown: watch::Sender<bool>,
     pub(super) clients: Clients,
     pub(super) budget: Arc<Budget>,
@@ -46,7 +46,8 @@ pub(crate) struct Server {
     pub(super) connections: Mutex<BTreeMap<i64, Weak<TcpStream>>>,
     pub(super) connection_limit: Mutex<ConnectionLimit>,
     pub(super) next_connection: AtomicI64,
-    /// Identifies the process that a topology counter belongs to.
+    /// The `processId` of `topologyVersion`, which identifies the process that the counter belongs
+    /// to.
     pub(super) process_id: ObjectId,
     /// Held while the replica set configuration is checked and changed.
     pub(super) reconfiguring: tokio::sync::Mutex<()>,

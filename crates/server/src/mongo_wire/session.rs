@@ -17,11 +17,12 @@ use crate::security::Login;
 pub(crate) struct Session {
     pub id: i64,
     pub peer: SocketAddr,
-    /// The client sent `helloOk: true`, so it does not depend on "not master" in error messages.
+    /// Whether the client sent `helloOk: true`, and so does not depend on "not master" in error
+    /// messages.
     pub hello_ok: AtomicBool,
-    /// The client gives up if its first topology scan finds no primary.
+    /// Whether the client gives up if its first topology scan finds no primary.
     pub looks_once: AtomicBool,
-    /// The current message is counted against the shared budget.
+    /// Whether the current message is large enough to count against the shared memory budget.
     pub has_large_message: AtomicBool,
     /// The connection's running command and identity.
     pub operation: Arc<Operation>,
@@ -35,7 +36,8 @@ impl Session {
         self.operation.identity.login()
     }
 
-    /// How long the current command may wait for a change, if its client asks for `requested`.
+    /// How long the current command may wait for a change: `requested`, but capped for a large
+    /// message, which holds shared memory during the wait.
     pub(crate) fn await_time(&self, requested: Duration) -> Duration {
         if self.has_large_message.load(Ordering::Relaxed) {
             requested.min(LARGE_MESSAGE_AWAIT_MAX)

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::security::{DATABASE, ROLES, USERS, VERSION};
 
 pub(crate) const NAME: &str = VERSION;
-/// MongoDB's number for users with SCRAM credentials.
+/// MongoDB's `authSchema` version for users with SCRAM credentials.
 pub(crate) const SCHEMA: i32 = 5;
 /// The `_id` of the feature compatibility version, here and in `config.settings`.
 pub(crate) const COMPATIBILITY_ID: &str = "featureCompatibilityVersion";
@@ -66,7 +66,7 @@ pub(crate) fn documents(snapshot: &Snapshot) -> Result<Vec<RawDocumentBuf>, Fail
     Ok(documents)
 }
 
-/// Its `listCollections` entry.
+/// The collection's `listCollections` entry.
 pub(crate) fn row(name_only: bool) -> RawDocumentBuf {
     match name_only {
         true => rawdoc! { "name": NAME, "type": "collection" },

@@ -46,7 +46,8 @@ pub(crate) fn find(
     };
     batches::first_of(invocation, shape, request.namespace.clone(), |interrupt| {
         request.interrupt = interrupt;
-        // No later insert can reach a backward scan or a snapshot read.
+        // A backward scan or a snapshot read can never see a later insert, so an ordinary cursor
+        // suffices.
         if direction == ScanDirection::Backward || shape.at_cluster_time.is_some() {
             return Ok(Source::Rows(Box::new(query::find(state, request)?)));
         }

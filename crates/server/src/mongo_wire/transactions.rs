@@ -103,7 +103,7 @@ pub(crate) async fn enter(invocation: &Invocation<'_>) -> Result<Arc<SessionTran
     )
 }
 
-/// Aborts the session's transaction, which a retryable write with a higher number supersedes.
+/// Aborts the session's open transaction if this retryable write has a higher `txnNumber`.
 pub(crate) fn supersede(invocation: &Invocation<'_>) {
     let options = &invocation.request.options;
     if let Some((session, number)) = options.lsid.zip(options.txn_number) {

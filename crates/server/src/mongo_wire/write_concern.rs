@@ -1,11 +1,13 @@
-//! Write concerns beyond the guarantee of every acknowledged write, which is durable on a majority
-//! and applied on this member.
+//! Write concerns that demand more than the baseline: every acknowledged write is already durable
+//! on a majority and applied on this member.
 //!
 //! `w: n` and tagged write concerns are met once enough members, voting or not, have applied the
-//! write, so that reads there see it. A concern that no membership can meet, or an unknown mode, is
-//! a `writeConcernError`: the write itself stands. So does one that took effect only after
-//! `wtimeout` (64) or `maxTimeMS` (50). Drivers depend on that difference: after 64, they retry a
-//! commit with `w: "majority"`.
+//! write, so that reads on those members see it.
+//!
+//! A concern that the membership cannot meet, or an unknown mode, yields a `writeConcernError`, and
+//! the write is not undone. The same holds for a write that took effect only after `wtimeout`
+//! (error 64) or `maxTimeMS` (error 50) had expired. Drivers depend on the difference between those
+//! two codes: after 64, they retry a commit with `w: "majority"`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use crate::diagnostics::cluster_status;
 use crate::failure::{Code, WriteConcernError};
 use crate::request::{bounded_name, write_w};
 
-/// How often members of an older feature level are asked for their progress.
+/// The interval at which members of an older feature level are polled for their applied index.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(20);
 
 /// Which members must have applied a write.
@@ -31,7 +33,7 @@ pub(crate) enum Requirement {
     Members(usize),
     /// Every voter.
     Voters,
-    /// Members that have this many distinct values of each tag.
+    /// Members that together have at least the given number of distinct values of each tag.
     Tags(TagCounts),
 }
 
@@ -121,7 +123,8 @@ impl Requirement {
                     "operation was interrupted",
                 ));
             }
-            // A member may have been removed, or have changed its tags.
+            // Check again on every iteration: a member may have been removed, or have changed its
+            // tags.
             self.check_satisfiable(&status)?;
             if !server.database.view().is_primary() {
                 return Err(stepped_down());

@@ -65,7 +65,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         .iter()
         .enumerate()
         .try_for_each(|(place, entry)| check_namespace(place, entry))?;
-    // A malformed entry fails only when it is reached.
+    // Keep the parse errors: a malformed entry fails only after the entries before it have run.
     let operations: Vec<_> = entries.into_iter().map(Operation::parse).collect();
     let need = Need::cluster(actions!("applyOps"))
         .and(Need::all(operations.iter().flatten().map(Operation::need)));
@@ -239,7 +239,7 @@ async fn apply(
         };
     };
     if operation.uuid.is_some_and(|uuid| uuid != collection.uuid) {
-        // The entry belongs to another collection of the same name.
+        // The UUIDs differ, so the entry belongs to another collection of the same name.
         return Ok(Some(false));
     }
     if collection.time_series().is_some() {
@@ -398,7 +398,8 @@ async fn change_catalog(
             "an operation of kind 'c' with an empty 'o'",
         ));
     };
-    // The error that means "already done" is ignored, since the entry may have been applied before.
+    // `done_already` is the error code, if any, that means the change is already in place. That
+    // error is ignored, since the entry may have been applied before.
     let (command, done_already) = match name.as_str() {
         "create" if operation.uuid.is_some() => {
             return Err(Failure::not_supported(

@@ -12,7 +12,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::lenient("buildInfo", "versions", Needs::Nothing, run)
 };
 
-/// `8.0.0`
+/// The MongoDB version that this server reports, such as `8.0.0`.
 pub(super) fn version() -> String {
     let [major, minor, patch, _] = MONGODB_VERSION;
     format!("{major}.{minor}.{patch}")

@@ -1,7 +1,8 @@
 //! `bulkWrite`: inserts, updates and deletes on several collections in one command.
 //!
 //! Consecutive operations on the same collection are executed together. A statement's id is its
-//! index in `ops`, regardless of its collection, so a retry finds the outcome of each.
+//! index in `ops`, regardless of its collection, so a retry finds each statement's recorded
+//! outcome.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -57,7 +58,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("bulkWrite", "write to several collections", prepare)
 };
 
-/// A run of operations on one collection.
+/// Consecutive operations on the same collection.
 struct Run {
     namespace: Namespace,
     statements: Vec<(Kind, BulkStatement)>,

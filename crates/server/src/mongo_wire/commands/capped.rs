@@ -68,7 +68,8 @@ fn prepare_clone<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Fai
     }))
 }
 
-/// These commands read a missing or non-numeric `size` as zero.
+/// The `size` of the new capped collection. These commands treat a missing or non-numeric value as
+/// zero, which is an error.
 fn size_of_copy(request: &Request<'_>) -> Result<RawBson, Failure> {
     let size = request.field("size")?;
     match size.and_then(|size| values::coerced("size", size).ok()) {

@@ -1,5 +1,5 @@
-//! `getClusterParameter` and `setClusterParameter`: replicated settings. The only one is the layout
-//! of new collections.
+//! `getClusterParameter` and `setClusterParameter`: replicated settings. The only parameter is the
+//! default storage layout of new collections.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::{values, write_path};

@@ -58,7 +58,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let view = ViewDefinition::parse(request)?;
     let modify = Need::collection(&namespace, actions!("collMod"));
     let need = match view {
-        // The omitted part would come from the catalog, and escape the privilege check.
+        // Require both options: an omitted `viewOn` or `pipeline` would be taken from the catalog,
+        // and so escape the privilege check.
         Some(view) if !view.is_complete() && invocation.server.settings.auth => {
             let text = "with --auth, changing a view requires both 'viewOn' and 'pipeline'";
             let failure = Failure::new(Code::InvalidOptions, text);
@@ -86,7 +87,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
             .iter()
             .any(|name| document::raw::field(&changes, name).is_some());
         if let Some(collection) = collection.filter(|_| changes_validation) {
-            // MongoDB lists both from then on.
+            // Once any validation option is changed, MongoDB lists both `validationLevel` and
+            // `validationAction`.
             collection_options::add_validation_defaults(&mut changes, &collection.options);
         }
         let limits = capped_options::limits(request, "cappedSize", "cappedMax")?;
@@ -102,7 +104,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let outcome = if is_dry_run {
             dry_run(invocation, &snapshot, &command).map_err(reworded)?
         } else {
-            // The conversion of an index can take long, and must not keep old versions alive.
+            // Release the snapshot first: converting an index to unique can take long, and the
+            // snapshot would keep old MVCC versions alive.
             drop(snapshot);
             let modified = index_changes::modify(&invocation.context, &command).await;
             modified.map_err(|error| reworded(error.into()))?
@@ -198,8 +201,8 @@ fn cannot_convert(violations: Violations) -> Failure {
     failure
 }
 
-/// `index: {name or keyPattern, hidden, expireAfterSeconds, prepareUnique, unique,
-/// forceNonUnique}`.
+/// Parses the `index` option: `name` or `keyPattern`, with any of `hidden`, `expireAfterSeconds`,
+/// `prepareUnique`, `unique` and `forceNonUnique`.
 fn read_index(
     index: &RawDocument,
     snapshot: &Snapshot,
@@ -228,7 +231,8 @@ fn read_index(
             "hidden" => hidden = Some(values::boolean("index.hidden", value)?),
             "expireAfterSeconds" => {
                 let field = "index.expireAfterSeconds";
-                // MongoDB reads NaN as 0, which would delete every document.
+                // Treat NaN as the maximum. MongoDB reads it as 0, which would delete every
+                // document.
                 let seconds = if values::number(field, value)?.as_double().is_nan() {
                     i64::MAX
                 } else {

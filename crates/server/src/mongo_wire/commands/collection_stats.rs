@@ -56,7 +56,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// The stage's one document.
+/// The single document that `$collStats` produces.
 pub(super) async fn row(
     invocation: &Invocation<'_>,
     options: RawBsonRef<'_>,
@@ -109,7 +109,7 @@ pub(super) async fn row(
     Ok(fields.finish())
 }
 
-/// Dashboards match this text to skip a collection that was dropped.
+/// The error for a missing collection. Dashboards match its text to skip a dropped collection.
 fn not_found(sections: &Sections, namespace: &Namespace) -> Failure {
     let section = if sections.storage.is_some() {
         "storageStats"
@@ -135,7 +135,8 @@ fn write_storage(
     let size = counts.bytes / scale;
     write_count(fields, "size", size);
     if snapshot.catalog().time_series(namespace).is_some() {
-        // Clients recognize a time series by this section. Each measurement is stored by itself.
+        // Clients recognize a time series by this section. Measurements are not stored in buckets,
+        // so each counts as one bucket.
         let Namespace {
             database,
             collection,
@@ -153,7 +154,7 @@ fn write_storage(
             write_count(fields, "avgObjSize", average);
         }
     }
-    // Only a sharded collection can have any.
+    // Only a sharded collection can have orphaned documents.
     fields.i32("numOrphanDocs", 0);
     write_count(fields, "storageSize", size);
     let cap = snapshot.collection(namespace).and_then(|it| it.cap());

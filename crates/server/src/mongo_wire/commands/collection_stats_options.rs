@@ -13,12 +13,12 @@ const SECTIONS: &[&str] = &["latencyStats", "storageStats", "count", "queryExecS
 /// The sections to report.
 #[derive(Default)]
 pub(super) struct Sections {
-    /// `latencyStats`, and whether it has histograms.
+    /// `Some` if `latencyStats` is requested; true if it includes histograms.
     pub latencies: Option<bool>,
-    /// `storageStats`, with the divisor of its sizes.
+    /// `Some` if `storageStats` is requested, with the `scale` by which its sizes are divided.
     pub storage: Option<u64>,
     pub count: bool,
-    /// `queryExecStats`.
+    /// Whether `queryExecStats` is requested.
     pub scans: bool,
 }
 
@@ -45,7 +45,8 @@ impl Sections {
         Ok(sections)
     }
 
-    /// Latencies are also recorded for views and for collections that do not exist.
+    /// Whether a requested section needs an existing collection. `latencyStats` does not, because
+    /// latencies are also recorded for views and for collections that do not exist.
     pub(super) fn need_collection(&self) -> bool {
         self.storage.is_some() || self.count || self.scans
     }

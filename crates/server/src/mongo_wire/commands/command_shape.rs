@@ -1,7 +1,8 @@
 //! The `queryShapeHash` of `explain`: a digest of a whole read command without its constants.
 //!
-//! Unlike the plan cache's shape, it covers the namespace and every stage, and depends on the order
-//! of conditions. It is only shown, never stored, and its values differ from MongoDB's.
+//! Unlike the plan cache's query shape, this digest covers the namespace and every stage, and
+//! depends on the order of conditions. It is only shown, never stored, and its values differ from
+//! MongoDB's.
 
 use bson::raw::{RawArray, RawBsonRef, RawDocument};
 use node::hex;
@@ -41,7 +42,7 @@ pub(super) fn hash(database: &str, command: &RawDocument) -> Option<String> {
     Some(hex(&shape.0.finalize()).to_uppercase())
 }
 
-/// Recursion is bounded by the nesting limit of a command.
+/// Hashes the shape of a command. The nesting limit of commands bounds the recursion.
 struct Shape(Sha256);
 
 impl Shape {
@@ -50,7 +51,7 @@ impl Shape {
         self.0.update(token);
     }
 
-    /// The argument of a command field or of a stage.
+    /// Hashes the argument of a command field or of a stage.
     fn argument(&mut self, name: &str, value: RawBsonRef<'_>) {
         match (name, value) {
             ("filter" | "query" | "$match", RawBsonRef::Document(filter)) => self.filter(filter),
@@ -75,7 +76,8 @@ impl Shape {
             ("projection" | "$project" | "sort" | "$sort" | "collation" | "$unset", _) => {
                 self.verbatim(value);
             }
-            // At this level, a string names a field or a collection.
+            // A string directly under an option or stage names a field or a collection, so it is
+            // part of the shape.
             (_, RawBsonRef::String(name)) => self.token(name),
             _ => self.expression(value),
         }
@@ -108,7 +110,8 @@ impl Shape {
                     self.token(name);
                     self.expression(value);
                 }
-                // Each element is a condition of its own.
+                // Each element of `$all` is a separate condition, so their number is part of the
+                // shape.
                 ("$all", RawBsonRef::Array(all)) => all.into_iter().for_each(|_| self.token(name)),
                 _ if name.starts_with('$') => self.token(name),
                 _ => {
@@ -132,7 +135,7 @@ impl Shape {
         }
     }
 
-    /// Keeps operators and field paths.
+    /// Hashes the operators and field paths of an expression, with a placeholder for each constant.
     fn expression(&mut self, value: RawBsonRef<'_>) {
         self.nested(value, |shape, leaf| {
             shape.token(
@@ -143,7 +146,8 @@ impl Shape {
         });
     }
 
-    /// Keeps the constants too, because they select behaviour.
+    /// Hashes a value with its constants, for arguments in which they select behaviour, such as a
+    /// sort direction.
     fn verbatim(&mut self, value: RawBsonRef<'_>) {
         self.nested(value, |shape, leaf| {
             match database::values::number("", leaf) {

@@ -1,5 +1,5 @@
 //! `compact`: runs a full compaction on this member, which drops obsolete versions. All collections
-//! share the SSTables, so all are compacted regardless of the one that is named.
+//! share the SSTables, so all are compacted, whichever collection the command names.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,7 +53,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             ));
         }
         if is_oplog(&namespace.database, &namespace.collection) {
-            // The change history frees its space as soon as it is resized.
+            // There is nothing to free: the change history, which backs the oplog, releases its
+            // space as soon as it is resized.
             let mut fields = DocumentWriter::new();
             let name = if only_estimate {
                 "estimatedBytesFreed"
@@ -64,7 +65,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return Ok(fields.into());
         }
         check_collection(server, &namespace)?;
-        // Recent deletions must reach the SSTables first.
+        // Flush first, because compaction sees only deletions that have reached the SSTables.
         flush(&server.database).await?;
         let mut fields = DocumentWriter::new();
         let estimate = estimated_bytes_freed(server);
@@ -90,7 +91,8 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let mut has_said = false;
     loop {
         let engine = server.database.node().metrics().engine;
-        // The new engine has no such request, and counts its compactions from zero.
+        // A snapshot transfer replaces the storage engine. The new engine has not received this
+        // request and counts its compactions from zero, so the wait would never end.
         if !asked.ptr_eq(&Arc::downgrade(server.database.node().reader().engine())) {
             return Err(Failure::new(
                 Code::Interrupted,
@@ -103,8 +105,9 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
         if invocation.session.operation.is_killed() {
             return Err(Failure::interrupted());
         }
-        // The engine waits until no version older than its SSTables is readable. Under a low write
-        // rate, old versions stay readable after their last reader is gone.
+        // The engine starts the compaction only once no version older than its SSTables is
+        // readable. Under a low write rate, old versions stay readable after their last reader is
+        // gone, so release them explicitly.
         let reader = server.database.node().reader();
         let is_held_up = || Some(reader.readable_since().1) < engine.durable_version;
         if is_held_up() {
@@ -141,7 +144,8 @@ fn check_collection(server: &Server, namespace: &Namespace) -> Result<(), Failur
     }
 }
 
-/// Estimated from the fraction of SSTable entries that are obsolete.
+/// The bytes that a full compaction would free, estimated from the fraction of SSTable entries that
+/// are obsolete.
 fn estimated_bytes_freed(server: &Server) -> u64 {
     let engine = server.database.node().metrics().engine;
     let garbage = engine.garbage_entries.min(engine.entries);

@@ -1,4 +1,4 @@
-//! `connPoolStats`: this member's connections to the others.
+//! `connPoolStats`: this member's connections to the other members.
 
 use document::raw::DocumentWriter;
 
@@ -23,7 +23,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Peer connections are persistent, so every open one counts as in use.
+/// Writes the statistics. Peer connections are persistent, so every open connection counts as in
+/// use.
 pub(super) fn write(server: &Server, fields: &mut DocumentWriter) {
     let peers = server.database.node().peer_health();
     let connected = peers.values().filter(|peer| peer.connected).count() as u64;

@@ -59,7 +59,8 @@ pub(super) fn parse(request: &Request<'_>) -> Result<CountRequest, Failure> {
     })
 }
 
-/// Unlike the limit of `find`, this one must be whole, and a negative one means its absolute value.
+/// Parses `limit`. Unlike in `find`, it must be a whole number, and a negative limit means its
+/// absolute value.
 fn limit(value: RawBsonRef<'_>) -> Result<u64, Failure> {
     let number = values::number("limit", value).map_err(|it| Failure::bad_value(it.message))?;
     match number.as_whole() {

@@ -42,7 +42,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     let need = match view {
         Some(view) => create.and(view.need(&namespace)?),
         None if capped => create,
-        // An insert would create the collection too.
+        // The `insert` privilege suffices, because an insert would create the collection too.
         None => create.or(Need::collection(&namespace, actions!("insert"))),
     };
     Ok(Prepared::new(need, async move {
@@ -59,7 +59,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
                 .create(request.database, size)?;
             return Ok(DocumentWriter::new().into());
         }
-        // Only a view's definition is checked against the catalog.
+        // Only a view's definition is checked against the catalog, so only a view needs the
+        // leader's up-to-date snapshot.
         let snapshot = if view.is_some() {
             read_point::leader_snapshot(&invocation.server.database).await?
         } else {
@@ -74,7 +75,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// The message for a name that is taken by something else than the request describes.
+/// The error message for a namespace that already exists with another definition than requested.
 fn describe_existing(snapshot: &Snapshot, namespace: &Namespace) -> String {
     let options = snapshot.collection(namespace).map(|it| &it.options);
     let source = options.and_then(|options| options.get_str("viewOn").ok());

@@ -68,8 +68,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// `commitQuorum`: how many members have built the indexes when the command returns. A majority has
-/// them in any case.
+/// `commitQuorum`: how many members must have built the indexes before the command returns. A
+/// majority has them in any case.
 struct CommitQuorum<'a> {
     given: RawBsonRef<'a>,
     requirement: Option<Requirement>,

@@ -1,5 +1,5 @@
 //! `cstoreActivity`: the cluster activity that `cstore top` and the dashboard show. Any member
-//! serves it by polling the others. `since` limits the history to later seconds.
+//! serves it by polling the other members. `since` limits the history to samples after that second.
 
 use document::raw::DocumentWriter;
 
@@ -29,7 +29,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let since = invocation.request.count("since")?.unwrap_or(0);
         let since = i64::try_from(since).unwrap_or(i64::MAX);
-        // Exclude the time spent waiting for peers, which would fill the slow operation log.
+        // Do not count the wait for peers as running time, or this command would fill the slow
+        // operation log.
         let control = invocation.session.operation.control_within(None);
         let document = control
             .wait(activity::document(&invocation.server.diagnostics, since))

@@ -59,7 +59,8 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             )
         })?;
         let (index, term) = (export.applied().index, export.applied().term);
-        // By this, a restore recognizes whether shipped WAL continues the backup.
+        // A restore uses this digest of the last log entry to check that the shipped WAL continues
+        // this backup.
         let database = server.database.clone();
         let digest = move || database.log_entry(index).map(Sha256::digest);
         let digest = blocking(&server.database, "the start of a backup", digest).await?;
@@ -70,8 +71,9 @@ fn begin<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let mut fields = DocumentWriter::new();
         fields.i64("backup", id);
         fields.string("cluster_id", &hex(&server.database.status().cluster_id));
-        // A backup with the name has a format that earlier releases cannot restore, and a cluster
-        // that is held at their level must be able to go back to them.
+        // A backup that includes the replica set name has a format that earlier releases cannot
+        // restore. Omit the name while the cluster is held at their feature level, so that it can
+        // still be downgraded.
         if server.database.feature_level() >= node::FEATURE_LEVEL_BACKUP_SET_NAME {
             fields.string("replica_set", &server.settings.replica_set);
         }

@@ -1,11 +1,12 @@
 //! `cstoreHash {atIndex, verifyIndexes}`: the hash of every collection as of one log index, for
 //! comparing members.
 //!
-//! Any member serves it from its applied state:
+//! Any member serves it from its applied state, and replies with
 //! `{index, collections: [{ns, hash, documents}]}`. `atIndex` defaults to the applied index. The
-//! command waits for a later index, and fails for one that is no longer retained. With
-//! `verifyIndexes`, each collection has an `errors` array of inconsistencies between indexes and
-//! documents, and the reply has one for orphaned data. `currentOp` shows the progress.
+//! command waits for an index that is not yet applied, and fails for an index that is no longer
+//! retained. With `verifyIndexes`, each collection has an `errors` array of inconsistencies between
+//! indexes and documents, and a top-level `errors` array lists orphaned data. `currentOp` shows the
+//! progress.
 
 use database::Caller;
 use document::raw::DocumentWriter;

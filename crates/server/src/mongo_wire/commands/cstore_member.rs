@@ -2,11 +2,11 @@
 //! `cstorePromoteMember {member}`, `cstoreDemoteMember {member}`,
 //! `cstoreTransferLeadership {from, to}`.
 //!
-//! Only the leader runs them; other members return a not-primary error. They are idempotent, so a
-//! client may retry after a lost reply, and should after `ExceededTimeLimit`. A leader that is to
-//! be removed or demoted first transfers leadership, and leaves the change to its successor. A
-//! repeated change raises the configuration's version again, because the first attempt may have
-//! failed just before that step.
+//! Only the leader runs these commands; other members return a not-primary error. They are
+//! idempotent, so a client may retry after a lost reply, and should retry after
+//! `ExceededTimeLimit`. A leader that is to be removed or demoted first transfers leadership, and
+//! leaves the change to its successor. A repeated change increments the configuration's version
+//! again, because the first attempt may have failed just before that step.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -249,7 +249,8 @@ fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(),
     }
 }
 
-/// Without the mode that the default write concern names, every write would report an error.
+/// Rejects removing the last members that define the mode named by the default write concern,
+/// because every write would then report an error.
 fn require_default_mode(
     server: &Server,
     status: &NodeStatus,
@@ -351,7 +352,7 @@ async fn hand_over(server: &Server, to: Option<NodeId>) -> Result<(), Failure> {
             if status.role != RoleName::Leader && status.leader.is_some() {
                 return;
             }
-            // The server outlives its commands.
+            // The channel closes only with the server, which outlives its commands.
             if views.changed().await.is_err() {
                 return;
             }

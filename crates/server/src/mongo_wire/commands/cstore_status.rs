@@ -1,4 +1,4 @@
-//! `cstoreStatus`: the data of `cstore status`. Any member serves it by polling the others.
+//! `cstoreStatus`: the data of `cstore status`. Any member serves it by polling the other members.
 
 use database::containment;
 use document::raw::DocumentWriter;
@@ -57,7 +57,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             )
         };
         fields.open_array("collections");
-        // The panic of a failed task has already been logged.
+        // If the task panicked, list no collections; the panic has already been logged.
         for collection in collections.await.unwrap_or_default() {
             collection.write_to(&mut fields);
         }
@@ -71,7 +71,7 @@ struct CollectionSize {
     namespace: String,
     counts: CollectionCounts,
     indexes: usize,
-    /// `None` if it could not be read.
+    /// The estimated size of the indexes; `None` if it could not be read.
     index_bytes: Option<u64>,
 }
 

@@ -99,7 +99,7 @@ impl Default for Wanted {
     }
 }
 
-/// The stage's rows.
+/// The rows of the `$currentOp` stage.
 pub(super) fn rows(
     invocation: &Invocation<'_>,
     options: RawBsonRef<'_>,
@@ -122,7 +122,8 @@ pub(super) fn rows(
             "idleConnections" => wanted.connections = given()?,
             "idleSessions" => wanted.sessions = given()?,
             "allUsers" => wanted.others |= given()?,
-            // No effect: every row is local, and long commands are always truncated.
+            // These options have no effect: every row is local, and long commands are always
+            // truncated.
             "localOps" | "truncateOps" => _ = given()?,
             "idleCursors" | "backtrace" | "targetAllNodes" if !given()? => {}
             "targetAllNodes" => {
@@ -242,7 +243,8 @@ fn write_session(id: &[u8], row: &mut DocumentWriter) {
     }
 }
 
-/// `running` is the elapsed time of its current statement.
+/// Writes the `transaction` field. `running` is the elapsed time of the transaction's current
+/// statement.
 fn write_transaction(
     transaction: &SessionTransaction,
     running: Duration,

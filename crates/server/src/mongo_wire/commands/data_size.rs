@@ -42,7 +42,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("dataSize", "report the size of a key range", prepare)
 };
 
-/// When to stop counting; `None` means no limit.
+/// The limits (`maxSize`, `maxObjects`) at which counting stops; `None` means no limit.
 struct Limits {
     bytes: Option<i64>,
     documents: Option<i64>,
@@ -154,7 +154,7 @@ pub(super) fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
 }
 
 /// Restricts the query to an index range. Uses the first index whose key starts with the fields of
-/// `pattern` or, without a pattern, of the bounds.
+/// `pattern` or, without a pattern, with the fields of the bounds.
 fn narrow(
     find: &mut FindRequest,
     snapshot: &Snapshot,
@@ -195,7 +195,8 @@ fn narrow(
     ))
 }
 
-/// Extends a bound on a prefix of an index's `key` with the first value of each remaining field.
+/// Pads a bound that covers only a prefix of the index `key`: each remaining field gets the value
+/// that sorts first in that field's direction.
 pub(super) fn extended(bound: &RawDocument, key: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut extended = bound.to_owned();
     for element in key.iter().skip(bound.iter().count()) {

@@ -1,5 +1,6 @@
-//! `dbHash`: the MD5 of each collection's documents in `_id` order, as MongoDB computes it. It does
-//! not depend on insertion order or the layout; `cstoreHash` does, and also covers the indexes.
+//! `dbHash`: the MD5 of each collection's documents in `_id` order, as MongoDB computes it. The
+//! hash depends neither on insertion order nor on the storage layout. `cstoreHash` depends on both,
+//! and also covers the indexes.
 
 use std::time::Instant;
 
@@ -92,7 +93,8 @@ fn write_hashes(
 
 fn hash_documents(snapshot: &Snapshot, collection: &CollectionEntry) -> Result<String, Failure> {
     let mut find = FindRequest::new(collection.namespace.clone(), rawdoc! {});
-    // A time series has no index on `_id`, which is not unique there either.
+    // A time series is hashed in scan order: it has no index on `_id`, and its `_id`s need not be
+    // unique.
     if collection.time_series().is_none() {
         find.sort = Some(rawdoc! { "_id": 1 });
     }

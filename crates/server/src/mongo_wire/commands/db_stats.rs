@@ -38,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         long(true, || {
             write(&snapshot, request.database, scale, &mut fields)
         })?;
-        // Omitted if the file system reports no size.
+        // These fields are omitted if the file system reports no size.
         if let Ok(space) = platform::file_system_space(&invocation.server.settings.data_dir) {
             let used = space.total_bytes.saturating_sub(space.available_bytes);
             fields.double("fsUsedSize", used as f64 / scale as f64);
@@ -68,7 +68,7 @@ fn write(
         objects += counts.documents;
         bytes += counts.bytes;
     }
-    // Not rounded, unlike the sizes in `collStats`.
+    // The scaled sizes are not rounded, unlike those of `collStats`.
     let size = bytes as f64 / scale as f64;
     let index_size = index_bytes as f64 / scale as f64;
     fields.string("db", database);

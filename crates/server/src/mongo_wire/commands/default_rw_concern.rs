@@ -57,7 +57,8 @@ fn answer(invocation: &Invocation<'_>, in_memory: bool) -> Result<DocumentWriter
     let server = invocation.server;
     let (concerns, known_since_ms) = server.concern_defaults.current(&server.database)?;
     let mut fields = DocumentWriter::new();
-    // The implicit default guarantees at least `local`; reads on the primary are stronger.
+    // Report the implicit default as `local`, the weakest guarantee that it gives; reads on the
+    // primary are stronger.
     write_level(concerns.read.unwrap_or(ReadLevel::Local), &mut fields);
     let write = concerns.write.clone();
     let implicit = || DefaultWriteConcern {
@@ -90,7 +91,8 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 "At least one of the \"defaultReadConcern\" or \"defaultWriteConcern\" fields must be present",
             ));
         }
-        // The concern that is not given is kept, so an earlier leader's change must be applied.
+        // A default that the request omits keeps its current value, so first wait until this member
+        // has applied any change that an earlier leader made.
         read_point::leader_snapshot(&server.database).await?;
         let mut concerns = Concerns::clone(&server.concern_defaults.current(&server.database)?.0);
         if let Some(read) = read {
@@ -107,7 +109,7 @@ fn set<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// `{}` unsets the default.
+/// Parses `defaultReadConcern`. An empty document unsets the default.
 fn read_concern(given: &RawDocument) -> Result<Option<ReadLevel>, Failure> {
     let mut level = None;
     for element in values::given(given, &["level"]) {
@@ -164,7 +166,8 @@ fn changed_write_concern(
         Acknowledgement::Members(0) => Err(Failure::bad_value(
             "Unacknowledged write concern is not suitable for the default write concern",
         )),
-        // An older member that became the leader would not enforce it.
+        // Reject tags until all members are upgraded: an older member that became the leader would
+        // not enforce them.
         Acknowledgement::Tagged(_) | Acknowledgement::Tags(_)
             if status.feature_level < FEATURE_LEVEL_NON_VOTING =>
         {

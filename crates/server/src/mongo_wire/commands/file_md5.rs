@@ -22,7 +22,7 @@ use crate::security::Need;
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
         known: &["root"],
-        // With these, mongos continues one checksum across shards.
+        // Only mongos sends these fields, to continue one checksum across shards.
         refused: &["partialOk", "startAt", "md5state"],
     }),
     access: Access::Read,
@@ -39,7 +39,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         let filter =
             rawdoc! { "files_id": { "$eq": raw::owned(request.target) }, "n": { "$gte": 0 } };
         let find = FindRequest {
-            // The order of the index that drivers create.
+            // Sort in the order of the index that drivers create on the chunks.
             sort: Some(rawdoc! { "files_id": 1, "n": 1 }),
             context: spilling(invocation.server, request, context(request)?)?,
             interrupt: invocation.context.interrupt(),

@@ -26,7 +26,7 @@ pub(super) static COMMAND: Command = Command {
             "allowDiskUse",
             "noCursorTimeout",
             "oplogReplay",
-            // Concerns unavailable shards, so it has no effect.
+            // This option only concerns unavailable shards, so it has no effect.
             "allowPartialResults",
             "collation",
             "let",
@@ -89,7 +89,7 @@ pub(super) fn parse(request: &Request<'_>) -> Result<(FindRequest, batches::Shap
         at_cluster_time: None,
     };
     let object = |name: &str| -> Result<_, Failure> {
-        // MongoDB's text lacks the space too.
+        // The missing space is deliberate: MongoDB's message lacks it too.
         let text = || format!("Expected field {name}to be of type object");
         let given = request.document(name);
         let given = given.map_err(|error| error.reworded(Code::TypeMismatch, text))?;

@@ -1,5 +1,6 @@
 //! `fsync` and `fsyncUnlock`. Acknowledged writes are already durable in the WAL; `fsync` also
-//! flushes them to SSTables, and `lock` keeps those unchanged until `fsyncUnlock`.
+//! flushes them to SSTables, and its `lock` option keeps the SSTables unchanged until
+//! `fsyncUnlock`.
 
 use std::time::Duration;
 

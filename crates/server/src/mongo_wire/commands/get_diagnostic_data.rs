@@ -39,7 +39,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Each section records its start and end time.
+/// Opens a section with its start time; `end` closes it with its end time.
 fn begin(fields: &mut DocumentWriter, part: &str) {
     fields.open_document(part);
     fields.date("start", wall_ms());

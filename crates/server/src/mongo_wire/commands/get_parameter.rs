@@ -49,7 +49,7 @@ const AT_STARTUP: &[&str] = &[
     log_verbosity::VERBOSITY,
 ];
 
-/// The command's own value: `"*"`, or `{allParameters, showDetails, setAt}`.
+/// The value of the `getParameter` field: `"*"`, or `{allParameters, showDetails, setAt}`.
 #[derive(Default)]
 struct Selection {
     is_all: bool,

@@ -1,6 +1,7 @@
 //! How a command starts, and the point between parsing and execution where it is authorized.
 //!
-//! Only [`Command::start`] can unpack a [`Prepared`] command, so its work cannot run unchecked.
+//! Only [`Command::start`] can unpack a [`Prepared`] command, so its work cannot run without the
+//! privilege check.
 
 use std::future::Future;
 
@@ -9,15 +10,16 @@ use crate::failure::Failure;
 use crate::mongo_wire::invocation::{Answer, Invocation};
 use crate::security::Need;
 
-/// Parses a command for an authenticated client that is not yet authorized. It must not change
-/// anything, and its errors must not depend on stored data.
+/// Parses a command for a client that is authenticated but not yet authorized. The function must
+/// therefore change nothing, and its errors must not depend on stored data.
 pub(super) type Prepare = for<'a> fn(&'a Invocation<'a>) -> Result<Prepared<'a>, Failure>;
 
 /// The entry point of a command.
 pub(crate) struct Handler(Start);
 
 enum Start {
-    /// The dispatcher has checked the privileges in the command's entry.
+    /// The privileges are fixed in the command's registry entry, and the dispatcher has checked
+    /// them.
     Fixed(Run),
     /// The privileges depend on the command's arguments.
     Parsed(Prepare),
@@ -45,8 +47,9 @@ pub(super) struct Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    /// `need` must be derived from the parsed values that `work` captures. `work` must not read
-    /// those arguments from the request again.
+    /// `need` must be derived from the same parsed values that `work` captures. `work` must not
+    /// read those arguments from the request again, or it could act on values that were not
+    /// authorized.
     pub(super) fn new(
         need: Need,
         work: impl Future<Output = Result<Answer, Failure>> + Send + 'a,

@@ -136,11 +136,12 @@ fn view_for(server: &Server, session: &Session) -> Arc<View> {
     crate::horizon::view_for(&server.settings.horizons, session.peer.ip(), view)
 }
 
-/// Single-threaded drivers, and those built on them (PHP's), which scan the topology only once.
+/// Name prefixes of the drivers that scan the topology only once: single-threaded drivers, and
+/// those built on them, such as PHP's.
 const LOOK_ONCE: [&str; 3] = ["mongoc", "MongoDB Perl Driver", "mongo-ruby-driver"];
 
-/// Records the client's handshake metadata: the application name, for fail points, whether it
-/// supports `helloOk`, and whether it scans the topology only once.
+/// Records the client's handshake metadata: its application name (which fail points match), whether
+/// it supports `helloOk`, and whether it scans the topology only once.
 pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
     if request.body.get_bool("helloOk").unwrap_or(false) {
         session.hello_ok.store(true, Ordering::Relaxed);
@@ -166,8 +167,8 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
     }
 }
 
-/// Increases with the term in the drivers' byte order: the big-endian term, after a prefix that
-/// sorts above old servers' ids.
+/// The `electionId`, which drivers compare bytewise and which must increase with the term. It is
+/// the big-endian term after a prefix that sorts above the ids of old MongoDB servers.
 fn election_id(view: &View) -> ObjectId {
     let mut bytes = [0; 12];
     bytes[..4].copy_from_slice(&[0x7f, 0xff, 0xff, 0xff]);
@@ -196,7 +197,7 @@ fn parse_version(version: &RawDocument) -> Result<(ObjectId, i64), Failure> {
 async fn wait_for_change(server: &Server, seen: i64, await_time: Duration) {
     let mut views = server.database.topology().subscribe();
     let changed = views.wait_for(|view| view.counter > seen);
-    // A timeout also produces a reply.
+    // A timeout is not an error: the client gets a reply either way.
     let _ = tokio::time::timeout_at(Instant::now() + await_time, changed).await;
 }
 
@@ -328,13 +329,13 @@ pub(super) fn write_set(server: &Server, view: &View, fields: &mut DocumentWrite
     write_last_write(server, view, fields);
 }
 
-/// Marks a node that is in no replica set, with the message that scripts match.
+/// Writes the fields of a node that is in no replica set. Scripts match the `info` message.
 pub(super) fn write_no_config(fields: &mut DocumentWriter) {
     fields.bool("isreplicaset", true);
     fields.string("info", "Does not have a valid replica set config");
 }
 
-/// The members that drivers may use, and this member's own listing.
+/// Writes the members that drivers may use, and this member's own address, flags and tags.
 fn write_listing(view: &View, fields: &mut DocumentWriter) {
     let mut list = |name, addresses: &[String]| {
         fields.open_array(name);

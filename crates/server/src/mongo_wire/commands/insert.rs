@@ -19,9 +19,9 @@ use crate::security::Need;
 use crate::security::actions;
 use crate::security::actions::Actions;
 
-/// The first write errors of a reply, which keep their message regardless of its length.
+/// The number of write errors at the start of a reply that keep their message, however long.
 const ERROR_TEXTS_MIN: usize = 2;
-/// Once the write errors reach this size, further ones omit their message.
+/// Once the write errors of a reply reach this size, further errors omit their message.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 pub(super) static COMMAND: Command = Command {

@@ -11,10 +11,10 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::batches::long;
 use crate::mongo_wire::invocation::Invocation;
 
-/// Buckets are unpacked until their measurements have this size, and then written.
+/// The size of unpacked measurements at which a batch is written.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The time series whose buckets `namespace` stands for.
+/// The time series `NAME`, if `namespace` is `system.buckets.NAME`.
 pub(super) fn target(namespace: &Namespace) -> Option<Namespace> {
     let name = namespace.collection.strip_prefix(BUCKETS_PREFIX)?;
     Some(Namespace::new(&*namespace.database, name))
@@ -32,7 +32,8 @@ pub(super) async fn run(
         let message = format!("{} is not a time series collection", options.namespace);
         return Err(Failure::new(Code::InvalidNamespace, message));
     };
-    // The buckets are unpacked for this collection, and an insert must not create another one.
+    // Pin the collection's id: the buckets are unpacked with this collection's options, so the
+    // insert must not create a new collection if it is dropped meanwhile.
     options.terms.collection_id = snapshot.collection(&options.namespace).map(|it| it.id);
     drop(snapshot);
     options.ordered = true;
@@ -47,7 +48,8 @@ pub(super) async fn run(
             }
             Ok::<_, CommandError>(documents)
         })?;
-        // A retry numbers the measurements in the same way, so none is inserted twice.
+        // Each measurement gets a statement id. A retry assigns the same ids, so no measurement is
+        // inserted twice.
         let Some(end) = written.checked_add(documents.len() as i32) else {
             return Err(Failure::bad_value("too many measurements in one command"));
         };

@@ -26,7 +26,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
         let id = request.field("op")?.ok_or_else(|| request.missing("op"))?;
-        // An id outside the int32 range matches no command, like that of a finished one.
+        // An id outside the int32 range is not an error: like the id of a finished command, it just
+        // matches nothing.
         let server = invocation.server;
         let id = i32::try_from(values::integer("op", id)?);
         if let Some(owner) = id

@@ -104,7 +104,7 @@ fn row(collection: &CollectionEntry, name_only: bool) -> Result<RawDocumentBuf, 
         row.bool("readOnly", false);
         row.uuid("uuid", &collection.uuid);
         row.close();
-        // A clustered collection lists this index among its options instead.
+        // A clustered collection has no `idIndex`: its `_id` index appears among its options.
         if let Some(id) = collection.indexes.first()
             && storage_options::clustered_index(collection).is_none()
         {

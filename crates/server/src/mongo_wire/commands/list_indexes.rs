@@ -67,7 +67,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// An index as it is listed. As in MongoDB, the `_id` index shows its collection's collation.
+/// An index's specification as `listIndexes` shows it. As in MongoDB, the `_id` index shows its
+/// collection's collation.
 pub(super) fn shown(collection: &CollectionEntry, index: &IndexEntry) -> RawDocumentBuf {
     let mut spec = index.spec.clone();
     if index.is_id()

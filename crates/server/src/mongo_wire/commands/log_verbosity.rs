@@ -14,8 +14,8 @@ pub(super) const VERBOSITY: &str = "logComponentVerbosity";
 /// The verbosity of a component that inherits from its parent.
 const INHERITED: i32 = -1;
 
-/// Pairs of component and level to set. No component means the global level; no level means
-/// inherit.
+/// The log levels to set, as pairs of component and level. A component of `None` means the global
+/// level; a level of `None` means that the component inherits its level.
 #[derive(Debug, Default)]
 pub(super) struct Changes(Vec<(Option<Part>, Option<Level>)>);
 
@@ -93,7 +93,8 @@ fn level(verbosity: i64) -> Result<Option<Level>, Failure> {
     })
 }
 
-/// Whether `of` is the parent of `part`. Election is under replication; the others are top-level.
+/// Whether `of` is the parent of the log component `part`. `Election` is under `Replication`; all
+/// other components are top-level, with the parent `None`.
 fn is_within(part: Part, of: Option<Part>) -> bool {
     match part {
         Part::Election => of == Some(Part::Replication),

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::member_collections::{self, MemberCollectionSize};
 
-/// The divisor of reported sizes.
+/// Parses `scale`, the divisor of reported sizes. The default is 1.
 pub(super) fn scale(value: Option<RawBsonRef<'_>>) -> Result<u64, Failure> {
     Ok(match value {
         Some(scale) if !values::is_absent(scale) => values::positive("scale", scale)?,

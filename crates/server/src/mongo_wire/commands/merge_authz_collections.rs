@@ -99,7 +99,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// A merged user or role can hold any role, so `db` does not narrow the privileges.
+/// The privileges that the command needs. They cover all databases even if `db` is given, because
+/// an imported user or role can hold roles of any database.
 fn need(sources: [Option<&str>; 2], replaces: bool) -> Need {
     let actions = actions!("createUser", "createRole", "grantRole", "revokeRole")
         .and_if(replaces, actions!("dropUser", "dropRole"));

@@ -1,7 +1,7 @@
 //! The commands, one file each, and the registry that finds them by name.
 //!
-//! A command declares its fields, so that unknown ones are rejected rather than ignored. A new
-//! command needs a file here, a row in [`COMMANDS`], and a dialogue in `tests/dialogues/`.
+//! A command declares its fields, so that unknown fields are rejected rather than ignored. A new
+//! command needs a file here, a row in [`COMMANDS`], and a golden test in `tests/dialogues/`.
 
 mod aggregate;
 mod apply_ops;
@@ -102,17 +102,18 @@ use crate::failure::{Code, Failure};
 use crate::request::Request;
 use crate::security::{Clearance, Needs};
 
-/// A command's work.
+/// The future that executes a command.
 pub(crate) type CommandFuture<'a> =
     Pin<Box<dyn Future<Output = Result<Answer, Failure>> + Send + 'a>>;
 
-/// One command, with the function that runs it.
+/// A command's registry entry, with the function that runs it.
 pub(crate) type Command = Entry<Handler>;
 
 type Run = for<'a> fn(&'a Invocation<'a>) -> CommandFuture<'a>;
 
 impl Command {
-    /// A command that has no fields and accesses no data. Callers override what differs.
+    /// A command that has no fields and accesses no data. Callers override these defaults with
+    /// struct update syntax.
     const fn new(name: &'static str, help: &'static str, needs: Needs, run: Run) -> Self {
         Command::with_defaults(name, help, needs, Handler::fixed(run))
     }
@@ -268,8 +269,8 @@ pub(crate) fn find(name: &str) -> Option<&'static Command> {
         .find(|command| command.name == name || command.aliases.contains(&name))
 }
 
-/// Runs a command as a part of another one, with the same client and privileges. Returns its reply
-/// without `ok`.
+/// Runs `body` as a nested command of `outer`, with the same client and privileges. Returns the
+/// nested command's reply without `ok`.
 pub(crate) fn nested<'a>(
     outer: &'a Invocation<'a>,
     database: &'a str,

@@ -142,7 +142,8 @@ fn like(
     }))
 }
 
-/// An array is treated as a document whose field names are its indexes.
+/// Reads an object argument. An array is accepted too, as a document whose field names are the
+/// array indexes.
 fn object<'a>(request: &Request<'a>, name: &str) -> Result<Option<&'a RawDocument>, Failure> {
     match request.field(name)? {
         None => Ok(None),

@@ -76,7 +76,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
         if before.filter.is_some() || after.filter.is_some() {
             fields.string("note", FILTER_NOTE);
         }
-        // Writing the settings back after a query could undo a concurrent change.
+        // A command that only reads the settings must not write them back, which could undo a
+        // concurrent change.
         if !is_query {
             set(invocation, after)?;
         }
@@ -90,7 +91,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// A user who can read the profile can also read its settings.
+/// The privileges that the command needs. To only read the settings (`is_query`), read access to
+/// `system.profile` suffices.
 fn need(database: &str, is_query: bool) -> Need {
     let enable = Need::database(database, actions!("enableProfiler"));
     if is_query {

@@ -48,7 +48,8 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, async move {
         check_name(&from)?;
         check_name(&to)?;
-        // Apply allows both, for `$out`.
+        // Reject a time series as the source or the target here: the state machine allows both,
+        // because `$out` needs that.
         let snapshot = read_point::leader_snapshot(&invocation.server.database).await?;
         if snapshot.catalog().time_series(&from).is_some() {
             return Err(CommandError::NotOnView { namespace: from }.into());
@@ -73,8 +74,9 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     }))
 }
 
-/// The privileges to copy the collection and drop the original always suffice. Within a database,
-/// so does `renameCollectionSameDB`, unless the new name would give the user read access.
+/// The privileges that a rename needs. Those to copy the collection and drop the original always
+/// suffice. Within a database, so does `renameCollectionSameDB`, unless the new name would give the
+/// user read access that it lacks under the old name.
 fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
     let mut need = Need::collection(from, actions!("find", "dropCollection"))
         .and(Need::collection(to, actions!("insert", "createIndex")));
@@ -93,7 +95,7 @@ fn need(from: &Namespace, to: &Namespace, drop_target: bool) -> Need {
 
 /// Rejects a name that no collection can have, whether it is the source or the target.
 fn check_name(namespace: &Namespace) -> Result<(), Failure> {
-    // The write path rejects users and roles with its own error.
+    // The collections of users and roles pass here: the write path rejects them with its own error.
     let error = match validate_namespace(namespace) {
         Err(error) if !namespace.is_about_access() => error,
         _ => return Ok(()),

@@ -36,7 +36,7 @@ const WALL_TIMES: [&str; 3] = [
     "lastWrittenWallTime",
 ];
 
-/// MongoDB's member states.
+/// The number and name of the MongoDB member state that corresponds to `report`.
 fn state(report: &MemberStatus) -> (i32, &'static str) {
     if !report.reachable {
         return (8, "(not reachable/healthy)");
@@ -49,7 +49,7 @@ fn state(report: &MemberStatus) -> (i32, &'static str) {
     }
 }
 
-/// The last election that this member won.
+/// Writes `electionCandidateMetrics`, for the last election that this member won.
 fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: u64) {
     let reason = if won.by_hand_over {
         "stepUpRequestSkipDryRun"
@@ -68,7 +68,8 @@ fn write_election(fields: &mut DocumentWriter, won: &ElectionTimes, timeout_ms: 
     );
     fields.date("newTermStartDate", won.after(won.elected));
     fields.date("wMajorityWriteAvailabilityDate", won.after(won.writable));
-    // Dates have only millisecond resolution, which is too coarse here.
+    // Also report the durations in microseconds: dates have only millisecond resolution, which is
+    // too coarse for an election.
     fields.i64("electedMicros", micros(won.elected));
     fields.i64("writableMicros", micros(won.writable));
     fields.close();
@@ -172,8 +173,8 @@ pub(super) async fn write(server: &Arc<Server>, fields: &mut DocumentWriter) {
     fields.close();
 }
 
-/// The progress of the member that answers. An entry gets its cluster time when it is applied,
-/// after it is committed and on this member's disk, so that time stands for all positions.
+/// Writes this member's `optimes`. All of them are the applied time, because an entry gets its
+/// cluster time only when it is applied, after it is committed and on this member's disk.
 fn write_optimes(fields: &mut DocumentWriter, report: &MemberStatus, term: i64) {
     fields.open_document("optimes");
     for name in [
@@ -191,7 +192,7 @@ fn write_optimes(fields: &mut DocumentWriter, report: &MemberStatus, term: i64) 
     fields.close();
 }
 
-/// The progress of a member, with one time for all positions, as in [`write_optimes`].
+/// Writes a member's optimes in `members`. They are all equal, as in [`write_optimes`].
 fn write_progress(fields: &mut DocumentWriter, report: &MemberStatus, term: i64) {
     let date = written_ms(report);
     for (time, day) in [
@@ -221,7 +222,8 @@ fn written_ms(report: &MemberStatus) -> i64 {
     report.written_ms.unwrap_or_else(unknown)
 }
 
-/// The request for the member's status, which has just ended, counts as the last heartbeat.
+/// Writes the heartbeat fields. The status request that was just sent to the member counts as the
+/// last heartbeat.
 fn write_heartbeats(
     fields: &mut DocumentWriter,
     heard: Option<Instant>,

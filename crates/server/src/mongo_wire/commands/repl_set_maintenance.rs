@@ -1,5 +1,5 @@
-//! `replSetMaintenance`: takes a secondary out of service, or returns it. Requests are counted, and
-//! last until a restart.
+//! `replSetMaintenance`: takes a secondary out of service, or returns it to service. Requests nest:
+//! each `true` needs its own `false`. A restart ends maintenance mode.
 
 use database::topology::{Kind, MaintenanceRefusal};
 use database::values;

@@ -145,7 +145,8 @@ fn privileges(request: &Request<'_>) -> Result<Option<Vec<Privilege>>, Failure> 
         .transpose()
 }
 
-/// Granting or revoking a privilege is an action on its database, or on `admin` if it spans several.
+/// The privileges needed to grant or revoke `privileges`: `actions` on the database of each, or on
+/// `admin` for a privilege that is not limited to one database.
 fn on_privileges(privileges: &[Privilege], actions: Actions) -> Need {
     Need::all(
         privileges
@@ -159,7 +160,8 @@ fn on_privileges(privileges: &[Privilege], actions: Actions) -> Need {
     )
 }
 
-/// Like [`on_privileges`], but an empty list still needs a privilege: the role is rewritten.
+/// Like [`on_privileges`], but an empty list needs `actions` on the role's database, because the
+/// role is rewritten even then.
 fn on_changed_privileges(role: &RoleName, privileges: &[Privilege], actions: Actions) -> Need {
     if privileges.is_empty() {
         Need::database(&role.database, actions)
@@ -168,7 +170,8 @@ fn on_changed_privileges(role: &RoleName, privileges: &[Privilege], actions: Act
     }
 }
 
-/// Rejects a role outside `admin` that reaches beyond its database, and inheritance cycles.
+/// Rejects inheritance cycles, and a role outside `admin` whose roles or privileges extend to other
+/// databases.
 fn check(snapshot: &Snapshot, name: &RoleName, record: &RoleRecord) -> Result<(), Failure> {
     for role in &record.roles {
         role.check(snapshot)?;
@@ -312,8 +315,8 @@ fn drop_all<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Drops roles. Revokes them from users and roles first, so that a later role of the same name is
-/// not granted implicitly.
+/// Drops roles. First revokes them from all users and roles, which would otherwise gain any later
+/// role of the same name.
 async fn remove(change: &Change<'_>, roles: &[RoleName]) -> Result<(), Failure> {
     for mut user in security::users::all(&change.snapshot)? {
         let before = user.roles.len();
@@ -498,7 +501,8 @@ fn push_role(
         write_privileges(fields, "inheritedPrivileges", &grants.0);
     }
     if shown.restrictions {
-        // Unlike a user's, a role's own list is nested, and is among its inherited ones.
+        // Unlike for a user, a role's own restrictions are wrapped in an outer array, and also
+        // appear among its inherited restrictions.
         write_lists(fields, restrictions::FIELD, &[own.restrictions]);
         let lists = security::roles::restrictions(snapshot, std::slice::from_ref(name))?;
         write_lists(fields, "inheritedAuthenticationRestrictions", &lists);

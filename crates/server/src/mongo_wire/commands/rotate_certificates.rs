@@ -1,7 +1,7 @@
 //! `rotateCertificates`: loads the certificate and CA files for new connections.
 //!
-//! Changed files are also loaded without it, but only this command tells its client whether they are
-//! valid.
+//! The server also reloads changed files automatically, but only this command reports to a client
+//! whether they are valid.
 
 use database::containment::blocking;
 use document::raw::DocumentWriter;
@@ -32,7 +32,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let server = invocation.server;
         let message = invocation.request.string("message")?;
-        // As in MongoDB, the command succeeds without TLS.
+        // As in MongoDB, the command succeeds and does nothing if TLS is not configured.
         if let Some(encryption) = &server.settings.encryption {
             let credentials = encryption.credentials.clone();
             let reload = move || credentials.reload();

@@ -1,6 +1,6 @@
 //! `endSessions`, `refreshSessions`, `startSession`, and `killSessions` with its variants. Ending a
-//! session aborts its open transaction and closes its cursors. Its record in the state machine
-//! remains until the session timeout.
+//! session aborts its open transaction and closes its cursors. The session's record in the state
+//! machine remains until the session times out.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -80,7 +80,8 @@ fn close<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// The caller's sessions, or all of them for an empty list. With `killAnySession` also other users'.
+/// Kills the listed sessions of the caller, or all of the caller's sessions if the list is empty.
+/// With the `killAnySession` privilege, the list may also name other users' sessions.
 fn kill<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         let request = &invocation.request;
@@ -119,7 +120,8 @@ fn close_by_pattern<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     close_listed(invocation, Pattern::parse)
 }
 
-/// An empty list selects all sessions. Nothing is closed if an element is invalid.
+/// Ends the sessions that match the listed patterns, or all sessions if the list is empty. Nothing
+/// is closed if an element is invalid.
 fn close_listed<'a>(
     invocation: &'a Invocation<'a>,
     parse: fn(&Request<'_>, &RawDocument) -> Result<Pattern, Failure>,
@@ -181,12 +183,13 @@ pub(super) fn uid_of(login: Option<&Login>) -> Uid {
 enum Pattern {
     All,
     User(Uid),
-    /// By the id that `currentOp` shows or, with a user, by the id that the user's client chose.
+    /// One session, by the internal id that `currentOp` shows. With a `Uid`, the session must
+    /// belong to that user, and the id that the user's client chose matches too.
     Session(Vec<u8>, Option<Uid>),
 }
 
 impl Pattern {
-    /// `{user, db}`.
+    /// Parses `{user, db}`.
     fn of_user(request: &Request<'_>, name: &RawDocument) -> Result<Pattern, Failure> {
         check_fields(request, name, &["user", "db"])?;
         let text = |field| -> Result<&str, Failure> {
@@ -197,7 +200,7 @@ impl Pattern {
         Ok(Pattern::User(Sha256::digest(name).into()))
     }
 
-    /// `{id}` or `{id, uid}`.
+    /// Parses `{id}` or `{id, uid}`.
     fn of_lsid(request: &Request<'_>, lsid: &RawDocument) -> Result<Pattern, Failure> {
         match lsid.get("id")? {
             Some(RawBsonRef::Binary(id)) => Ok(Pattern::Session(id.bytes.to_vec(), uid_in(lsid)?)),
@@ -209,7 +212,7 @@ impl Pattern {
         }
     }
 
-    /// `{}`, `{uid}` or `{lsid}`.
+    /// Parses `{}`, `{uid}` or `{lsid}`.
     fn parse(request: &Request<'_>, pattern: &RawDocument) -> Result<Pattern, Failure> {
         if pattern.get("users")?.or(pattern.get("roles")?).is_some() {
             return Err(Failure::not_supported(

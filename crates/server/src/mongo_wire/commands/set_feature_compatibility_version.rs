@@ -1,5 +1,6 @@
 //! `setFeatureCompatibilityVersion`: records the version that `getParameter` and
-//! `admin.system.version` report. It disables no feature; rollbacks depend on the feature level.
+//! `admin.system.version` report. The version disables no feature: whether the cluster can be
+//! downgraded depends on its feature level instead.
 
 use bson::rawdoc;
 use database::{values, write_path};
@@ -15,7 +16,8 @@ use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 const NAME: &str = "setFeatureCompatibilityVersion";
-/// MongoDB knows this version, but only as the start of an upgrade.
+/// A version that MongoDB accepts only as the starting point of an upgrade, so it has its own error
+/// code.
 const RAPID_RELEASE: &str = "7.3";
 
 pub(super) static COMMAND: Command = Command {

@@ -104,7 +104,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// A parameter in milliseconds. A fraction is dropped.
+/// Parses a parameter in milliseconds, dropping any fraction.
 fn milliseconds<T: TryFrom<i64>>(request: &Request<'_>, name: &str) -> Result<Option<T>, Failure> {
     let Some(value) = request.field(name)? else {
         return Ok(None);
@@ -115,7 +115,7 @@ fn milliseconds<T: TryFrom<i64>>(request: &Request<'_>, name: &str) -> Result<Op
     Ok(Some(number))
 }
 
-/// A parameter in whole seconds, at least one.
+/// Parses a parameter in whole seconds, which must be at least 1.
 fn period_of(request: &Request<'_>, name: &str) -> Result<Option<Duration>, Failure> {
     let Some(value) = request.field(name)? else {
         return Ok(None);

@@ -18,7 +18,7 @@ use crate::security::{Needs, actions};
 
 /// MongoDB's default for `timeoutSecs`.
 const STEP_DOWN_SECONDS_DEFAULT: i64 = 15;
-/// A transfer that has not completed in this time is requested again.
+/// How long to wait for a leadership transfer before requesting it again.
 const TRANSFER_ATTEMPT: Duration = Duration::from_secs(1);
 
 pub(super) static COMMAND: Command = Command {
@@ -67,8 +67,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// Makes at least one attempt, since MongoDB succeeds with a timeout of 0 if a secondary has
-/// caught up.
+/// Tries to transfer leadership for up to `seconds`. Makes at least one attempt, since MongoDB
+/// succeeds with a timeout of 0 if a secondary has caught up.
 async fn step_down(server: &Server, seconds: i64) -> Result<(), Failure> {
     if server.database.status().membership.voters.len() == 1 {
         return Ok(());

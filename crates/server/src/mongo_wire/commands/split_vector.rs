@@ -1,8 +1,8 @@
 //! `splitVector`: the index keys that divide a collection into parts of similar size, which
 //! connectors read in parallel.
 //!
-//! As in MongoDB, a part has half of `maxChunkSize`, estimated from the average document size, and
-//! the documents of one key are never separated.
+//! As in MongoDB, each part is half of `maxChunkSize`, estimated from the average document size,
+//! and documents with the same key always stay in one part.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -40,9 +40,9 @@ pub(super) static COMMAND: Command = Command {
 struct Arguments<'a> {
     namespace: Namespace,
     pattern: &'a RawDocument,
-    /// Includes `min` and excludes `max`.
+    /// The key range to split, from `min` (inclusive) to `max` (exclusive).
     range: Option<(&'a RawDocument, &'a RawDocument)>,
-    /// `None` with `force`, which asks for the median key.
+    /// The maximum chunk size. `None` with `force`, which asks for the median key instead.
     chunk_bytes: Option<u64>,
     chunk_documents_max: u64,
     keys_max: usize,
@@ -168,8 +168,8 @@ fn scan(
     Ok(find)
 }
 
-/// An index that starts with `pattern` and has exactly one entry for each document, made of the
-/// document's own values.
+/// Finds an index whose key starts with `pattern`, and that has exactly one entry for each
+/// document, with the document's own values rather than hashes or collation keys.
 fn index_for<'c>(collection: &'c CollectionEntry, pattern: &RawDocument) -> Option<&'c IndexEntry> {
     let order = |value: RawBsonRef<'_>| Numeric::of(value).map(|_| is_descending(value));
     let mut indexes = collection.indexes.iter().map(|index| &**index);
@@ -209,7 +209,8 @@ fn split(
         }
     };
     let width = arguments.pattern.iter().count();
-    // The first key only starts the first part, and is removed at the end.
+    // `keys[0]` is the start of the first part rather than a split point, and is removed at the
+    // end.
     let mut keys: Vec<RawDocumentBuf> = Vec::new();
     let (mut documents, mut reply_bytes) = (0, 0);
     for row in open()?.into_iter().flatten() {
@@ -224,7 +225,7 @@ fn split(
             Some(_) => documents = 0,
             None => {}
         }
-        // Each array element also has a type and a name.
+        // The extra 10 bytes cover the BSON type and key of the array element.
         reply_bytes += key.as_bytes().len() + 10;
         if keys.len() > keys_max || reply_bytes > DOCUMENT_BYTES_MAX {
             break;
@@ -234,7 +235,7 @@ fn split(
     Ok(keys.into_iter().skip(1).collect())
 }
 
-/// Numbers of different types can be the same key.
+/// Compares keys by their index encoding, in which equal numbers of different types are the same.
 fn is_same_key(left: &RawDocument, right: &RawDocument) -> bool {
     let encoded = |key| {
         let mut bytes = Vec::new();

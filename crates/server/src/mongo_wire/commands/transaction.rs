@@ -1,5 +1,5 @@
-//! `commitTransaction` and `abortTransaction`. A transaction's statements are ordinary commands
-//! with generic arguments.
+//! `commitTransaction` and `abortTransaction`. A transaction's statements need no handlers of their
+//! own: they are ordinary commands with `lsid`, `txnNumber` and `autocommit`.
 
 use database::transactions;
 use document::raw::DocumentWriter;
@@ -11,8 +11,8 @@ use crate::mongo_wire::transactions::name;
 use crate::request::Fields;
 use crate::security::Needs;
 
-/// Clients of sharded clusters send `recoveryToken`. It is ignored, because the log has the
-/// outcome.
+/// Clients of sharded clusters send `recoveryToken`. It is ignored, because the replicated log
+/// records the transaction's outcome.
 const FIELDS: Fields = Fields {
     known: &["recoveryToken"],
     refused: &[],

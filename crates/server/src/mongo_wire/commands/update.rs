@@ -143,7 +143,8 @@ pub(super) fn modification(value: RawBsonRef<'_>) -> Result<bson::RawBson, Failu
     }
 }
 
-/// `upsertSupplied: true` would change the document that an upsert inserts.
+/// Rejects `upsertSupplied: true`. It is unsupported, and cannot be ignored because it changes the
+/// document that an upsert inserts.
 pub(super) fn check_upsert_supplied(value: RawBsonRef<'_>) -> Result<(), Failure> {
     if values::strict_boolean("upsertSupplied", value)? {
         return Err(Failure::not_supported("the update option 'upsertSupplied'"));
@@ -151,7 +152,7 @@ pub(super) fn check_upsert_supplied(value: RawBsonRef<'_>) -> Result<(), Failure
     Ok(())
 }
 
-/// `arrayFilters`; shared with `findAndModify`.
+/// Parses `arrayFilters`; shared with `findAndModify`.
 pub(super) fn array_filters(value: RawBsonRef<'_>) -> Result<Vec<RawDocumentBuf>, Failure> {
     let filters = values::documents("arrayFilters", value)?;
     Ok(filters.into_iter().map(ToOwned::to_owned).collect())

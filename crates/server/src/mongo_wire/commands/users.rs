@@ -153,7 +153,8 @@ fn create<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
             }
         };
         let change = Change::begin(&invocation.server.security, &invocation.context).await?;
-        // The localhost exception was checked before the lock; a user may have been created since.
+        // Repeat the check for the localhost exception: the first check ran before `Change::begin`
+        // took the lock, and a user may have been created since.
         let is_first = invocation.session.login().is_none() && invocation.server.settings.auth;
         if is_first && users::ever_existed(&change.snapshot) {
             return Err(unauthorized("createUser", request));
@@ -321,7 +322,8 @@ fn update<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     }))
 }
 
-/// Without a new password, mechanisms can only be removed.
+/// Removes the user's credentials for all mechanisms but those in `kept`. A mechanism cannot be
+/// added without a new password.
 fn keep_mechanisms(user: &mut User, kept: RawBsonRef<'_>) -> Result<(), Failure> {
     let mut names = Vec::new();
     for name in values::array("mechanisms", kept)? {
@@ -411,7 +413,7 @@ fn is_current_user(invocation: &Invocation<'_>, name: &UserName) -> bool {
     login.is_some_and(|login| login.name == *name)
 }
 
-/// Granting or revoking a role is an action on the database that defines the role.
+/// The privileges needed to grant or revoke `roles`: `actions` on the database that defines each.
 pub(super) fn on_roles(roles: &[RoleName], actions: Actions) -> Need {
     Need::all(
         roles
@@ -420,8 +422,9 @@ pub(super) fn on_roles(roles: &[RoleName], actions: Actions) -> Need {
     )
 }
 
-/// Drops an empty list that would change nothing from an update that `changes_more`. Released
-/// versions accept such an update without the privilege for restrictions.
+/// The restrictions that an update must set. If the update also changes other fields
+/// (`changes_more`), an empty list that would change nothing counts as absent. Earlier releases
+/// accept such an update without `setAuthenticationRestriction`.
 pub(super) fn effective_restrictions(
     invocation: &Invocation<'_>,
     given: Option<Restrictions>,
@@ -435,7 +438,8 @@ pub(super) fn effective_restrictions(
     Ok(given.filter(|_| stored.is_some_and(|it| !it.is_empty())))
 }
 
-/// Setting or removing restrictions is an action on the database of the user or role.
+/// The privilege needed to set or remove `restrictions`, if any are given, on the database of the
+/// user or role.
 pub(super) fn on_restrictions(database: &str, restrictions: Option<&Restrictions>) -> Need {
     let set = actions!("setAuthenticationRestriction");
     Need::all(restrictions.map(|_| Need::database(database, set)))
@@ -446,7 +450,8 @@ pub(super) fn optional_restrictions(
     request: &Request<'_>,
 ) -> Result<Option<Restrictions>, Failure> {
     let path = format!("{}.{}", request.name, restrictions::FIELD);
-    // Released versions ignore an empty value of any type.
+    // For compatibility with earlier releases, ignore an empty value such as `false` or `""`. An
+    // empty array counts as given.
     let is_given = |value: &RawBsonRef<'_>| value.as_array().is_some() || !says_nothing(*value);
     let value = request.field(restrictions::FIELD)?.filter(is_given);
     value.map(|it| Restrictions::parse(&path, it)).transpose()
@@ -524,7 +529,7 @@ impl Asked {
         }
     }
 
-    /// Users can always view themselves.
+    /// The privileges needed to view the selected users. Users can always view themselves.
     fn need(&self, invocation: &Invocation<'_>) -> Need {
         let view = actions!("viewUser");
         match self {

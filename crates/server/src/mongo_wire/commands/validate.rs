@@ -17,7 +17,7 @@ use crate::security::{Needs, actions};
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
-        // No effect: validation never blocks writes, and is always complete.
+        // These options have no effect: validation never blocks writes, and is always complete.
         known: &["full", "background", "scandata"],
         refused: &[
             "repair",
@@ -75,7 +75,8 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     })
 }
 
-/// In a clustered collection the documents themselves are the entries of the `_id` index.
+/// Writes `keysPerIndex` and `indexDetails`. In a clustered collection the documents themselves are
+/// the entries of the `_id` index.
 fn write_indexes(
     collection: &CollectionEntry,
     found: &IndexVerification,
@@ -97,8 +98,9 @@ fn write_indexes(
     fields.close();
 }
 
-/// One element for each faulty index, where MongoDB has one for each entry. `errors` describes the
-/// first entries, and the corrupt documents.
+/// Writes the lists of extra and missing index entries. They have one element for each faulty
+/// index, whereas MongoDB has one for each entry. The reply's `errors` describes the first faulty
+/// entries, and the corrupt documents.
 fn write_faults(found: &IndexVerification, fields: &mut DocumentWriter) {
     for (name, indexes) in [
         ("extraIndexEntries", &found.superfluous),
@@ -113,7 +115,8 @@ fn write_faults(found: &IndexVerification, fields: &mut DocumentWriter) {
         }
         fields.close();
     }
-    // The check keeps no record ids, so only the empty list would be true.
+    // Validation does not keep the ids of corrupt records, so `corruptRecords` is written only when
+    // it would be empty.
     if found.misfiled == 0 {
         fields.open_array("corruptRecords");
         fields.close();

@@ -1,8 +1,8 @@
 //! `validateDBMetadata`: lists the indexes that are outside MongoDB's Stable API, so that an
 //! application can find them before it sets `apiStrict`.
 //!
-//! Views and validators need no check: they cannot hold a stage that reports on the server, or a
-//! text search.
+//! Views and validators need no check, because they cannot contain what the Stable API excludes: a
+//! stage that reports on the server, or a text search.
 
 use bson::raw::RawDocument;
 use database::values;
@@ -18,7 +18,7 @@ use crate::mongo_wire::read_point;
 use crate::request::{Fields, check_database, unknown_field};
 use crate::security::{Need, actions};
 
-/// Keeps the reply below the size limit of a document.
+/// The size at which the list of errors ends, to keep the reply below the document size limit.
 const ERRORS_BYTES_MAX: usize = 8 << 20;
 
 pub(super) static COMMAND: Command = Command {

@@ -91,10 +91,10 @@ fn computed_labels(failure: &Failure, context: &Context) -> Vec<&'static str> {
     let mut labels = failure.labels.clone();
     if context.part != Part::None && transactions::is_transient(failure, context.part == Part::End)
     {
-        // Only the whole transaction can be retried.
+        // No other label applies, because only the whole transaction can be retried.
         return vec![TRANSIENT_TRANSACTION];
     }
-    // With `failCommand`, the test must specify this label itself.
+    // An error injected by `failCommand` gets this label only if the test specifies it.
     if context.reads_changes && failure.code.is_resumable() && failure.injected.is_none() {
         labels.push(RESUMABLE_CHANGE_STREAM);
     }

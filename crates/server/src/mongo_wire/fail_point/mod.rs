@@ -25,7 +25,7 @@ pub(crate) struct FailPoints {
     /// Fails the next `getMore`, which closes its cursor.
     fail_batch: Mutex<Option<FailCommand>>,
     transactional_write: Mutex<Option<TransactionalWrite>>,
-    /// Every command that has a time limit times out.
+    /// Whether `maxTimeAlwaysTimeOut` is on: every command that has a time limit times out.
     max_time_always_out: AtomicBool,
 }
 

@@ -1,8 +1,9 @@
 //! The `onPrimaryTransactionalWrite` fail point. Closes the connection of a retryable write after
 //! some or all of its statements, so that tests can check that the retry runs only the remainder.
 //!
-//! Like MongoDB, it counts only statements that actually execute, which it tracks per `txnNumber`
-//! while it is set. Statements after the failed one are not attempted, even in unordered writes.
+//! As in MongoDB, only statements that actually execute count as hits, so the enabled fail point
+//! tracks them per `txnNumber`. Statements after the failed one are not attempted, even in
+//! unordered writes.
 
 use std::collections::BTreeMap;
 
@@ -17,10 +18,10 @@ use crate::failure::{Code, Failure};
 #[derive(Debug)]
 pub(super) struct TransactionalWrite {
     mode: Mode,
-    /// Fails before the statement instead of after it.
+    /// Whether the fail point triggers before the statement executes instead of after.
     before: bool,
     close: bool,
-    /// Statements executed, by session and transaction number.
+    /// The number of statements executed so far, by session and transaction number.
     ran: BTreeMap<(Vec<u8>, i64), usize>,
 }
 
@@ -69,7 +70,7 @@ impl TransactionalWrite {
         Ok(point)
     }
 
-    /// The effect on a write of `statements` statements.
+    /// Counts the hits of a write that has `statements` statements, and returns the effect on it.
     pub(super) fn meet(&mut self, stamp: SessionStamp, statements: usize) -> WriteCut {
         let ran = self.ran.entry((stamp.lsid, stamp.txn_number)).or_insert(0);
         let mut broken = false;

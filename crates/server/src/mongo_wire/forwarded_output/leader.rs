@@ -1,4 +1,5 @@
-//! The leader's side: writes a secondary's rows as it would write those of its own pipeline.
+//! The leader's side of a forwarded `$out` or `$merge`: writes a secondary's rows as it would write
+//! the rows of a local pipeline.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,10 +25,10 @@ use crate::mongo_wire::server::Server;
 use crate::mongo_wire::write_concern;
 use crate::request;
 
-/// How long an outcome waits for the secondary's next request.
+/// How long the outcome of a finished job is kept for the secondary to fetch.
 const OUTCOME_KEPT: Duration = Duration::from_secs(60);
 
-/// Starts the task of a job.
+/// Spawns the task that runs a job and then offers its outcome to the secondary.
 pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result<(), String> {
     if !server.database.view().is_primary() {
         return Err("not the primary".to_owned());
@@ -39,7 +40,7 @@ pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result
     let (runtime, server) = (server.database.runtime(), server.clone());
     runtime.spawn(Box::pin(async move {
         if let Ok(outcome) = encode(&outcome(&server, secondary, &writer).await) {
-            // After the timeout, the secondary has given up.
+            // A timeout is ignored: it means that the secondary has given up.
             let _ = tokio::time::timeout(OUTCOME_KEPT, writer.outcome.offer(outcome)).await;
         }
         server.forwarded_outputs.outcomes.lock().remove(&job);
@@ -47,7 +48,8 @@ pub(super) fn start(server: &Arc<Server>, job: ObjectId, from: NodeId) -> Result
     Ok(())
 }
 
-/// Runs the job like a command: under a memory account, interruptible, and with a panic as its error.
+/// Runs the job like a command: with memory accounting, interruptibly, and with a panic converted
+/// into an error.
 async fn outcome(server: &Arc<Server>, secondary: Partner, writer: &Arc<Writer>) -> Outcome {
     let mut memory = server.database.operation_memory();
     let mut writing = pin!(write(server, secondary, writer));
@@ -76,7 +78,7 @@ async fn outcome(server: &Arc<Server>, secondary: Partner, writer: &Arc<Writer>)
     }
 }
 
-/// Returns [`Outcome::fields`].
+/// Fetches the job from the secondary and writes its rows. Returns [`Outcome::fields`].
 async fn write(
     server: &Arc<Server>,
     secondary: Partner,
@@ -114,12 +116,12 @@ async fn write(
     Ok(fields.finish())
 }
 
-/// The secondary's rows. Blocks, like any other input of a stage.
+/// An iterator that fetches the secondary's rows. It blocks, like any other input of a stage.
 struct FetchedRows {
     secondary: Partner,
-    /// The last reply.
+    /// The last batch of rows received from the secondary.
     batch: Vec<u8>,
-    /// The start of the next document in it.
+    /// The offset in `batch` of the next document.
     offset: usize,
 }
 

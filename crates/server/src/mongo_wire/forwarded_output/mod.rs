@@ -1,9 +1,10 @@
-//! `$out` and `$merge` on a secondary: it runs the pipeline, and the leader writes the results.
+//! `$out` and `$merge` on a secondary, which runs the pipeline while the leader writes the results.
 //!
-//! The secondary authorizes the command and sends [`Step::Start`]. The leader then fetches the job and
-//! its rows, one batch at a time, while the secondary polls for the outcome. Fetching bounds the
-//! memory on both sides, and only replies can be large on the peer port. It also means that the
-//! leader writes only what it got from a member, at the address in its own membership.
+//! The secondary authorizes the command and sends [`Step::Start`]. The leader then pulls the job
+//! and its rows, one batch at a time, while the secondary polls for the outcome. Pulling bounds the
+//! memory on both sides, and suits the peer port, where only replies can be large. It also means
+//! that the leader writes only rows that it fetched from a member's address as recorded in its own
+//! membership.
 //!
 //! No request is repeated, so no row is lost or written twice. After an error or a kill, the secondary
 //! cancels the job and waits for its end, so that nothing is written after the client's reply.
@@ -26,22 +27,22 @@ pub(super) use secondary::{forward, is_forwarded};
 
 /// The request kind on the peer transport.
 pub(super) const REQUEST: u8 = 8;
-/// For each step of a connection, including the reply.
+/// The timeout for each step of a peer request, including the wait for the reply.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The reply after the last rows. Any other is a sequence of documents.
+/// The reply to `Step::Rows` after the last batch. Every other reply is a sequence of documents.
 const END_OF_ROWS: &[u8] = &[0];
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Step {
-    /// To the leader.
+    /// Asks the leader to start the job.
     Start,
-    /// To the leader, for an [`Outcome`].
+    /// Asks the leader for the job's [`Outcome`].
     Outcome,
-    /// To the leader.
+    /// Asks the leader to cancel the job.
     Cancel,
-    /// To the secondary, for a [`Job`].
+    /// Asks the secondary for the description of the [`Job`].
     Job,
-    /// To the secondary.
+    /// Asks the secondary for the next batch of rows.
     Rows,
 }
 
@@ -49,11 +50,11 @@ enum Step {
 struct Message {
     step: Step,
     job: ObjectId,
-    /// The member that sends it.
+    /// The sender's node id.
     from: u64,
 }
 
-/// The parts of the command that the last stage depends on.
+/// The `$out` or `$merge` stage, with the parts of its command that the leader needs to run it.
 #[derive(Serialize, Deserialize)]
 struct Job {
     database: String,
@@ -68,11 +69,11 @@ struct Job {
 
 #[derive(Serialize, Deserialize)]
 struct Outcome {
-    /// In the form of a write error.
+    /// The job's error, if it failed, encoded like a write error.
     error: Option<RawDocumentBuf>,
-    /// The `writeConcernError` of the reply, if it has one, as the only field.
+    /// Fields to add to the client's reply: `writeConcernError`, or none.
     fields: RawDocumentBuf,
-    /// All writes of the job precede this log index, or are at it.
+    /// A log index at or after the job's last write.
     applied_index: u64,
 }
 
@@ -95,7 +96,7 @@ pub(super) fn answer(server: &Arc<Server>, body: &[u8]) -> Result<Vec<u8>, Strin
     }
 }
 
-/// The other member of a job.
+/// The member at the other end of a job: the leader for the secondary, and vice versa.
 #[derive(Clone)]
 struct Partner {
     node: node::Node,
@@ -112,7 +113,7 @@ impl Partner {
         })
     }
 
-    /// Blocks until the reply arrives.
+    /// Sends a request, and blocks until the reply arrives.
     fn ask(&self, step: Step) -> Result<Vec<u8>, String> {
         let (job, from) = (self.job, self.node.status().id.0);
         let body = encode(&Message { step, job, from })?;

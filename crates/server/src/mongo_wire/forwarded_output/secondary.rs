@@ -1,4 +1,5 @@
-//! The secondary's side: runs the pipeline in the client's command, and offers its rows.
+//! The secondary's side of a forwarded `$out` or `$merge`: runs the pipeline within the client's
+//! command, and offers the resulting rows to the leader.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -22,20 +23,22 @@ use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::server::Server;
 use crate::request::write_w;
 
-/// Bytes of rows after which a batch is full.
+/// The size in bytes at which a batch of rows is full.
 const BATCH_BYTES: usize = 4 << 20;
-/// How long the reply waits until this member has applied the writes.
+/// How long the reply waits for this member to apply the job's writes.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const KILL_POLL_TIME: Duration = Duration::from_millis(100);
 
-/// Whether this member runs the pipeline for its leader.
+/// Whether the command's writes must be forwarded to the leader: this member is not the primary,
+/// and the read preference allows it to run the pipeline.
 pub(crate) fn is_forwarded(invocation: &Invocation<'_>) -> bool {
     let preference = invocation.request.options.read_preference;
     preference.is_some_and(|mode| mode != "primary")
         && !invocation.server.database.view().is_primary()
 }
 
-/// Has the leader write `rows` as `stage` says. Returns the reply's `writeConcernError`, if any.
+/// Makes the leader write `rows` through the `$out` or `$merge` in `stage`. Returns the reply's
+/// `writeConcernError`, if any.
 pub(crate) async fn forward(
     invocation: &Invocation<'_>,
     stage: &RawDocument,
@@ -52,9 +55,10 @@ pub(crate) async fn forward(
         rows: Slot::default(),
     });
     let registered = Registration::new(server, leader.clone(), source.clone());
-    // After the deadline, the command still waits for the leader, which has the same one.
+    // Keep waiting for the outcome after the deadline: the leader enforces the same deadline.
     invocation.context.write.promise_answer();
-    // Nothing can be written before rows are offered. An older leader rejects the request.
+    // Nothing is written before rows are offered, so a failure here is safe to report as "not
+    // primary". A leader on an older version rejects the request.
     let started = leader.request(server, Step::Start).await;
     started.map_err(|_| ErrorKind::NotLeader)?;
     let finishing = async {
@@ -90,8 +94,8 @@ pub(crate) async fn forward(
     Ok(fields)
 }
 
-/// The reply's `operationTime` must cover the writes, for the client's next causal read. Returns
-/// whether it does.
+/// Waits until this member has applied the job's writes, and returns whether it has. The reply's
+/// `operationTime` must cover those writes, for the client's next causally consistent read.
 async fn wait_applied(invocation: &Invocation<'_>, index: u64) -> bool {
     let mut applied = pin!(read_point::wait_applied(&invocation.server.database, index));
     let started = Instant::now();
@@ -177,7 +181,7 @@ async fn outcome(invocation: &Invocation<'_>, leader: &Partner) -> Result<Outcom
             return decode(&reply).map_err(lost);
         }
         if must_end(invocation) {
-            // If the job has just ended, the next request gets its outcome.
+            // Canceling fails if the job has just ended; the next request then gets its outcome.
             let _ = leader.request(server, Step::Cancel).await;
         }
     }
@@ -192,7 +196,8 @@ fn lost(reason: String) -> Failure {
     )
 }
 
-/// Makes a source available to the leader. Dropping it cancels the job, unless that has ended.
+/// Makes a job's rows available to the leader. Dropping the registration cancels the job if it is
+/// still running.
 struct Registration<'a> {
     server: &'a Server,
     leader: Partner,

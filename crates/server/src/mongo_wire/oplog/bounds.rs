@@ -1,9 +1,10 @@
-//! The range of `ts` that a filter can match. It only narrows the scan; the filter still runs.
+//! Derives from a filter the range of `ts` that it can match. The range only narrows the scan; the
+//! filter is still applied to each entry.
 
 use bson::Timestamp;
 use bson::raw::{RawBsonRef, RawDocument};
 
-/// Both ends are inclusive.
+/// A range of `ts` values. Both ends are inclusive; `None` is unbounded.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct TimeBounds {
     pub first: Option<Timestamp>,

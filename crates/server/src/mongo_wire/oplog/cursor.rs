@@ -1,4 +1,6 @@
-//! The source of an oplog cursor. It builds one entry at a time in either direction.
+//! The source of an oplog cursor. It builds one oplog entry at a time from the change history,
+//! forward or backward. The history has one *record* for each Raft log entry that changed data, and
+//! is read in *chunks*; a record can span several chunks and yield several oplog entries.
 
 use std::sync::Arc;
 
@@ -22,13 +24,15 @@ use crate::limits::DOCUMENT_BYTES_MAX;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::{batches, read_point};
 
-/// Log entries in a window of a backward read. Most clients want only the newest.
+/// The initial size, in log entries, of the `Window` of a backward read. It starts small and
+/// doubles, because most clients want only the newest entries.
 const WINDOW_ENTRIES_MIN: u64 = 4;
 const WINDOW_ENTRIES_MAX: u64 = 512;
-/// An entry may exceed the document limit, because the filter or projection may remove the excess.
+/// The maximum size of an oplog entry. It is above the document size limit, because the filter or
+/// projection may remove the excess.
 const ENTRY_BYTES_MAX: usize = 128 << 20;
 
-/// MongoDB's number for the error of a scan whose position was trimmed.
+/// MongoDB's error code for a scan whose position has been truncated from the oplog.
 const CAPPED_POSITION_LOST: i32 = 136;
 
 /// The requested order of entries.
@@ -41,17 +45,18 @@ pub(super) enum Order {
 
 pub(super) struct OplogCursor {
     reader: HistoryReader,
-    /// Within the first record at the reader's position.
+    /// How much of the record at the reader's position has already been turned into entries.
     progress: RecordProgress,
     direction: Direction,
     /// The time of the no-op entry that precedes the history, until that entry is returned.
     beginning: Option<Timestamp>,
     output: Output,
-    /// Used only with `awaitData`, where a batch may be empty.
+    /// Admission control for large entries. Used only with `awaitData`, where a throttled cursor
+    /// may return an empty batch.
     gate: LargeEventGate,
 }
 
-/// A cursor that does not tail, as the input of a pipeline.
+/// Adapts a non-tailable oplog cursor to the row iterator that a pipeline reads.
 pub(super) struct OplogRows {
     cursor: OplogCursor,
     interrupt: Interrupt,
@@ -63,15 +68,16 @@ enum Direction {
     Backward(Window),
 }
 
-/// The history can only be read forward, so a backward read lists the log indexes of one window
-/// after another and visits them in reverse. It does the same with the entries of each record.
+/// The state of a backward read. The history can only be read forward, so the cursor lists the log
+/// indexes in one range (a window) at a time, newest window first, and visits them in reverse. It
+/// reverses the oplog entries of each record in the same way.
 struct Window {
-    /// The read covers the log indexes after this one.
+    /// The exclusive lower bound of the whole read, as a log index.
     first: u64,
     /// The window holds the log indexes after `start`, up to `end`.
     start: u64,
     end: u64,
-    /// How far the window has been listed.
+    /// The log index up to which the window's records have been collected in `indexes`.
     listed: u64,
     indexes: Vec<u64>,
     /// The log index of the record whose entries are being listed.
@@ -119,7 +125,7 @@ impl Window {
         true
     }
 
-    /// Lists the window's entries in the next chunk.
+    /// Reads the next chunk, and appends the log indexes of its records in the window to `indexes`.
     fn list(&mut self, database: &Database, reader: &mut HistoryReader) -> Result<(), Error> {
         reader.seek(self.listed);
         let scan = reader
@@ -132,7 +138,7 @@ impl Window {
             .map(|entry| entry.index);
         self.indexes
             .extend(indexes.take_while(|index| *index <= self.end));
-        // The first chunk of a large record is enough to list it.
+        // Skip the rest of a large record: its first chunk already gave its log index.
         self.listed = scan.chunk.next.at.after.max(self.listed + 1);
         Ok(())
     }
@@ -155,8 +161,8 @@ impl Output {
 }
 
 impl OplogCursor {
-    /// Opens a cursor over the part of the history in which `filter` can match. It does not apply
-    /// the filter.
+    /// Opens a cursor over the part of the history in which `filter` can match. The cursor does not
+    /// apply the filter.
     pub(super) async fn open(
         invocation: &Invocation<'_>,
         filter: &RawDocument,
@@ -173,7 +179,9 @@ impl OplogCursor {
         if let Some(time) = bounds.last {
             end = end.min(locate(context, time).await?.after + 1);
         }
-        // Records from before the clock started may precede a location that has no earlier time.
+        // Date the initial no-op entry. If no change before `start` has an earlier time, records
+        // from before the cluster clock started may still precede it, so use the history's
+        // beginning.
         let oldest = match bounds.first {
             Some(time) if time <= start.previous => locate(context, timestamp_of(0)).await?,
             _ => start,
@@ -203,7 +211,7 @@ impl OplogCursor {
         self
     }
 
-    /// Does a bounded amount of work.
+    /// Advances the cursor by a bounded amount of work, which may or may not yield an entry.
     fn step(&mut self, database: &Database) -> Result<Step, Error> {
         match self.direction {
             Direction::Backward(_) => self.step_back(database),
@@ -241,8 +249,9 @@ impl OplogCursor {
         Ok(Step::Other(Look::ReadOn))
     }
 
-    /// Records where the next entry of the record at `index` starts. Returns the last entry
-    /// directly.
+    /// Records where the next oplog entry of the record at `index` starts, so that it can be
+    /// rebuilt later. The record's last entry is returned instead, since a backward read needs it
+    /// first.
     fn list_entry(&mut self, database: &Database, index: u64) -> Result<Step, Error> {
         let start = (self.reader.position().clone(), self.progress);
         let step = self.read_up_to(database, index)?;
@@ -291,7 +300,8 @@ impl OplogCursor {
                 return Ok(Step::Other(Look::Throttled));
             }
             if !self.awaits() && bytes > large_rows::SMALL_BYTES_MAX {
-                // The holder of a lease may need this turn.
+                // Release the client's scan permit before blocking: a read that has already been
+                // admitted may need that permit to finish.
                 scan.turn = None;
                 large_rows::admit(bytes)?;
             }
@@ -301,7 +311,8 @@ impl OplogCursor {
         batches::long(chunk.is_fragment, || self.build(database, chunk)).map(Step::Entry)
     }
 
-    /// Builds the entry that starts in `chunk`, and moves past it. It may continue in later chunks.
+    /// Builds the entry that starts in `chunk`, and moves the reader past it. The entry may
+    /// continue in later chunks.
     fn build(
         &mut self,
         database: &Database,

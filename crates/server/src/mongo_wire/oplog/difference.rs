@@ -1,5 +1,5 @@
-//! The `diff` of an update entry. Current history records hold it; for older ones it is rebuilt
-//! from their dotted paths.
+//! The `diff` of an oplog update entry. Current change history records store the diff; for older
+//! records it is rebuilt from the dotted paths that they list.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,8 +1,9 @@
-//! Oplog entries, with MongoDB's short field names.
+//! Builds oplog entries, with MongoDB's short field names, from the records of the change history.
+//! A record holds the changes of one Raft log entry; a large record is read in several *pieces*.
 //!
-//! Each change is an entry with its own `ts`. A transaction is an `applyOps`, or a chain of them if
-//! it exceeds the document limit; the last one has the time of the commit. A record from before the
-//! cluster's clock started has only one time, so all its changes are one entry.
+//! Each change is an entry with its own `ts`. A transaction is an `applyOps` entry, or a chain of
+//! them if it exceeds the document limit; the last entry has the time of the commit. A record from
+//! before the cluster's clock started has only one time, so all its changes form one entry.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawDocumentBuf, Timestamp};
@@ -14,17 +15,18 @@ use state_machine::{Cap, Change, ChangeKind, is_wall_time, timestamp_of};
 use super::difference;
 use crate::limits::DOCUMENT_BYTES_MAX;
 
-/// The history does not record Raft terms.
+/// The term `t` of every entry. It is a constant, because the history does not record Raft terms.
 const TERM: i64 = 1;
-/// Room for an operation's type and key in the `applyOps` array.
+/// The bytes reserved for the BSON type and key of each element of the `applyOps` array.
 const ARRAY_KEY_BYTES: usize = 16;
 
 /// Where in a record the next entry starts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct RecordProgress {
-    /// The changes in earlier entries.
+    /// The number of the record's changes that earlier entries contain.
     pub changes: usize,
-    /// Their operations, which the last entry of a chain reports.
+    /// The number of operations in those entries. The last entry of a transaction's chain reports
+    /// the total as `count`.
     operations: usize,
 }
 
@@ -38,18 +40,19 @@ pub(super) struct EntryWriter {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Layout {
-    /// One operation.
+    /// A single operation, without `applyOps`.
     Plain,
-    /// The operations of one change.
+    /// An `applyOps` with the operations of one change.
     Change,
-    /// As many changes as fit.
+    /// An `applyOps` with as many of a transaction's changes as fit in a document.
     Transaction,
-    /// All changes of the record.
+    /// An `applyOps` with all changes of the record.
     Record,
 }
 
 impl EntryWriter {
-    /// Starts at `start`, which lies in `piece`. `has_more`: further pieces of the record follow.
+    /// Begins an entry at `start`, which must lie in `piece`. `has_more` is true if further pieces
+    /// of the record follow.
     pub(super) fn new(piece: &FedEntry, start: RecordProgress, has_more: bool) -> EntryWriter {
         let mut entry = DocumentWriter::with_capacity(512);
         let changed = &piece.changed;
@@ -125,7 +128,7 @@ impl EntryWriter {
         self.end
     }
 
-    /// `is_last`: the record has no further changes.
+    /// Completes the entry. `is_last` is true if the record has no further changes.
     pub(super) fn finish(self, piece: &FedEntry, is_last: bool) -> RawDocumentBuf {
         let mut entry = self.entry;
         // An entry has the time of its last change.
@@ -181,12 +184,12 @@ fn write_time(entry: &mut DocumentWriter, time: Timestamp) {
     entry.i64("v", 2);
 }
 
-/// One oplog operation: a change, or its part for one index, since MongoDB logs each index
-/// separately.
+/// One oplog operation: a whole change or, if the change creates or drops indexes, its part for one
+/// index, since MongoDB logs each index separately.
 struct Operation<'a> {
     change: &'a Change,
     index: Option<&'a RawDocument>,
-    /// Whether it is the first of its change.
+    /// Whether this is the first operation of its change.
     is_first: bool,
 }
 

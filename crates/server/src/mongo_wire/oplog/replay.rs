@@ -1,9 +1,9 @@
 //! Converts an oplog update entry into the `u` of an update command.
 //!
-//! Version 2 entries hold a diff (see [`super::difference`]). It becomes a pipeline of ordinary
-//! expressions, which applies deterministically to the current document. Parts that do not fit the
-//! document, such as a nested change in a field that is no longer an object, are ignored; a later
-//! entry corrects the field.
+//! Version 2 entries hold a diff (see [`super::difference`]). The diff becomes a pipeline of
+//! ordinary expressions, which applies deterministically to the current document. Parts of the diff
+//! that do not fit the document, such as a nested change in a field that is no longer an object,
+//! are ignored; a later entry corrects the field.
 
 use bson::raw::{CString, RawArrayBuf, RawBsonRef, RawDocument, cstr};
 use bson::{RawBson, RawDocumentBuf, rawdoc};
@@ -11,12 +11,12 @@ use database::values;
 
 use crate::failure::{Code, Failure};
 
-/// MongoDB's limit on the index up to which an array is padded.
+/// The exclusive limit on an array index in a diff. MongoDB does not pad an array beyond it.
 const PLACE_MAX: usize = 1_500_000;
 /// A `$slice` count that exceeds the length of any array.
 const REST: i32 = i32::MAX;
 
-/// The `u` of the update that is equivalent to an entry's `o`.
+/// Converts an update entry's `o` field into the `u` field of an equivalent update statement.
 pub(crate) fn update_of(object: &RawDocument) -> Result<RawBson, Failure> {
     let version = match object.get("$v")? {
         None => return Ok(RawBson::Document(object.to_owned())),
@@ -310,7 +310,8 @@ mod tests {
             let (before, after) = (doc! { "_id": "x".repeat(64), "v": before }, doc! { "_id": "x".repeat(64), "v": after });
             if let Some(told) = Diff::between(&raw(&before), &raw(&after)) {
                 let told = Document::try_from(told.as_document()).expect("sound");
-                // Existing fields keep their old order.
+                // Ignore field order, because applying a diff keeps existing fields in their old
+                // order.
                 prop_assert!(same(&applied(&before, &told).into(), &after.into()));
             }
         }

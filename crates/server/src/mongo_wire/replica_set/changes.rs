@@ -29,8 +29,8 @@ pub(crate) fn leading(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     }
 }
 
-/// The leader's status once no membership change is in progress, since an uncommitted change may
-/// still be lost.
+/// Waits until no membership change is in progress, and returns the leader's status. An earlier
+/// status could include an uncommitted change, which may still be lost.
 pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure> {
     let give_up = Instant::now() + ANSWER_TIMEOUT;
     loop {
@@ -47,8 +47,8 @@ pub(crate) async fn settled(server: &Server) -> Result<Arc<NodeStatus>, Failure>
     }
 }
 
-/// Confirms with a majority that `status`, taken as the leader, was not that of a deposed one. For
-/// a command that finds nothing to change, and so commits no entry.
+/// Confirms with a majority that this member was still the leader when it took `status`. Needed by
+/// a command that finds nothing to change, and so has no commit to prove its leadership.
 pub(crate) async fn confirm(server: &Server, status: &NodeStatus) -> Result<(), Failure> {
     read_point::leader_snapshot(&server.database).await?;
     if server.database.status().term == status.term {
@@ -97,9 +97,10 @@ pub(crate) async fn change_members(
     propose(server, change).await
 }
 
-/// If the last members that carry the replica set configuration are `leaving`, the records with
-/// which the others take it over, as `replSetGetConfig` shows them. Members that came with `--join`
-/// have none, so the set would lose its settings and its version would fall.
+/// New member records that hand the replica set configuration, as `replSetGetConfig` shows it, to
+/// the remaining members; `None` unless all members that store it are `leaving`. Members added with
+/// `--join` store no configuration, so the set would otherwise lose its settings and its version
+/// would decrease.
 fn successors(
     server: &Server,
     status: &NodeStatus,
@@ -183,8 +184,9 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
     }
 }
 
-/// Raises the version of the replica set configuration, if there is one, so that a `replSetReconfig`
-/// that was prepared earlier fails. The caller holds [`Server::reconfiguring`].
+/// Increments the version of the replica set configuration, if there is one, so that a
+/// `replSetReconfig` based on the earlier configuration fails. The caller must hold
+/// [`Server::reconfiguring`].
 pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
     let is_configured = |status: &NodeStatus| status.members().any(|it| it.1.configured.is_some());
     if !is_configured(&server.database.status()) {

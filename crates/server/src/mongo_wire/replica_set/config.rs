@@ -1,6 +1,7 @@
 //! The replica set configuration, and its derivation from the current membership.
 //!
-//! A member that no configuration names yet appears with its node id and the values of its flags.
+//! A member that is not yet in any configuration is shown with its node id as `_id`, and with the
+//! values of its command-line flags.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use node::{NodeId, NodeStatus, Tags, WriteConcernModes};
 use crate::mongo_wire::server::Server;
 use crate::request::write_tag_counts;
 
-/// A top-level field that is stored with the settings. Every acknowledged write is synced anyway.
+/// A top-level field of the configuration, stored among `SetConfig::settings`. It has no effect,
+/// because every acknowledged write is synced anyway.
 pub(super) const JOURNAL_DEFAULT: &str = "writeConcernMajorityJournalDefault";
 pub(super) const CHAINING: &str = "chainingAllowed";
 
@@ -22,7 +24,8 @@ pub(super) const CHAINING: &str = "chainingAllowed";
 pub(crate) struct SetConfig {
     pub members: Vec<MemberConfig>,
     pub modes: WriteConcernModes,
-    /// Settings without a counterpart that differ from [`default_settings`]; booleans are 0 or 1.
+    /// The mongod settings that are stored but have no effect, where they differ from
+    /// [`default_settings`]. Booleans are 0 or 1.
     pub settings: BTreeMap<String, i64>,
 }
 
@@ -30,10 +33,10 @@ pub(crate) struct SetConfig {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct MemberConfig {
     pub id: i32,
-    /// `HOST:PORT`
+    /// The member's client address, as `HOST:PORT`.
     pub host: String,
     pub priority: f64,
-    /// Also true of a learner that will be promoted when it has caught up.
+    /// Whether the member is a voter, or a learner that will be promoted when it has caught up.
     pub votes: bool,
     pub hidden: bool,
     pub tags: Tags,
@@ -50,7 +53,8 @@ impl SetConfig {
         }
     }
 
-    /// The election priority for `priority`: itself if all are integers, and otherwise its rank.
+    /// Maps a configured `priority` to the integer that consensus uses: the same value if all
+    /// members' priorities are integers, and otherwise its rank among them.
     pub(super) fn election_priority(&self, priority: f64) -> u32 {
         let all = self.members.iter().map(|member| member.priority);
         if all.clone().all(|it| it.fract() == 0.0) {
@@ -94,14 +98,14 @@ pub(crate) fn members(server: &Server, status: &NodeStatus) -> Vec<(NodeId, Memb
     members
 }
 
-/// Whether `id` only reserves the seat of a host that was down when it was added. It is a learner
-/// without a peer address, which `maintenance` replaces when the host appears.
+/// Whether `id` is a placeholder for a host that was down when it was added. A placeholder is a
+/// learner without a peer address, which `maintenance` replaces when the host comes up.
 pub(super) fn is_placeholder(status: &NodeStatus, id: NodeId) -> bool {
     let member = status.member(id);
     member.is_some_and(|it| it.configured.is_some() && it.addresses.peer.is_empty())
 }
 
-/// The settings that are shown although no configuration has set them.
+/// The settings that the configuration shows by default, with their default values.
 pub(super) fn default_settings(server: &Server) -> [(&'static str, i64); 3] {
     let settings = &server.settings;
     [
@@ -111,7 +115,7 @@ pub(super) fn default_settings(server: &Server) -> [(&'static str, i64); 3] {
     ]
 }
 
-/// `settings.replicaSetId`
+/// The value of `settings.replicaSetId`: the first 12 bytes of the cluster id.
 pub(super) fn replica_set_id(status: &NodeStatus) -> ObjectId {
     ObjectId::from_bytes(std::array::from_fn(|at| status.cluster_id[at]))
 }

@@ -1,7 +1,7 @@
-//! Finds the process behind a client address, and where its peer port may be reached.
+//! Identifies the process behind a client address, and finds where its peer port may be reached.
 //!
-//! Asks `hello`, which needs no authentication, so the answer is only a hint: everything else is
-//! asked over the peer port, where both sides prove that they are members.
+//! Discovery sends `hello`, which needs no authentication, so the reply is only a hint. All further
+//! requests use the peer port, where both sides authenticate as members.
 
 use std::io;
 use std::net::UdpSocket;
@@ -24,7 +24,7 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The process that answers at a client address.
 pub(super) struct Discovered {
-    /// Its `topologyVersion.processId`.
+    /// The process's `topologyVersion.processId`.
     pub process: String,
     /// Peer addresses to try, in order.
     pub peers: Vec<String>,
@@ -33,7 +33,7 @@ pub(super) struct Discovered {
 /// Why a host cannot become a member now.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DiscoveryError {
-    /// Its name does not resolve, or it accepts no connection.
+    /// The host name does not resolve, or the host accepts no connection.
     #[error("{0}")]
     Down(io::Error),
     #[error("{0}")]
@@ -73,8 +73,8 @@ async fn identify(server: &Server, host: &str, stream: TcpStream) -> Result<Disc
     }
 }
 
-/// The peer port under the configured host name; then the advertised address, because a container
-/// may publish only its client port.
+/// The peer addresses to try: first the configured host name with the advertised peer port, then
+/// the advertised address itself, because a container may publish only its client port.
 fn peer_candidates(host: &str, advertised: &str) -> Vec<String> {
     let port = advertised.rsplit(':').next().unwrap_or_default();
     let mut candidates = vec![format!("{}:{port}", host_name(host)), advertised.to_owned()];
@@ -82,13 +82,14 @@ fn peer_candidates(host: &str, advertised: &str) -> Vec<String> {
     candidates
 }
 
-/// `HOST` of `HOST:PORT`.
+/// The `HOST` part of `HOST:PORT`.
 pub(super) fn host_name(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(name, _)| name)
 }
 
-/// Whether `host` has this server's port and an address of this machine. It identifies a server
-/// that cannot dial itself, for example because its certificate does not name `host`.
+/// Whether `host` has this server's port and an address of this machine. This lets a server
+/// recognize itself when it cannot connect to itself, for example because its certificate does not
+/// name `host`.
 pub(super) async fn is_local(server: &Server, host: &str) -> bool {
     lookup_host(host).await.is_ok_and(|mut addresses| {
         addresses.any(|address| {

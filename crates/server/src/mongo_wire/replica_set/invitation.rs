@@ -1,8 +1,10 @@
-//! Both ends of the requests with which a leader makes another process a member.
+//! The sending and receiving sides of the requests with which a leader makes another process a
+//! member.
 //!
-//! They travel over the peer port, so the key file and TLS authenticate them like all traffic between
-//! members. A process accepts an invitation only if it is uninitiated and has no collections of its
-//! own, or if the inviting cluster has removed it. Its files are kept ([`node::Invitation`]).
+//! The requests use the peer port, so the key file and TLS authenticate them like all traffic
+//! between members. A process accepts an invitation only if it is uninitiated and has no
+//! collections of its own, or if the inviting cluster has removed it. The process's old files are
+//! kept ([`node::Invitation`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +21,14 @@ use crate::mongo_wire::forwarded_output;
 use crate::mongo_wire::server::Server;
 use crate::security::{DATABASE, ROLES, USERS};
 
-/// Kinds of peer requests; [`crate::diagnostics::Diagnostics::answer_member`] has the lower ones.
+/// Peer request kinds. [`crate::diagnostics::Diagnostics::answer_member`] handles the lower
+/// numbers.
 const DESCRIBE: u8 = 5;
 const REACH: u8 = 6;
 const INVITE: u8 = 7;
-/// For each step of a connection.
+/// The timeout for each step of a `DESCRIBE` request.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For requests whose handler opens a connection or syncs a file.
+/// The timeout for requests whose handler opens a connection or syncs a file.
 const WORK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A process that responded on its peer port.
@@ -36,9 +39,9 @@ pub(super) struct Candidate {
     cluster: String,
     member: u64,
     state: State,
-    /// The member record that it will have in its new data directory.
+    /// The member record that the process will have in its new data directory.
     pub record: String,
-    /// The peer address at which it responded.
+    /// The peer address at which the process responded.
     #[serde(skip)]
     pub peer: String,
 }
@@ -47,13 +50,14 @@ pub(super) struct Candidate {
 enum State {
     /// Uninitiated, without collections.
     Empty,
-    /// Uninitiated, with user data; names one of its collections.
+    /// Uninitiated, with user data. Holds the name of one of its collections.
     HasData(String),
     /// Starting, initiating or joining.
     Busy,
-    /// It is or was a member, and can follow an invitation after its removal.
+    /// The process is or was a member. Once removed, it can accept an invitation from the same
+    /// cluster.
     Initiated,
-    /// It was not started with `--replSet`.
+    /// The process was not started with `--replSet`.
     Unavailable,
 }
 
@@ -61,7 +65,7 @@ enum State {
 pub(super) enum Standing {
     Member(NodeId),
     Joinable,
-    /// Retry shortly.
+    /// The candidate is starting, initiating or joining; retry shortly.
     Busy,
     Refused(String),
 }
@@ -101,13 +105,15 @@ impl Candidate {
         ))
     }
 
-    /// [`Standing::Joinable`] is reliable only for the settled `status` of the leader.
+    /// Classifies the candidate. [`Standing::Joinable`] is reliable only if `status` is the
+    /// leader's, taken while no membership change was in progress.
     pub(super) fn standing(&self, server: &Server, status: &NodeStatus) -> Standing {
         let (id, membership) = (NodeId(self.member), &status.membership);
         let is_ours = self.cluster == hex(&status.cluster_id);
         let level = MemberContext::decode(self.record.as_bytes()).feature_level;
         Standing::Refused(match &self.state {
-            // Copies of one uninitiated directory share their ids, but are separate servers.
+            // Matching ids identify a member only in these states: copies of one uninitiated data
+            // directory share their ids, but are separate servers.
             State::Initiated | State::Unavailable
                 if is_ours && membership.members.contains_key(&id) =>
             {
@@ -147,7 +153,8 @@ impl Candidate {
         answer.map(drop).map_err(explain)
     }
 
-    /// Invites it to become `member`, whose record must be committed.
+    /// Invites the candidate to join as `member`, whose membership record must already be
+    /// committed.
     pub(super) async fn invite(&self, server: &Server, member: NodeId) -> Result<(), String> {
         let request = encode(&Invite {
             process: self.process.clone(),

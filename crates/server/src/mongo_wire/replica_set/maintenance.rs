@@ -1,8 +1,10 @@
-//! Background work that mongod does with its heartbeats, and the log lines that tools wait for.
+//! The background work that mongod does through its heartbeats, and the mongod log lines that tools
+//! wait for.
 //!
-//! A configuration names members by their client addresses. While one is disconnected, this task
-//! looks for it there: its peer port may have changed, its join may have been interrupted, or it may
-//! have started with an empty directory. In the last two cases the leader invites it.
+//! A configuration names members by their client addresses. While a member is disconnected, a task
+//! looks for it at that address: its peer port may have changed, its join may have been
+//! interrupted, or it may have started with an empty directory. In the last two cases the leader
+//! invites it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Once};
@@ -22,7 +24,7 @@ use super::invitation::{Candidate, Standing};
 use crate::mongo_wire::server::Server;
 
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
-/// mongod's log ids.
+/// The ids of mongod's log messages for state transitions.
 const STATE_TRANSITION: i32 = 21358;
 const PRIMARY_COMPLETE: i32 = 21331;
 
@@ -72,12 +74,14 @@ pub(crate) async fn find_members(server: Arc<Server>) {
     }
 }
 
-/// A member that is down is not an error here, because the node already reports it.
+/// Looks for member `id` at `host`, and reconnects or invites it. A member that is down is not an
+/// error here, because the node already reports it.
 async fn find_member(server: &Server, id: NodeId, host: &str) -> Result<(), String> {
     let Ok(found) = discover(server, host).await else {
         return Ok(());
     };
-    // Taken first, so that the answer cannot predate an invitation from a command.
+    // Lock before querying the candidate, so that its answer cannot predate an invitation that a
+    // concurrent command sends.
     let _turn = server.reconfiguring.lock().await;
     let candidate = Candidate::find(server, &found).await?;
     let status = settled(server).await;

@@ -62,8 +62,9 @@ pub(super) fn require_config(server: &Server) -> Result<(), Failure> {
     }
 }
 
-/// Rejects reads and writes on an uninitiated member, whose own node would accept them. Scripts
-/// read `local.system.replset` to learn whether they must initiate.
+/// Rejects reads and writes on an uninitiated member, whose one-member cluster would otherwise
+/// accept them. Reads of `local` are allowed, because scripts read `local.system.replset` to learn
+/// whether they must initiate the set.
 pub(super) fn check_access(
     server: &Server,
     command: &Entry,

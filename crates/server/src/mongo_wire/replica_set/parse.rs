@@ -1,7 +1,8 @@
 //! Reads and validates a client's replica set configuration. Contacts no member.
 //!
-//! As in mongod, a malformed document is error 93, and a violation of the rules among its members
-//! has the caller's code. Unlike mongod, an unknown setting is an error too.
+//! As in mongod, a malformed document is error 93 (`InvalidReplicaSetConfig`), while the error code
+//! for a violated constraint between members depends on the command. Unlike in mongod, an unknown
+//! setting is an error too.
 
 use bson::oid::ObjectId;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -15,7 +16,7 @@ use crate::request::{bounded_name, unknown_field};
 const DEFAULT_PORT: u16 = 27017;
 const HOST_BYTES_MAX: usize = 255;
 const PRIORITY_MAX: f64 = 1000.0;
-/// Settings without a counterpart, and the least value of each.
+/// The mongod timeouts that are stored but have no effect, each with its minimum value.
 const TIMEOUTS: [(&str, i64); 5] = [
     ("catchUpTakeoverDelayMillis", -1),
     ("catchUpTimeoutMillis", -1),
@@ -86,7 +87,8 @@ impl Proposal {
     }
 }
 
-/// Checks the constraints between members. Values that flags have put into `current` remain valid.
+/// Checks the constraints between members. A value that command-line flags have already put into
+/// `current` is accepted even if it violates them.
 pub(super) fn validate(config: &SetConfig, current: &SetConfig) -> Result<(), String> {
     let members = &config.members;
     if !(1..=MEMBERS_MAX).contains(&members.len()) {
@@ -134,7 +136,7 @@ pub(super) fn validate(config: &SetConfig, current: &SetConfig) -> Result<(), St
     Ok(())
 }
 
-/// Error 93.
+/// An `InvalidReplicaSetConfig` error (93).
 pub(crate) fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(Code::InvalidReplicaSetConfig, message)
 }
@@ -182,7 +184,7 @@ fn member(document: &RawDocument) -> Result<MemberConfig, Failure> {
     Ok(member)
 }
 
-/// Accepts only the default of a member's field that has no counterpart.
+/// Checks a member field that mongod has and this server does not: only its default is accepted.
 fn check_unsupported(name: &str, value: RawBsonRef<'_>) -> Result<(), Failure> {
     let (is_default, advice) = match name {
         "arbiterOnly" => (
@@ -219,7 +221,7 @@ fn votes(value: RawBsonRef<'_>) -> Result<bool, Failure> {
     }
 }
 
-/// `HOST:PORT`, with mongod's default port if there is none.
+/// Normalizes a host to `HOST:PORT`, adding mongod's default port if it has none.
 fn host(text: &str) -> Result<String, Failure> {
     let (name, port) = match text.rsplit_once(':') {
         Some((name, port)) if !text.ends_with(']') => (name, port.parse::<u16>().ok()),
@@ -272,7 +274,8 @@ fn modes(document: &RawDocument) -> Result<WriteConcernModes, Failure> {
     Ok(modes)
 }
 
-/// Rejects a name that contains a separator of the text format that `node` parses.
+/// Rejects a tag or mode name that contains `=`, `:` or `,`, the separators of the text format in
+/// which `node` parses tags and modes.
 fn plain(name: &str) -> Result<&str, Failure> {
     if name.contains(['=', ':', ',']) {
         let error = TagError::Characters(bounded_name(name).to_owned());
@@ -281,7 +284,7 @@ fn plain(name: &str) -> Result<&str, Failure> {
     Ok(name)
 }
 
-/// mongod accepts only `{w: 1, wtimeout: 0}`, which it ignores.
+/// Checks `getLastErrorDefaults`. Like mongod, accepts only `{w: 1, wtimeout: 0}`, and ignores it.
 fn check_error_defaults(document: &RawDocument) -> Result<(), Failure> {
     for element in values::given(document, &[]) {
         let (name, value) = element?;

@@ -28,11 +28,13 @@ use crate::failure::{Code, Failure};
 use crate::mongo_wire::server::Server;
 use crate::request::bounded_name;
 
-/// How long a command waits for a host that is starting, or that is being initiated as well.
+/// How long a command waits for a host that is starting, or that is being initiated concurrently.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest pause between two attempts. Random pauses let one of several initiators win.
+/// The longest pause between two attempts. Pauses are random, so that one of several concurrent
+/// `replSetInitiate` commands wins.
 const BUSY_PAUSE_MS_MAX: u64 = 300;
-/// How long the reply waits for new voters, so that a script finds a small set complete.
+/// How long the reply waits for new members to become voters, so that with little data a script
+/// finds the set complete as soon as the command returns.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 const NOT_LISTED: &str = "no host in the new configuration maps to this node";
@@ -41,7 +43,8 @@ const NOT_ELECTABLE: &str = "this node is not electable under the new configurat
 /// The command that proposes a configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Action {
-    /// Without `pins_host`, the only member keeps following its advertised address.
+    /// `pins_host` is false if the client gave no configuration. The only member's host is then not
+    /// stored, and changes with its advertised address.
     Initiate { pins_host: bool },
     /// `force` waives the version check and allows new `_id`s. A majority is still required.
     Reconfigure { force: bool },
@@ -51,7 +54,7 @@ pub(crate) enum Action {
 struct Seat<'a> {
     config: &'a MemberConfig,
     occupant: Occupant,
-    /// See [`Configured::host`] and [`Configured::peer_host`].
+    /// Overrides of the member's addresses; see [`Configured::host`] and [`Configured::peer_host`].
     host: Option<String>,
     peer_host: Option<String>,
 }
@@ -63,7 +66,7 @@ enum Occupant {
     Absent,
 }
 
-/// Makes `proposal` the configuration.
+/// Makes `proposal` the set's configuration, retrying while a host is busy.
 pub(crate) async fn run(
     server: &Server,
     action: Action,
@@ -91,7 +94,7 @@ pub(crate) fn require_uninitiated(server: &Server) -> Result<(), Failure> {
         return super::require_config(server);
     }
     if !server.database.topology().is_uninitiated() || *server.invited.borrow() {
-        // Tools compare this text.
+        // Tools match this exact message, so it must not change.
         return Err(Failure::new(
             Code::AlreadyInitialized,
             "already initialized",
@@ -159,7 +162,8 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
     match action {
         Action::Initiate { .. } => require_uninitiated(server)?,
         Action::Reconfigure { force: false } => {}
-        // mongodb-memory-server sends this to any member after a restart.
+        // A forced reconfiguration that changes nothing succeeds on any member, because
+        // mongodb-memory-server sends one to an arbitrary member after a restart.
         Action::Reconfigure { .. }
             if *config == SetConfig::current(server, &server.database.status()) =>
         {
@@ -195,8 +199,8 @@ async fn attempt(server: &Server, action: Action, proposal: &Proposal) -> Result
     Ok(())
 }
 
-/// The leader's settled status. A member that has just started first has to elect itself and
-/// announce its feature level.
+/// The leader's status once no membership change is in progress. Fails as "busy" on a member that
+/// has just started, and has yet to elect itself and announce its feature level.
 async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failure> {
     let status = server.database.status();
     let is_announced = status
@@ -216,7 +220,8 @@ async fn ready(server: &Server, action: Action) -> Result<Arc<NodeStatus>, Failu
     Ok(status)
 }
 
-/// Without the mode that the default write concern names, every write would report an error.
+/// Rejects a configuration that removes the mode named by the default write concern, because every
+/// write would then report an error.
 fn require_default_mode(server: &Server, new: &SetConfig, old: &SetConfig) -> Result<(), Failure> {
     let (defaults, _) = server.concern_defaults.current(&server.database)?;
     if let Some(Acknowledgement::Tagged(name)) = defaults.write.as_ref().map(|it| &it.meant.w)
@@ -258,7 +263,8 @@ impl<'a> Seat<'a> {
             host: Some(host.clone()),
             peer_host: peer.map(|peer| host_name(peer).to_owned()),
         };
-        // A mistyped new name of an existing member must not remove that member.
+        // Only a host with a new `_id` may be down. Otherwise a typo in the new host name of an
+        // existing member would remove that member.
         let may_be_down = matches!(action, Action::Reconfigure { .. })
             && has_repl_set_option(server)
             && members.iter().all(|(_, old)| old.id != config.id);
@@ -308,7 +314,8 @@ impl<'a> Seat<'a> {
     }
 }
 
-/// Returns the position of this member, which must stay electable, as in mongod.
+/// Rejects hosts that map to the same node, and changed `_id`s without `force`. Returns this
+/// member's position in `seats`; as in mongod, it must stay electable.
 fn check_seats(
     server: &Server,
     action: Action,
@@ -343,7 +350,8 @@ fn check_seats(
     }
 }
 
-/// This member's [`Configured::peer_host`], under which every new member must reach it.
+/// Chooses this member's [`Configured::peer_host`]: a host name at which every new member can reach
+/// its peer port.
 async fn own_peer_host(
     server: &Server,
     status: &NodeStatus,
@@ -352,7 +360,8 @@ async fn own_peer_host(
 ) -> Result<Option<String>, Failure> {
     let (own, advertised) = (&seats[own], &server.settings.peer_advertise);
     let mut choices = vec![own.peer_host.clone()];
-    // Other members rely on the current address.
+    // The host may change only while this member is alone, because existing members rely on its
+    // current address.
     let mut members = seats.iter().filter_map(Seat::member);
     let is_alone = members.all(|id| id == status.id || config::is_placeholder(status, id));
     if is_alone && seats.len() > 1 && has_repl_set_option(server) {
@@ -379,8 +388,8 @@ async fn own_peer_host(
     Err(failures.remove(0))
 }
 
-/// Removes and demotes members. Consensus refuses a step that would lose the quorum, so the
-/// outcome is checked first, and unreachable voters leave no later than reachable ones.
+/// Removes and demotes members. Consensus refuses any step that would lose the quorum, so the final
+/// quorum is checked first, and unreachable voters leave no later than reachable voters.
 async fn shrink(server: &Server, status: &NodeStatus, seats: &[Seat<'_>]) -> Result<(), Failure> {
     let mut remove: BTreeSet<NodeId> = status.membership.members.keys().copied().collect();
     remove.retain(|id| seats.iter().all(|seat| seat.member() != Some(*id)));
@@ -481,7 +490,8 @@ fn warn_of_settings(server: &Server, new: &SetConfig, old: &SetConfig) {
     }
 }
 
-/// Waits briefly until new members are connected, and reachable learners due for promotion vote.
+/// Waits briefly until the new members are connected, and every connected learner that is meant to
+/// vote has been promoted.
 async fn await_members(server: &Server, joining: &[NodeId], seats: &[Seat<'_>]) {
     let ids = seats
         .iter()

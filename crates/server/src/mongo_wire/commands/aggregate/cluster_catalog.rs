@@ -64,7 +64,7 @@ fn parse(given: RawBsonRef<'_>) -> Result<Options, Failure> {
         match name.as_str() {
             "shards" => options.shards = is_set()?,
             "tracked" => options.tracked = is_set()?,
-            // Only sharded collections have one.
+            // Validated but ignored: only sharded collections have a balancing configuration.
             "balancingConfiguration" => _ = is_set()?,
             other => return Err(unknown_field("$listClusterCatalog", other)),
         }

@@ -1,5 +1,5 @@
-//! `$listLocalSessions`. Members keep no cache of idle sessions, so the only session that is local
-//! to one is that of the command itself.
+//! `$listLocalSessions`. Members keep no cache of idle sessions, so the stage lists at most the
+//! session of the command itself.
 
 use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
@@ -16,7 +16,8 @@ use crate::security::{Need, actions};
 const STAGE: &str = "$listLocalSessions";
 const USERS: &str = "$listLocalSessions.users";
 
-/// Listing other users' sessions requires a privilege. [`rows`] reports invalid options.
+/// The privileges that the stage needs: `listSessions` to list other users' sessions. Invalid
+/// options are ignored here, because [`rows`] reports them.
 pub(super) fn need(invocation: &Invocation<'_>, options: RawBsonRef<'_>) -> Need {
     let Some(options) = options.as_document() else {
         return Need::LOGIN;
@@ -46,7 +47,7 @@ pub(super) fn rows(
     if !users.is_empty() && !own.is_some_and(|own| users.contains(&own)) {
         return Ok(Vec::new());
     }
-    // Report the client's session id, not the internal one.
+    // Report the session id that the client sent, not the internal id, which is scoped to the user.
     let given = invocation.request.document("lsid")?;
     let id = given.and_then(|lsid| lsid.get_binary("id").ok());
     let Some(Ok(id)) = id.map(|id| <[u8; 16]>::try_from(id.bytes)) else {

@@ -63,7 +63,7 @@ pub(super) static COMMAND: Command = Command {
     ..Command::parsed("aggregate", "run an aggregation pipeline", prepare)
 };
 
-/// The collection name of `{aggregate: 1}`. No real collection can have it.
+/// The placeholder collection name for `{aggregate: 1}`. No real collection can have this name.
 const NO_COLLECTION: &str = "$cmd.aggregate";
 
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
@@ -108,7 +108,7 @@ fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> 
     Ok(Prepared::new(need, run(invocation, aggregate, output)))
 }
 
-/// The command's value is a collection name or the number 1.
+/// Checks that the value of `aggregate` is a collection name or the number 1.
 fn check_target(request: &Request<'_>) -> Result<(), Failure> {
     if request.target.as_str().is_some()
         || values::number("aggregate", request.target)?.as_whole() == Some(1)
@@ -189,7 +189,7 @@ async fn write_output(
     fields.string("ns", &source.to_string());
     fields.close();
     Ok(Answer {
-        // The leader has waited for the write concern of a forwarded stage.
+        // For a forwarded stage, the leader has already waited for the write concern.
         wrote: !is_forwarded,
         ..Answer::from(fields)
     })
@@ -216,7 +216,8 @@ fn foreign_need(
     stages: &RawArray,
     context: &Context,
 ) -> Result<Need, Failure> {
-    // Without `--auth` the need is not used, so the parse can be skipped.
+    // The stages are parsed only to check privileges and to reject joins with the oplog, so the
+    // parse is skipped if neither applies.
     let may_name_oplog = is_oplog(database, "oplog.rs");
     if !(server.settings.auth || may_name_oplog) || reads_only_input(stages) {
         return Ok(Need::LOGIN);
@@ -259,7 +260,7 @@ async fn run(
     write_output(invocation, output, namespace, rows).await
 }
 
-/// Whether the last stage is one that writes.
+/// Whether the pipeline ends in `$out` or `$merge`.
 fn writes(request: &Request<'_>) -> bool {
     let stages = request.documents("pipeline").ok().flatten();
     let last = stages.and_then(|stages| stages.last()?.iter().next());
@@ -296,8 +297,8 @@ pub(super) fn explained(
     Ok((ExplainedCommand::Aggregate(aggregate, shown), need))
 }
 
-/// The collection that a first stage such as `$indexStats` describes. On a view, the view's own
-/// stages come first.
+/// The snapshot and the collection that a first stage such as `$indexStats` describes. Fails on a
+/// view, whose own stages would precede that stage.
 async fn described(
     invocation: &Invocation<'_>,
     stage: &str,
@@ -366,10 +367,11 @@ fn parse(
         }
         RawBsonRef::String(_) => request.collection()?,
         _ if makes_documents => NO_COLLECTION,
-        // Without a collection, the first stage must generate documents; `sources` handles the
-        // other such stages.
+        // Without a collection, the first stage must generate documents. It is not `$documents`,
+        // and `sources` has already handled the other such stages, so the pipeline is invalid.
         _ => {
-            // As in MongoDB, a malformed stage is reported first and a misplaced one last.
+            // Choose the error as MongoDB does: a malformed stage takes precedence over the missing
+            // collection, but a misplaced stage (40602) does not.
             let stages: RawArrayBuf = stages.iter().copied().collect();
             let context = context(request)?;
             if let Err(error) = batches::long(true, || foreign_reads(&stages, &context))

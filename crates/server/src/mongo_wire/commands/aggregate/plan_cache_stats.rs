@@ -8,7 +8,7 @@ use document::raw::DocumentWriter;
 use crate::failure::{Code, Failure};
 use crate::mongo_wire::invocation::Invocation;
 
-/// A row for each entry.
+/// A row for each cached plan.
 pub(super) async fn rows(
     invocation: &Invocation<'_>,
     options: RawBsonRef<'_>,

@@ -16,7 +16,7 @@ use crate::mongo_wire::query_options::context;
 use crate::request::unknown_field;
 use crate::security::{Need, actions, needs};
 
-/// A parsed pipeline that begins with such a stage.
+/// A parsed pipeline whose first stage is one of the `Source` stages.
 pub(super) struct SourcePipeline<'a> {
     source: Source,
     options: RawBsonRef<'a>,
@@ -93,7 +93,7 @@ impl Source {
 }
 
 impl<'a> SourcePipeline<'a> {
-    /// `None` if the pipeline begins with another stage.
+    /// Parses the pipeline; `None` if its first stage is not a `Source` stage.
     pub(super) fn parse(
         invocation: &Invocation<'_>,
         pipeline: &[&'a RawDocument],
@@ -102,7 +102,7 @@ impl<'a> SourcePipeline<'a> {
             return Ok(None);
         };
         let mut fields = raw::elements(first);
-        // The parser of ordinary stages rejects a stage with several fields.
+        // Leave a stage with several fields to the ordinary stage parser, which rejects it.
         let (Some(stage), None) = (fields.next(), fields.next()) else {
             return Ok(None);
         };
@@ -164,7 +164,7 @@ impl<'a> SourcePipeline<'a> {
     }
 }
 
-/// There are no query settings, because `setQuerySettings` is not supported.
+/// The rows of `$querySettings`: always none, because `setQuerySettings` is not supported.
 fn query_settings(options: RawBsonRef<'_>) -> Result<Vec<RawDocumentBuf>, Failure> {
     let options = values::document("$querySettings", options)
         .map_err(|error| Failure::new(Code::Location(7_746_800), error.message))?;

@@ -13,8 +13,9 @@ pub(super) fn write_engine(_: &Source<'_>, fields: &mut DocumentWriter) {
     fields.bool("persistent", true);
 }
 
-/// The `wiredTiger` statistics that have a counterpart here, for tools that read them. The cache is
-/// the block cache plus the memtables, dirty bytes are the memtables, and a checkpoint is a flush.
+/// Writes the `wiredTiger` statistics that this engine has an equivalent for, since tools read
+/// them. The cache is the block cache plus the memtables, dirty bytes are the memtables, and a
+/// checkpoint is a flush.
 pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWriter) {
     let (engine, log) = (&source.metrics.engine, &source.metrics.log);
     let limits = source.server.settings.memory.parts();
@@ -40,7 +41,8 @@ pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWrite
     write_count(fields, "log sync operations", log.syncs);
     write_count(fields, "log bytes written", log.written_bytes);
     fields.close();
-    // There are no tickets: every active client counts as holding one.
+    // This engine has no equivalent of WiredTiger's read and write tickets, so every active client
+    // is reported as holding one.
     let active = source.active;
     let (_, queued) = source.server.database.queue_lengths();
     fields.open_document("concurrentTransactions");

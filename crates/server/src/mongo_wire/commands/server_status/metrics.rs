@@ -44,7 +44,8 @@ pub(super) fn write(source: &Source<'_>, fields: &mut DocumentWriter) {
     fields.close();
 }
 
-/// Counts commands that passed authorization and the check of their field names.
+/// Writes the counts for each command. Only requests that passed authorization and the check of
+/// their field names are counted.
 fn write_commands(totals: &WorkTotals, fields: &mut DocumentWriter) {
     fields.open_document("commands");
     for command in COMMANDS {

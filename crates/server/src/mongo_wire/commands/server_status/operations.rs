@@ -4,7 +4,8 @@ use super::{Counters, DocumentWriter, Source, number, read};
 use crate::diagnostics::transaction_totals;
 use crate::mongo_wire::commands::count::write_count;
 
-/// `regular` counts commands that panicked, and `user` the other failed commands.
+/// Writes `asserts`, where `regular` counts commands that panicked, and `user` all other failed
+/// commands.
 pub(super) fn write_asserts(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counters = &source.server.diagnostics.counters;
     let faults = Counters::read(&counters.faults);
@@ -30,7 +31,8 @@ pub(super) fn write_connections(source: &Source<'_>, fields: &mut DocumentWriter
     write_count(fields, "active", active as u64);
 }
 
-/// Writes are throttled while this member's flushes or compactions are behind.
+/// Writes `flowControl`, which here means that writes are throttled while this member's flushes or
+/// compactions are behind.
 pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     fields.bool("enabled", true);
@@ -41,8 +43,8 @@ pub(super) fn write_flow_control(source: &Source<'_>, fields: &mut DocumentWrite
     );
 }
 
-/// The only global lock is that of `fsync`. A command counts as queued while it waits for that
-/// lock, a transaction, the engine or a leader.
+/// Writes `globalLock`. The only global lock is the `fsync` lock. A command counts as queued while
+/// it waits for that lock, a transaction, the storage engine or a leader.
 pub(super) fn write_global_lock(source: &Source<'_>, fields: &mut DocumentWriter) {
     let server = source.server;
     let active = source.active;
@@ -93,7 +95,8 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     }
 }
 
-/// Omits MongoDB's fields for prepared transactions, which only sharded clusters have.
+/// Writes `transactions`, without MongoDB's fields for prepared transactions, which only sharded
+/// clusters have.
 pub(super) fn write_transactions(source: &Source<'_>, fields: &mut DocumentWriter) {
     let totals = transaction_totals(&source.server.diagnostics);
     for (name, value) in [

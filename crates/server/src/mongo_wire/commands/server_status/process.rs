@@ -5,7 +5,7 @@ use platform::{process_memory, process_usage};
 use super::{DocumentWriter, Source, number};
 use crate::mongo_wire::commands::count::write_count;
 
-/// In MiB.
+/// Writes `mem`, with sizes in MiB.
 pub(super) fn write_memory(_: &Source<'_>, fields: &mut DocumentWriter) {
     let memory = process_memory();
     fields.i32("bits", 64);

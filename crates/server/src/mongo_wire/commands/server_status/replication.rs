@@ -20,7 +20,7 @@ pub(super) fn write_elections(source: &Source<'_>, fields: &mut DocumentWriter) 
     fields.i64("numStepDownsCausedByHigherTerm", number(counts.deposed));
 }
 
-/// The changes applied from log entries that were received from the leader.
+/// Writes `opcountersRepl`: the changes applied from log entries received from the leader.
 pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     let counts = source.metrics.replicated;
     for (name, count) in [
@@ -35,7 +35,8 @@ pub(super) fn write_counters(source: &Source<'_>, fields: &mut DocumentWriter) {
     }
 }
 
-/// The oplog is the change history, which is truncated by deleting its oldest segment.
+/// Writes `oplogTruncation`. The oplog is backed by the change history, which is truncated by
+/// deleting its oldest segment.
 pub(super) fn write_truncation(source: &Source<'_>, fields: &mut DocumentWriter) {
     let history = source.server.database.change_history();
     fields.i64("truncateCount", number(history.truncations));

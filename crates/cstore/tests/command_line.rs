@@ -1,5 +1,5 @@
-//! The built program's exit status and output. `test_support::cstore` builds this test by name to
-//! obtain the program.
+//! Tests the built program's exit status and output. `test_support::cstore` builds this test target
+//! by name, which makes cargo build the `cstore` binary.
 
 use std::process::{Command, Output};
 

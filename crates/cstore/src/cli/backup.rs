@@ -157,8 +157,8 @@ fn file_error(path: &Path, reason: String) -> CliError {
     }
 }
 
-/// Writes a backup to what `open` returns for its head and the digest of its last entry. Returns the
-/// flushed writer and a summary for the operator.
+/// Takes a backup and writes it to the writer that `open` creates from the backup's header and the
+/// digest of its last log entry. Returns the flushed writer and a summary for the operator.
 fn take<W: Write>(
     args: &BackupArgs,
     open: impl FnOnce(&BackupHead, Option<&[u8]>) -> Result<W, CliError>,
@@ -197,7 +197,7 @@ fn failed(error: offline_tools::BackupError) -> CliError {
     CliError::Failed(format!("backup: {error}"))
 }
 
-/// Pulls the chunks of the backup `id`.
+/// Fetches the chunks of the backup `id` from the member and passes them to `writer`.
 fn copy<W: Write>(
     args: &BackupArgs,
     connection: &mut Connection,
@@ -247,7 +247,7 @@ fn begin(member: &str, reply: &RawDocument) -> Result<(i64, BackupHead), CliErro
 fn follower(access: &Access) -> Result<String, CliError> {
     match status::fetch(access) {
         Ok(status) => choose(status::members(&status)?),
-        // The `backup` role is not authorized to read replication lag.
+        // The `backup` role is not authorized to read replication lag, so use any secondary.
         Err(CliError::Client(ClientError::Unauthorized { user: Some(_), .. })) => {
             let mut client = Client::new(access);
             Ok(match client.secondary()? {
@@ -270,7 +270,7 @@ fn choose(members: Vec<MemberStatus>) -> Result<String, CliError> {
         .ok_or_else(|| CliError::Failed("no member is reachable".to_owned()))
 }
 
-/// A rate limiter; 0 bytes per second means unlimited. Idle time earns no burst.
+/// A rate limiter; 0 bytes per second means unlimited. It allows no burst after an idle period.
 struct Pace {
     bytes_per_second: u64,
     due: Instant,

@@ -18,10 +18,10 @@ use platform::OsDisk;
 use super::{CliError, ClusterArgs, counted, status};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For each reply during authentication.
+/// The timeout for each reply during authentication.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(120);
-/// A member whose engine has dropped the versions of that index cannot hash it any more; a newer
-/// index is tried then.
+/// The maximum number of log indexes tried. A member cannot hash at an index whose MVCC versions it
+/// has already discarded, so the check then retries at a newer index.
 const ATTEMPTS_MAX: usize = 5;
 /// Interval between progress polls.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -45,9 +45,9 @@ pub(crate) struct CheckArgs {
     data_dir: Option<PathBuf>,
 }
 
-/// One member's hashes, by collection.
+/// One member's hashes, keyed by collection.
 type Hashes = BTreeMap<String, String>;
-/// Errors, by member.
+/// Corruption errors, keyed by member address.
 type Errors = BTreeMap<String, Vec<String>>;
 
 /// The results of all reachable members at one log index.
@@ -197,7 +197,8 @@ fn hash_all(args: &CheckArgs) -> Result<Comparison, CliError> {
     )))
 }
 
-/// On a terminal, shows the slowest member's progress until each has finished or failed to reply.
+/// On a terminal, shows the slowest member's progress until every member has finished or stopped
+/// replying.
 fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>)]) {
     let progress = TransferProgress::of(Unit::Bytes, Some(1), false);
     let seen = asked.iter().filter(|_| !progress.is_hidden());
@@ -223,7 +224,7 @@ fn show_progress<T>(access: &Access, index: i64, asked: &[(String, JoinHandle<T>
     progress.finish();
 }
 
-/// Done and total of the first command in a reply to `currentOp`.
+/// The progress, as `(done, total)`, of the first operation in a `currentOp` reply.
 fn progress_in(reply: &RawDocument) -> Option<(u64, u64)> {
     let command = reply.get_array("inprog").ok()?.get_document(0).ok()?;
     let progress = command.get_document("progress").ok()?;
@@ -270,7 +271,7 @@ fn hash(
     Ok(Some((hashes, errors)))
 }
 
-/// The `errors` of a document, each prefixed with `of`.
+/// The strings in the document's `errors` array, each with the prefix `of`.
 fn said(document: &Document, of: &str) -> Vec<String> {
     let errors = document.get_array("errors").map(Vec::as_slice);
     let errors = errors.unwrap_or_default().iter().filter_map(Bson::as_str);

@@ -1,5 +1,6 @@
-//! Flags shared by `import`, `export`, `dump` and `restore`: connection options, also as MongoDB's
-//! tools spell them, and those tools' unsupported flags, which are rejected with an explicit error.
+//! Flags shared by `import`, `export`, `dump` and `restore`: the connection options, in our
+//! spelling and in that of MongoDB's tools. Unsupported flags of those tools are rejected with an
+//! explicit error.
 
 use clap::{Arg, ArgAction, ArgMatches, Command, Error, error::ErrorKind};
 use client::Access;
@@ -141,7 +142,8 @@ fn encoded(text: &str) -> impl std::fmt::Display {
     percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC)
 }
 
-/// The replica-set name and the hosts in `SET/HOST,HOST:PORT`.
+/// Splits `SET/HOST,HOST:PORT` into the replica set name and the host list. `port` is added to
+/// hosts that have none.
 fn hosts(named: &str, port: Option<u16>) -> (Option<&str>, String) {
     let (set, hosts) = match named.split_once('/') {
         Some((set, hosts)) => (Some(set), hosts),
@@ -207,12 +209,13 @@ const REFUSED: &[(&str, &str)] = &[
     ("writeConcern", "writes are always durable on a majority"),
 ];
 
-/// Rejects the unsupported flags, including mongorestore's if `RESTORE`. Holds no data.
+/// Declares the unsupported flags as hidden arguments, and fails parsing if one is given. With
+/// `RESTORE`, mongorestore's unsupported flags are included.
 #[derive(Debug)]
 pub(crate) struct ForeignFlags<const RESTORE: bool = false>;
 
 impl<const RESTORE: bool> ForeignFlags<RESTORE> {
-    /// Name, letter, origin and reason.
+    /// Each unsupported flag as (long name, short name, originating tool, reason for rejection).
     fn all() -> impl Iterator<Item = (&'static str, Option<char>, &'static str, &'static str)> {
         let common = FOREIGN
             .iter()

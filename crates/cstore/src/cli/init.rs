@@ -8,11 +8,12 @@ use node::hex;
 use super::CliError;
 use crate::serve::{self, ServeFlags};
 
-/// The `serve` options that locate the data. The others are accepted but hidden and have no effect,
-/// so that both commands can be given the same arguments.
+/// The `serve` options shown in the help, which locate the data directory. All other `serve`
+/// options are accepted but hidden and have no effect, so that `init` and `serve` can be given the
+/// same arguments.
 const SHOWN: [&str; 2] = ["data_dir", "config"];
 
-/// The flags of `serve`.
+/// The flags of `init`, which are the same as those of `serve`.
 #[derive(Debug, Clone)]
 pub(crate) struct InitFlags(ServeFlags);
 

@@ -58,7 +58,7 @@ pub(crate) fn write_pages(args: &ManArgs) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Names and texts of all pages.
+/// The file name and content of every man page.
 fn pages() -> Vec<(String, Vec<u8>)> {
     let mut command = CommandLine::command().disable_help_subcommand(true);
     command.build();
@@ -103,7 +103,7 @@ mod tests {
         }
     }
 
-    /// Packages are built on one machine and read on others.
+    /// Man pages are generated on the build machine, so they must not contain its CPU count.
     #[test]
     fn nothing_of_this_machine_stands_in_them() {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);

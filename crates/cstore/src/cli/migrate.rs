@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::import_export::{ConnectionArgs, warn};
 use super::{CliError, counted, password, print, table};
 
-/// Between progress lines when stderr is not a terminal.
+/// The interval between progress lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
@@ -99,7 +99,8 @@ fn failed(error: impl ToString) -> migration::Error {
 }
 
 impl Output {
-    /// A closed stdout does not stop the migration.
+    /// Prints a notice. Write errors are ignored, so that a closed stdout does not stop the
+    /// migration.
     fn show(&self, notice: &Notice<'_>) {
         match notice {
             _ if self.json => {

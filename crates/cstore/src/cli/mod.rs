@@ -33,7 +33,8 @@ use data_transfer::export::ExportOptions;
 use data_transfer::import::ImportOptions;
 pub(crate) use password::VARIABLE as PASSWORD_VARIABLE;
 
-/// The default addresses of `cstore dev`, which include that of a single `serve`.
+/// The default addresses of the three `cstore dev` nodes. The first is also the default address of
+/// `cstore serve`.
 const URI_DEFAULT: &str = "mongodb://127.0.0.1:27017,127.0.0.1:27018,127.0.0.1:27019";
 
 #[derive(Parser)]
@@ -50,7 +51,8 @@ struct CommandLine {
     command: Command,
 }
 
-// Variants whose arguments set `long_about` use `about`, because a doc comment would reset it.
+// A variant whose arguments set `long_about` uses `#[command(about)]`, because a doc comment would
+// reset `long_about`.
 #[derive(Subcommand)]
 enum Command {
     /// Run a database server (one cluster member)
@@ -174,7 +176,8 @@ pub fn main() -> ExitCode {
     if let Some(code) = crate::container::enter() {
         return code;
     }
-    // clap cannot parse mongod's syntax; its subcommand exists for the help and the completions.
+    // clap cannot parse mongod's syntax, so dispatch first. `Command::Mongod` exists for the help
+    // and the completions.
     if let Some(arguments) = crate::mongod::arguments() {
         return crate::mongod::run(&arguments);
     }
@@ -186,8 +189,8 @@ pub fn main() -> ExitCode {
         command_line.command,
         Command::Export(_) | Command::Bench(_) | Command::Man(_)
     ) {
-        // Data directories, backups, archives and dumps hold password hashes. The mask also covers
-        // the files that libraries create.
+        // Restrict new files to their owner: data directories, backups, archives and dumps hold
+        // password hashes. A umask also covers the files that libraries create.
         rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     }
     let outcome = match command_line.command {
@@ -235,7 +238,7 @@ pub(crate) fn is_subcommand(name: &str) -> bool {
     name == "help" || Command::has_subcommand(name)
 }
 
-/// Writes text to stdout; a closed pipe is an error the caller passes on.
+/// Writes text to stdout. Unlike `print!`, returns an error if the pipe is closed.
 fn print(text: &str) -> Result<(), CliError> {
     use std::io::Write;
     let mut out = std::io::stdout().lock();

@@ -10,7 +10,7 @@ use super::CliError;
 
 /// Environment variable for the login password.
 pub(crate) const VARIABLE: &str = "CSTORE_PASSWORD";
-/// A longer file was probably specified by mistake.
+/// The size limit of a password file. A larger file was probably specified by mistake.
 const BYTES_MAX: u64 = 4096;
 
 /// The login password.
@@ -50,7 +50,7 @@ fn obtain(
     }
 }
 
-/// A user's new password.
+/// Reads a user's new password from `file`, or else prompts for it twice.
 pub(super) fn new_one(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
     if let Some(file) = file {
         return read(file);

@@ -1,5 +1,5 @@
-//! What `backup` and `restore` share for backup repositories, and `backup --list` and `--verify` of
-//! one.
+//! Access to backup repositories, shared by `backup` and `restore`. Also implements `backup --list`
+//! and `backup --verify` for a repository.
 
 use std::path::{Path, PathBuf};
 
@@ -43,7 +43,8 @@ impl RepositoryArgs {
         Ok(None)
     }
 
-    /// Fails if a flag is set. Ignoring the key file would leave a backup unencrypted.
+    /// Fails if any repository flag is set, for use when the location is not a repository. Silently
+    /// ignoring `--backup-key-file` would leave a backup unencrypted.
     pub fn reject(&self, because: &str) -> Result<(), CliError> {
         let flags = [
             ("backup-key-file", self.backup_key_file.is_some()),
@@ -108,7 +109,7 @@ fn windows(inventory: &Inventory) -> String {
     lines.collect()
 }
 
-/// Reads every backup and all of the WAL.
+/// Verifies every backup and all of the WAL by reading them.
 pub(super) fn verify(
     repository: &Repository,
     args: &RepositoryArgs,

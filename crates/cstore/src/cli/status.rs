@@ -27,13 +27,13 @@ pub(crate) struct MemberStatus {
     pub id: i64,
     pub role: String,
     pub voter: bool,
-    /// It votes only until the current membership change completes.
+    /// Whether the member votes only until the current membership change completes.
     pub leaving: bool,
-    /// It is a permanent non-voting member.
+    /// Whether the member is permanently non-voting.
     pub non_voting: bool,
     pub hidden: bool,
     pub tags: BTreeMap<String, String>,
-    /// It has not caught up since it started.
+    /// Whether the member has yet to catch up since it started.
     pub recovering: bool,
     /// Round-trip time to the leader.
     pub round_trip_ms: Option<f64>,
@@ -47,19 +47,19 @@ pub(crate) struct MemberStatus {
     pub applied_index: Option<i64>,
     pub reachable: bool,
     pub lag_entries: Option<i64>,
-    /// Bytes received so far, during a snapshot transfer to it.
+    /// The bytes received so far, while the member is receiving a snapshot.
     pub snapshot_bytes: Option<i64>,
-    /// The snapshots that it is sending or receiving.
+    /// The snapshots that the member is sending or receiving.
     pub transfers: Vec<TransferStatus>,
     /// Why WAL archiving is behind, or which entries the archive lacks.
     pub archive_error: Option<String>,
-    /// Set if it has `--backup-to`.
+    /// The state of continuous backup, if the member runs with `--backup-to`.
     pub backup: Option<BackupStatus>,
-    /// The write that failed, while its disk is full.
+    /// A description of the write that failed, while the member's disk is full.
     pub disk_full: Option<String>,
-    /// The members whose checksum differs from its own.
+    /// The IDs of the members whose checksum differs from this member's.
     pub checksum_mismatches: Vec<i64>,
-    /// Why it is not reachable.
+    /// Why the member is unreachable.
     pub error: Option<String>,
     pub space: SpaceStatus,
 }
@@ -109,17 +109,17 @@ impl TransferStatus {
 #[serde(default)]
 pub(crate) struct SpaceStatus {
     pub engine_bytes: i64,
-    /// Copies of its data that were quarantined because it had diverged.
+    /// The number of copies of the member's data that were quarantined after it diverged.
     pub diverged_copies: i64,
 }
 
 impl MemberStatus {
-    /// Its client, peer and admin addresses.
+    /// The member's client, peer and admin addresses.
     pub(crate) fn addresses(&self) -> [&str; 3] {
         [&self.listen, &self.peer_listen, &self.admin_listen]
     }
 
-    /// Its role, and its progress if it is catching up.
+    /// The value of the `role` column: the member's role, and its progress if it is catching up.
     pub(crate) fn part(&self) -> String {
         if let Some(bytes) = self.snapshot_bytes {
             return format!(
@@ -147,7 +147,7 @@ impl MemberStatus {
         }
     }
 
-    /// Its tags, as `--tag` takes them.
+    /// The member's tags, in the syntax of `--tag`.
     pub(crate) fn tag_list(&self) -> String {
         let tags = self
             .tags
@@ -156,13 +156,13 @@ impl MemberStatus {
         tags.collect::<Vec<_>>().join(",")
     }
 
-    /// Its round trip to the leader, or a dash.
+    /// The member's round-trip time to the leader, or a dash if it is unknown.
     pub(crate) fn round_trip(&self) -> String {
         self.round_trip_ms
             .map_or("-".to_owned(), |ms| format!("{ms:.1} ms"))
     }
 
-    /// Its lag in seconds, or a dash.
+    /// The member's replication lag in seconds, or a dash if it is unknown.
     pub(crate) fn lag_time(&self) -> String {
         self.lag_seconds
             .map_or("-".to_owned(), |seconds| format!("{seconds:.1} s"))
@@ -195,7 +195,7 @@ pub(crate) fn fetch(access: &Access) -> Result<Document, CliError> {
     document(connection.address(), &reply)
 }
 
-/// The status document in a reply.
+/// Converts a reply from the server `from` to a `Document`, without its `ok` field.
 pub(crate) fn document(from: &str, reply: &RawDocument) -> Result<Document, CliError> {
     let malformed = |error| CliError::Failed(format!("{from}: malformed status reply: {error}"));
     let mut document = Document::try_from(reply).map_err(malformed)?;
@@ -242,7 +242,7 @@ fn member(document: &Document) -> Result<MemberStatus, CliError> {
     let id = integer(document, "id").ok_or_else(|| missing("members.id"))?;
     let member: MemberStatus = bson::deserialize_from_document(document.clone())
         .map_err(|error| CliError::Failed(format!("malformed status for member {id}: {error}")))?;
-    // An unreachable member's positions are stale or zero, and would mislead.
+    // Clear an unreachable member's log positions, which are stale or zero and would mislead.
     Ok(match member.reachable {
         true => member,
         false => MemberStatus {
@@ -264,12 +264,12 @@ const NUMBERS: &[(&str, &str)] = &[
     ("lag", "lag_entries"),
 ];
 
-/// The members, a row each.
+/// Formats the members as a table with one row per member.
 fn member_table(document: &Document) -> Result<String, CliError> {
     let head = ["id", "role", "voter", "address"].into_iter();
     let numbers = NUMBERS.iter().map(|(name, _)| *name);
     let has_tags = members(document)?.iter().any(|it| !it.tags.is_empty());
-    // New columns go last, for scripts that select by position.
+    // Add new columns at the end, because scripts select columns by position.
     let last = ["reachable", "version", "lag time", "round trip"];
     let head = head
         .chain(numbers)
@@ -296,7 +296,8 @@ fn member_table(document: &Document) -> Result<String, CliError> {
     Ok(super::table(&rows))
 }
 
-/// A line for each backup repository, with the most recent knowledge of any member.
+/// One line per backup repository, with the most recent backup and shipped entry that any member
+/// reports.
 pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Vec<String> {
     let mut by_location: BTreeMap<&str, Vec<&BackupStatus>> = BTreeMap::new();
     for view in members.filter_map(|member| member.backup.as_ref()) {
@@ -322,7 +323,7 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
     by_location.into_iter().map(line).collect()
 }
 
-/// Per-member warnings and snapshot transfers.
+/// Formats the state of continuous backup, and each member's warnings and snapshot transfers.
 fn troubles(members: &[MemberStatus]) -> String {
     let backups = backups(members.iter()).into_iter();
     let mut text: String = backups.map(|line| format!("\n{line}\n")).collect();
@@ -377,7 +378,7 @@ fn describe(document: &Document) -> Result<String, CliError> {
     ))
 }
 
-/// The documents in an array; none if it is not there.
+/// The documents in the array `field`; empty if the field is missing.
 fn documents<'a>(document: &'a Document, field: &str) -> impl Iterator<Item = &'a Document> {
     let array = document.get_array(field).into_iter().flatten();
     array.filter_map(Bson::as_document)
@@ -417,7 +418,7 @@ fn space(document: &Document) -> String {
     members + &collections(document)
 }
 
-/// The largest collections.
+/// Formats the table of the largest collections.
 fn collections(document: &Document) -> String {
     let head = ["collection", "documents", "data size", "index size (est.)"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];

@@ -236,7 +236,8 @@ fn passwd(args: &PasswdArgs) -> Result<(), CliError> {
     print(&format!("password changed for {name}\n"))
 }
 
-/// Connects before prompting, so that a wrong address or a failed login is reported first.
+/// Reads the new password. Connects first, so that a wrong address or a failed login is reported
+/// before the prompt.
 fn new_password(
     client: &mut Client,
     name: &str,

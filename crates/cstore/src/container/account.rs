@@ -1,4 +1,5 @@
-//! The unprivileged user of the `mongo` target, and the ownership of its files.
+//! The unprivileged user that runs the server in the Containerfile's `mongo` target, and the
+//! ownership of that user's files.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -6,7 +7,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, fchown, lchown};
 use std::path::Path;
 
-/// The user and group that own the volumes and keyfiles of setups made for the `mongo` image.
+/// The uid and gid that MongoDB's image runs as, and that therefore own the volumes and keyfiles of
+/// existing deployments.
 pub(super) const USER: u32 = 999;
 
 /// Makes [`USER`] the owner of `path` and everything below it, except directories with MongoDB's
@@ -36,13 +38,15 @@ pub(super) fn names_in(directory: &Path) -> io::Result<Vec<String>> {
     fs::read_dir(directory)?.map(|it| it.map(name)).collect()
 }
 
-/// Lets [`USER`] reopen the container's output, as `--logpath /dev/stdout` does.
+/// Makes [`USER`] the owner of the stdout and stderr pipes, so that the server can reopen them, as
+/// `--logpath /dev/stdout` does.
 pub(super) fn take_output_pipes() {
     for output in [io::stdout().as_fd(), io::stderr().as_fd()] {
         let file = output.try_clone_to_owned().map(fs::File::from);
         let metadata = file.and_then(|file| file.metadata());
         if metadata.is_ok_and(|metadata| metadata.file_type().is_fifo()) {
-            // Best effort: only reopening needs this, and it reports its own error.
+            // Best effort: only reopening the pipe needs ownership, and a failed reopen is
+            // reported.
             let _ = fchown(output, Some(USER), None);
         }
     }

@@ -1,8 +1,10 @@
-//! The entry points of the container images: `cstore entrypoint` in the default image, and this
-//! program under the name `docker-entrypoint.sh` in the `mongo` target.
+//! The entry points of the two container images: `cstore entrypoint` in the default image, and this
+//! program under the name `docker-entrypoint.sh` in the Containerfile's `mongo` target, which is a
+//! drop-in replacement for MongoDB's image.
 //!
-//! Both choose a command and replace themselves with it, so that it becomes PID 1. Only the second
-//! changes owners and drops root. The first initialization is the server's job (`serve::initdb`).
+//! Both choose a command and `exec` it, so that the command becomes PID 1. Only the `mongo` entry
+//! point changes file ownership and drops root. The root user and the initialization scripts are
+//! left to the server (`serve::initdb`).
 
 mod account;
 mod neighbors;
@@ -22,12 +24,14 @@ use crate::mongod::{MONGO_IMAGE_VARIABLE, Summary, is_mongo_image};
 use crate::serve::initdb::SCRIPTS_VARIABLE;
 
 const SCRIPT_NAME: &str = "docker-entrypoint.sh";
-/// The `mongo` target's link to this program.
+/// The path of the `mongod` link to this program in the `mongo` target.
 const MONGOD: &str = "/usr/bin/mongod";
 const SCRIPTS: &str = "/docker-entrypoint-initdb.d";
-/// The `mongo` image also gives this volume to its user, and setups keep keyfiles there.
+/// MongoDB's image also makes its user the owner of this volume, and deployments keep keyfiles
+/// there.
 const CONFIG_VOLUME: &str = "/data/configdb";
-/// The volume of the `mongo` target. In the default image it exists only if the user mounts it.
+/// The data volume of the `mongo` target. In the default image it exists only if the user mounts
+/// it.
 const MONGO_DATA: &str = "/data/db";
 /// The data directory in the volume of the default image.
 const DEFAULT_DATA: &str = "/var/lib/cstore/data";
@@ -99,8 +103,9 @@ fn remedy(image: Image, missing: &str) -> &'static str {
     }
 }
 
-/// Runs the container's command if the process was started as an entry point, or through a link
-/// that needs another command. Returns an exit code only if the command cannot be started.
+/// Runs the container's command if the process was started as an entry point, under the name of a
+/// MongoDB tool (see `tools`), or as a `mongod` that `wrapper` must re-execute. Returns `None` in
+/// all other cases, and an exit code only if the command cannot be started.
 pub(crate) fn enter() -> Option<ExitCode> {
     let words: Vec<OsString> = std::env::args_os().collect();
     let error = if let Some((image, arguments)) = after_entry_point(&words) {
@@ -125,11 +130,11 @@ pub(crate) fn enter() -> Option<ExitCode> {
     }))
 }
 
-/// The admin port of the container's server, if that runs in mongod mode, whose `--port` determines
-/// it.
+/// The admin address of the container's server, if the server runs in mongod mode. The address is
+/// derived from the server's command line, since the default port depends on `--port`.
 pub(crate) fn admin_address() -> Option<String> {
     let mut processes = vec![1_u32];
-    // In this image, PID 1 may be a script that started the server.
+    // In the `mongo` image, PID 1 may be a script that started the server, so search all processes.
     if is_mongo_image(|name| std::env::var(name).ok()) {
         let names = account::names_in(Path::new("/proc")).unwrap_or_default();
         processes = names.iter().filter_map(|name| name.parse().ok()).collect();
@@ -167,7 +172,8 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
         (Some(arguments), _) => {
             command = mongod(image)?;
             command.args(arguments);
-            // Without a summary, mongod mode prints the help or reports the error.
+            // `None` means that the arguments are invalid or start no server, as with `--help`.
+            // mongod mode handles both cases itself.
             if let Some(summary) = Summary::of(arguments) {
                 add_mongod_defaults(&mut command, image, &summary)?;
                 if drops_root {
@@ -185,7 +191,8 @@ fn prepare(image: Image, arguments: &[OsString]) -> Result<Launch, EntryError> {
             command.args(arguments);
         }
         (None, Some((first, rest))) => {
-            // As in the `mongo` image, a shell keeps root, in order to prepare files.
+            // As in MongoDB's image, any other program, such as a shell, stays root so that it can
+            // prepare files.
             drops_root = false;
             command = Command::new(first);
             command.args(rest);
@@ -203,7 +210,8 @@ fn add_mongod_defaults(
     summary: &Summary,
 ) -> Result<(), EntryError> {
     if !summary.has_bind_address {
-        // In the `mongo` image, the server restricts the source addresses instead.
+        // The `mongo` image may listen without authentication, because its server then accepts only
+        // private source addresses.
         if image == Image::Default && !summary.may_listen_remotely {
             return Err(EntryError::Unprotected);
         }
@@ -223,9 +231,10 @@ fn add_mongod_defaults(
     created.map_err(EntryError::Create)
 }
 
-/// One member with authentication.
+/// Adds the arguments of the default command: a single-member `serve` with authentication.
 fn add_default_serve(command: &mut Command) -> Result<(), EntryError> {
-    // The data would go to an anonymous volume, and be deleted with it.
+    // A volume at `/data/db` would be ignored: the data would go to an anonymous volume instead,
+    // and be deleted with that volume.
     if Path::new(MONGO_DATA).exists() && !Path::new(DEFAULT_DATA).exists() {
         return Err(EntryError::IgnoredVolume);
     }
@@ -244,13 +253,14 @@ fn add_default_serve(command: &mut Command) -> Result<(), EntryError> {
     Ok(())
 }
 
-/// Changes the owner only of a data directory that is empty or ours. Any other directory, such as a
-/// mistyped path, keeps its owner, and the server reports the error.
+/// Makes `USER` the owner of the server's directories, and checks that `USER` can read the keyfile.
+/// The data directory changes owner only if it is empty or belongs to Collection Store. Any other
+/// directory, such as a mistyped path, keeps its owner, and the server reports the error.
 fn take_files(summary: Summary) -> Result<(), EntryError> {
-    // It may be missing or read-only, and the server itself does not use it.
+    // Best effort: the volume may be missing or read-only, and the server itself does not use it.
     let _ = account::take(Path::new(CONFIG_VOLUME));
     let path = summary.db_path.unwrap_or_else(|| MONGO_DATA.into());
-    // The volume is the data directory even if it has other files, such as a `.gitkeep`.
+    // `/data/db` counts as a data directory even if it has other files, such as a `.gitkeep`.
     let is_for_data = |names: Vec<String>| {
         path == Path::new(MONGO_DATA) || !node::is_foreign(names.iter().map(String::as_str))
     };
@@ -273,7 +283,8 @@ fn this_program() -> Result<Command, EntryError> {
     Ok(command)
 }
 
-/// This program in mongod mode, if possible through the link, so that `pgrep mongod` finds it.
+/// A command that runs this program in mongod mode. It uses the `mongod` link if possible, so that
+/// `pgrep mongod` finds the process.
 fn mongod(image: Image) -> Result<Command, EntryError> {
     let mut command = this_program()?;
     let target = Path::new(MONGOD).canonicalize();
@@ -283,7 +294,7 @@ fn mongod(image: Image) -> Result<Command, EntryError> {
     } else {
         command.arg("mongod");
     }
-    // An image with another base lacks the variable.
+    // The Containerfile sets this variable, but an image with another base lacks it.
     if image == Image::Mongo {
         command.env(MONGO_IMAGE_VARIABLE, "1");
     }
@@ -298,7 +309,8 @@ fn exec(image: Image, launch: Launch) -> EntryError {
     }
     match command.exec() {
         error if error.kind() == ErrorKind::NotFound => {
-            // A quoted command line is one word, and may contain a password.
+            // Report only the first word: a whole command line passed as one argument may contain a
+            // password.
             let program = command.get_program().to_string_lossy();
             let name = program.split(' ').next().unwrap_or_default();
             EntryError::NotFound(image, name.to_owned())

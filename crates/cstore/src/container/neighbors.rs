@@ -1,8 +1,9 @@
-//! The addresses that the default `serve` command advertises.
+//! The addresses that the container's default `serve` command advertises to clients.
 //!
-//! Another container gets this container's address on their common network. Clients of a published
-//! port keep `localhost`: their connections come from the gateway or, with a rootless engine, from
-//! this container's own address.
+//! A client in another container is given this container's address on their shared network. A
+//! client of a published port is given `localhost`. Such a client is recognized by its source
+//! address, which is the gateway or, with a rootless container engine, this container's own
+//! address.
 
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 
@@ -45,7 +46,8 @@ impl Route {
         })
     }
 
-    /// Connecting a UDP socket selects its source address and sends nothing.
+    /// This container's address on the route's network, found by connecting a UDP socket, which
+    /// selects a source address without sending anything.
     fn own_address(&self) -> Option<IpAddr> {
         if !(1..Ipv4Addr::BITS).contains(&self.prefix_bits) {
             return None;

@@ -1,9 +1,10 @@
-//! The `mongo` target's links `mongoimport`, `mongoexport`, `mongodump` and `mongorestore`, with
-//! which stacks seed their databases.
+//! Runs the equivalent subcommand when this program is invoked as `mongoimport`, `mongoexport`,
+//! `mongodump` or `mongorestore`. The `mongo` image has these links because deployments seed their
+//! databases with them.
 //!
-//! The subcommands already accept most flags of these tools. This module translates the forms that
-//! they do not: the password, `-h` for the host, a connection string without `--uri`, `--upsert`
-//! and `--verbose`.
+//! The subcommands already accept most flags of these tools. This module translates the remaining
+//! ones: the password, `-h` for the host, a connection string without `--uri`, `--upsert` and
+//! `--verbose`.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -17,7 +18,8 @@ pub(super) fn subcommand(program: &OsStr) -> Option<&'static str> {
     subcommands.find(|name| super::has_name(program, &format!("mongo{name}")))
 }
 
-/// Adds a tool's `arguments` to the `command` of its subcommand.
+/// Translates a MongoDB tool's `arguments` and appends them to `command`, which runs the equivalent
+/// subcommand.
 pub(super) fn translate(arguments: &[OsString], command: &mut Command) {
     let mut words = arguments.iter().map(|word| word.as_bytes());
     while let Some(word) = words.next() {

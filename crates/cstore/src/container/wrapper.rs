@@ -1,8 +1,9 @@
-//! A mongod that a shell script starts in the `mongo` image, without the entry point.
+//! Handles a mongod that a shell script starts in the `mongo` image, bypassing the entry point.
 //!
 //! In MongoDB's image only the entry point reads `MONGO_INITDB_ROOT_*`. Scripts rely on that: they
-//! start mongod without authentication, and create the user from the same variables. A mongod that
-//! the engine starts directly keeps the variables, because nothing else would create its user.
+//! start mongod without authentication, and create the user from the same variables. Such a mongod
+//! is therefore re-executed without the variables. A mongod that the container engine starts
+//! directly keeps them, because nothing else would create its user.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -11,7 +12,8 @@ use std::process::Command;
 use crate::mongod::is_mongo_image;
 use crate::serve::initdb::{IGNORED_VARIABLE, SCRIPTS_VARIABLE, VARIABLES, has_root_user};
 
-/// If this process is such a mongod, the same command without the variables.
+/// If this process is a mongod that a shell script started with `MONGO_INITDB_ROOT_*` set, returns
+/// the same command without those variables.
 pub(super) fn without_root_user(words: &[OsString]) -> Option<Command> {
     let variable = |name: &str| std::env::var(name).ok();
     let (program, arguments) = words.split_first()?;
@@ -31,8 +33,8 @@ pub(super) fn without_root_user(words: &[OsString]) -> Option<Command> {
     Some(command)
 }
 
-/// A shell exports its working directory as `PWD`, and a container engine does not. Unlike the
-/// parent process, the variable survives `exec`.
+/// Detects a shell by `PWD`, which a shell exports and a container engine does not. Checking the
+/// parent process would miss a script that runs `exec mongod`.
 fn is_started_by_shell() -> bool {
     let exported = std::env::var_os("PWD").and_then(|path| Path::new(&path).canonicalize().ok());
     exported.is_some_and(|path| std::env::current_dir().is_ok_and(|current| current == path))

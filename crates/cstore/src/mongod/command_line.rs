@@ -11,7 +11,7 @@ use super::table::{self, Argument, Type};
 /// The options of a command line.
 pub(super) struct CommandLine {
     pub given: Given,
-    /// The arguments without secrets.
+    /// The arguments with secrets redacted, for `getCmdLineOpts`.
     pub shown: Vec<String>,
 }
 
@@ -28,7 +28,7 @@ pub(super) fn parse(arguments: &[OsString]) -> Result<CommandLine, Error> {
             if word == "run" {
                 continue;
             }
-            // Do not echo it: it may be the password of a mistyped option.
+            // Do not echo the argument: it may be the password of a mistyped option.
             let number = position + 1;
             return Err(Error::Usage(format!(
                 "argument {number} is neither an option nor an option's value"

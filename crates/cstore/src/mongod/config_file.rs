@@ -9,11 +9,11 @@ use super::given::{self, COMPONENT, Given, OWN, PARAMETER};
 use super::table::{self, Argument, Type};
 use super::{own_options, yaml};
 
-/// A larger file is not a configuration file.
+/// A sanity limit on the size of a configuration file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the file's text: UTF-8, or UTF-16 with a byte order mark. Comments may be in another
-/// encoding; [`Given::insert`] rejects a value that is.
+/// Reads the file's text: UTF-8, or UTF-16 with a byte order mark. Invalid UTF-8 becomes U+FFFD, so
+/// comments may be in another encoding; [`Given::insert`] rejects a value with that character.
 pub(super) fn read(path: &str) -> Result<String, Error> {
     let unreadable = |cause: &dyn std::fmt::Display| {
         Error::Usage(format!(
@@ -44,9 +44,9 @@ fn decode(bytes: &[u8]) -> Option<String> {
     (!text.contains('\0')).then_some(text)
 }
 
-/// The options in the text of the file `path`.
+/// Parses `text`, the content of the configuration file `path`.
 pub(super) fn parse(path: &str, text: &str) -> Result<Given, Error> {
-    // The first setting decides: a YAML key is followed by a colon.
+    // Detect the format by the first setting's separator: `=` for legacy, `:` for YAML.
     let first = settings(text).next();
     let separator = first.and_then(|(_, line)| line.matches(['=', ':']).next());
     let given = if separator == Some("=") {
@@ -57,7 +57,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<Given, Error> {
     given.map_err(|error| Error::Usage(format!("{path}: {error}")))
 }
 
-/// The numbered non-empty lines, with comments removed.
+/// The non-empty lines with their line numbers, after comments are removed.
 fn settings(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = text
         .lines()
@@ -67,7 +67,7 @@ fn settings(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 fn parse_yaml(text: &str) -> Result<Given, Error> {
     let mut given = Given::default();
-    // YAML allows a tab after a key, but the parser does not.
+    // YAML allows a tab after a key's colon, but `yaml_rust2` does not.
     let text = text.replace(":\t", ": ");
     for yaml::Leaf { key, values } in yaml::leaves(&text).map_err(Error::Usage)? {
         let single = || match &values[..] {
@@ -79,7 +79,7 @@ fn parse_yaml(text: &str) -> Result<Given, Error> {
                 "expected YAML `key: value` or legacy `flag = value` lines".to_owned(),
             ));
         } else if let Some(row) = table::by_key(&key).filter(|_| key.contains('.')) {
-            // mongod takes lists for a few text options, none of which are mapped.
+            // mongod accepts lists for a few text options, but none of those is `Class::Mapped`.
             match row.class {
                 table::Class::Mapped(_) => given.set(row, &key, single()?)?,
                 _ => given.set(row, &key, &values.join(","))?,
@@ -102,7 +102,8 @@ fn parse_yaml(text: &str) -> Result<Given, Error> {
     Ok(given)
 }
 
-/// Whether options have keys under this one. A section whose options are commented out is harmless.
+/// Whether `key` names a section, that is, a prefix of known keys. An empty section is accepted,
+/// since its options may all be commented out.
 fn is_section(key: &str) -> bool {
     let prefix = format!("{key}.");
     let mut keys = table::ROWS
@@ -112,8 +113,9 @@ fn is_section(key: &str) -> bool {
     keys.any(|key| key.starts_with(&prefix))
 }
 
-/// The value that `flag = false` sets, if the flag takes no value and sets `fixed`. An option that
-/// has no effect here gets none, so that turning a switch off is never rejected as unsupported.
+/// The value that the legacy line `flag = false` sets, for a switch that normally sets `fixed`.
+/// `None` for an option that is not `Class::Mapped`, so that turning a switch off is never rejected
+/// as unsupported.
 fn opposite(row: &table::Row, fixed: &str) -> Option<&'static str> {
     match (row.class, fixed) {
         (table::Class::Mapped(_), "true") => Some("false"),
@@ -126,7 +128,8 @@ fn opposite(row: &table::Row, fixed: &str) -> Option<&'static str> {
 
 fn parse_legacy(text: &str) -> Result<Given, Error> {
     let mut given = Given::default();
-    // Kept separate, because a file may have both `auth = true` and `noauth = false`.
+    // Options from `flag = false` lines are collected separately, so that `auth = true` and
+    // `noauth = false` in one file are not reported as a conflict.
     let mut switched_off = Given::default();
     for (number, line) in settings(text) {
         let malformed = || Error::Usage(format!("line {number}: expected `flag = value`"));

@@ -1,5 +1,5 @@
-//! mongod mode in a container: authentication by `MONGO_INITDB_ROOT_*`, and what the image's entry
-//! point and health check need to know about a command line.
+//! mongod mode in a container. Enables authentication if `MONGO_INITDB_ROOT_*` is set, and
+//! summarizes a command line for the image's entry point and health check.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -23,11 +23,12 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// `None` if the arguments are invalid or start no server.
+    /// Summarizes mongod's arguments. `None` if they are invalid or start no server, or if the
+    /// configuration file is not a regular file.
     pub(crate) fn of(arguments: &[OsString]) -> Option<Summary> {
         let flags = command_line::parse(arguments).ok()?.given;
         let config = match flags.text("config") {
-            // Reading a pipe would leave nothing for the server.
+            // The file may be a pipe, and reading it here would leave nothing for the server.
             Some(path) if !Path::new(path).is_file() => return None,
             Some(path) => config_file::read(path).ok()?,
             None => String::new(),
@@ -66,8 +67,8 @@ pub(super) fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Res
     Ok(given)
 }
 
-/// The default admin port in a container. It follows `--port`, because containers on the host's
-/// network share the loopback interface.
+/// The default admin address in a container. Its port is derived from `--port`, because containers
+/// on the host network share the loopback interface, and a fixed port would conflict.
 pub(super) fn admin_address(given: &Given) -> String {
     let port = given
         .int("net.port")

@@ -16,10 +16,11 @@ use std::sync::OnceLock;
 
 use super::error::Error;
 
-/// Set in the child's environment.
+/// The environment variable that marks the child process.
 const CHILD: &str = "CSTORE_FORKED";
 
-/// Where the child's standard error goes once it is ready, so that a panic is recorded.
+/// The file that receives the child's standard error once the child is ready, so that a panic is
+/// recorded.
 static LOG_FILE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Whether this process is the child of `--fork`.
@@ -41,7 +42,7 @@ pub(super) fn fork(arguments: &[OsString], config: &str) -> Result<ExitCode, Err
         .map_err(failed)?;
     say(&format!("forked process: {}", child.id()));
     let mut input = child.stdin.take().expect("it is piped");
-    // A child that has already failed is reported below.
+    // The write fails if the child has already exited, which is reported below.
     let _ = input.write_all(config.as_bytes());
     drop(input);
     let output = child.stdout.take().expect("it is piped");
@@ -62,13 +63,14 @@ pub(super) fn fork(arguments: &[OsString], config: &str) -> Result<ExitCode, Err
     Ok(ExitCode::from(code))
 }
 
-/// In the child: the text of the configuration file.
+/// In the child, reads the text of the configuration file from standard input.
 pub(super) fn config_from_parent() -> Result<String, Error> {
     io::read_to_string(io::stdin())
         .map_err(|error| Error::Setup(format!("cannot read the configuration: {error}")))
 }
 
-/// In the child: leaves the terminal's session, and returns the readiness callback.
+/// In the child, leaves the terminal's session. Returns the function to call once the server is
+/// ready.
 pub(super) fn detach(log_file: &Path) -> fn() {
     // Fails only for a process group leader, which a new child is not.
     let _ = rustix::process::setsid();
@@ -81,7 +83,8 @@ pub(super) fn write_pid_file(path: &str) -> Result<(), Error> {
     let write = || {
         let mut file = File::create(path)?;
         if file.metadata()?.is_file() {
-            // Not permitted on a file that an init script created for this user's group.
+            // Best effort: this fails on a file that an init script created, which the server's
+            // user can write only through its group.
             let _ = file.set_permissions(PermissionsExt::from_mode(0o644));
         }
         file.write_all(format!("{}\n", std::process::id()).as_bytes())
@@ -89,13 +92,15 @@ pub(super) fn write_pid_file(path: &str) -> Result<(), Error> {
     write().map_err(|error| Error::Setup(format!("cannot write --pidfilepath {path}: {error}")))
 }
 
-/// Errors are ignored: the parent may be gone, and the server runs regardless.
+/// Signals readiness to the parent, and redirects the inherited output streams. Errors are ignored:
+/// the parent may have exited, and the server runs regardless.
 fn release_parent() {
     let null = File::options().write(true).open("/dev/null");
     let log = LOG_FILE
         .get()
         .and_then(|path| OpenOptions::new().append(true).open(path).ok());
-    // A caller that captures the parent's output waits until the child has closed it too.
+    // Release the inherited stderr: a script that captures the parent's output would otherwise
+    // block until the child exits.
     if let Some(file) = log.as_ref().or(null.as_ref().ok()) {
         let _ = rustix::stdio::dup2_stderr(file);
     }
@@ -106,8 +111,8 @@ fn release_parent() {
     }
 }
 
-/// Runs this program in mongod mode, if possible through the link that it was started by, so that
-/// `pgrep mongod` finds the child.
+/// A command that runs this program in mongod mode. It uses the link through which this process was
+/// started if possible, so that `pgrep mongod` finds the child.
 fn this_program() -> io::Result<Command> {
     let executable = std::env::current_exe()?.canonicalize()?;
     let name = PathBuf::from(std::env::args_os().next().unwrap_or_default());

@@ -1,8 +1,9 @@
-//! `--dbpath`: checked, locked and claimed before anything is written, the log file included.
+//! The data directory (`--dbpath`). It is checked and locked before anything is written, including
+//! the log file.
 //!
-//! Adds two files to a data directory. `mongod.lock` is locked while the server runs and holds its
-//! process ID, as scripts expect. [`node::SHARED_MARKER`] allows other files in the directory, and
-//! records the peer port so that it survives restarts.
+//! mongod mode adds two files to a data directory. `mongod.lock` is locked while the server runs
+//! and holds its process ID, as scripts expect. [`node::SHARED_MARKER`] makes the node accept
+//! unrelated files in the directory, and records the peer port so that it survives restarts.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
@@ -22,13 +23,14 @@ const LOCK_POLL_PERIOD: Duration = Duration::from_millis(20);
 /// A data directory that this process has locked.
 pub(super) struct DataDirectory {
     path: PathBuf,
-    /// Closed by the process's exit, so that `--shutdown` returns only once the ports and the
-    /// node's own lock are free too.
+    /// The `mongod.lock` file. It stays open until the process exits, so that `--shutdown` returns
+    /// only once the ports and the node's own lock are free too.
     lock: ManuallyDrop<File>,
 }
 
 impl DataDirectory {
-    /// Changes nothing in a directory that it rejects.
+    /// Checks and locks the directory, and creates the marker file. A rejected directory is left
+    /// unchanged.
     pub fn claim(path: &Path) -> Result<DataDirectory, Error> {
         let shown = path.display();
         let is_marked = check(path)?;
@@ -44,7 +46,8 @@ impl DataDirectory {
             TryLockError::Error(error) => failed(error),
         })?;
         lock.set_len(0).map_err(failed)?;
-        // Only `--shutdown` needs this, and a full disk must not prevent a restart.
+        // Best effort: only `--shutdown` needs the process ID, and a full disk must not prevent a
+        // restart.
         let _ = lock.write_all(format!("{}\n", std::process::id()).as_bytes());
         if !is_marked {
             File::create(path.join(SHARED_MARKER)).map_err(failed)?;
@@ -55,14 +58,15 @@ impl DataDirectory {
         })
     }
 
-    /// The peer port of the last run with this client port.
+    /// The recorded peer port, if it was recorded for the client port `port`.
     pub fn peer_port(&self, port: u16) -> Option<u16> {
         let text = std::fs::read_to_string(self.path.join(SHARED_MARKER)).ok()?;
         let value = text.strip_prefix(&format!("port={port}\npeer_port="))?;
         value.strip_suffix('\n')?.parse().ok().filter(|it| *it != 0)
     }
 
-    /// Not synced: the record is a preference, and a member may change its peer port.
+    /// Records the peer port for the next start. The file is not synced, because losing it is
+    /// harmless: a member may change its peer port.
     pub fn record_peer_port(&self, port: u16, peer_port: u16) -> Result<(), Error> {
         if self.peer_port(port) == Some(peer_port) {
             return Ok(());
@@ -74,13 +78,15 @@ impl DataDirectory {
 }
 
 impl Drop for DataDirectory {
-    /// An empty file indicates a clean exit, but only the lock is authoritative.
+    /// Empties `mongod.lock`, which indicates a clean exit. Only the file lock shows reliably
+    /// whether a server is running.
     fn drop(&mut self) {
         let _ = self.lock.set_len(0);
     }
 }
 
-/// `--shutdown`: stops the server that runs on `path`, and waits until it has released it.
+/// `--shutdown`: stops the server that runs on `path`, and waits until the server has released its
+/// lock.
 pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
     let absent = || {
         Error::Setup(format!(
@@ -90,7 +96,7 @@ pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
     };
     let lock = File::open(path.join(LOCK)).map_err(|_| absent())?;
     let is_held = || matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock));
-    // Without the lock the ID is stale, and may be another process's by now.
+    // If the file is not locked, its process ID is stale and may belong to another process by now.
     if !is_held() {
         return Err(absent());
     }
@@ -120,8 +126,8 @@ pub(super) fn shut_down(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Whether `/proc` shows that this process does not have `lock` open. The ID of a server in another
-/// PID namespace, usually 1, names a different process here.
+/// Whether `/proc` shows that `process` does not have `lock` open. This detects a server in another
+/// PID namespace, whose ID (usually 1) names a different process here.
 fn is_unrelated(process: Pid, lock: &File) -> bool {
     let descriptors = std::fs::read_dir(format!("/proc/{}/fd", process.as_raw_nonzero()));
     let (Ok(mut descriptors), Ok(lock)) = (descriptors, lock.metadata()) else {
@@ -136,7 +142,7 @@ fn is_unrelated(process: Pid, lock: &File) -> bool {
     descriptors.all(is_other)
 }
 
-/// Rejects a directory that cannot be used; returns whether it has the marker.
+/// Rejects a directory that cannot be used. Returns whether it contains `SHARED_MARKER`.
 fn check(path: &Path) -> Result<bool, Error> {
     let shown = path.display();
     let entries = std::fs::read_dir(path).map_err(|error| match error.kind() {
@@ -150,7 +156,8 @@ fn check(path: &Path) -> Result<bool, Error> {
         .map(|entry| entry.file_name().to_string_lossy().into_owned());
     let names: Vec<String> = names.collect();
     let names = names.iter().map(String::as_str);
-    // Check each name separately: if MongoDB has also run on our directory, its data may be newer.
+    // Check each name separately, to also reject a directory that has both our files and MongoDB's:
+    // MongoDB's data may be the newer.
     if names
         .clone()
         .any(|name| node::is_mongodb(std::iter::once(name)))

@@ -47,7 +47,8 @@ impl Error {
         }
     }
 
-    /// The message for the log. Tools recognize a failed start by this form.
+    /// The message for the server log, in the format by which tools recognize a failed mongod
+    /// start.
     pub fn log_message(&self) -> String {
         let code_name = match self {
             Error::Usage(_) | Error::Setup(_) => "InvalidOptions",
@@ -93,7 +94,7 @@ impl From<InitdbError> for Error {
     }
 }
 
-/// Rewrites a message that names flags of `cstore serve`.
+/// Replaces the `cstore serve` flags in a message with their mongod equivalents.
 pub(super) fn with_mongod_names(message: &dyn Display) -> String {
     let message = message
         .to_string()

@@ -1,4 +1,4 @@
-//! Who can connect to a server without authentication.
+//! Decides which source addresses may connect to a server that runs without authentication.
 //!
 //! | Setup | Addresses beyond loopback |
 //! |---|---|
@@ -11,21 +11,22 @@ use node::Sources;
 use super::given::Given;
 use crate::serve::ServeOptions;
 
-/// Set in the `mongo` image, whose users expect it to start without credentials.
+/// An environment variable that is set in the `mongo` image, whose users expect the server to start
+/// without credentials.
 pub(crate) const MONGO_IMAGE_VARIABLE: &str = "CSTORE_MONGO_IMAGE";
 
 pub(crate) fn is_mongo_image(variable: impl Fn(&str) -> Option<String>) -> bool {
     variable(MONGO_IMAGE_VARIABLE).as_deref() == Some("1")
 }
 
-/// Whether the user has turned authentication off, as opposed to leaving it unset. Templates for
-/// the old format write `auth = false` to mean the default.
+/// Whether the user has turned authentication off, as opposed to leaving it unset. `auth = false`
+/// does not count, because templates for the legacy format use it to mean the default.
 pub(super) fn is_authorization_disabled(given: &Given) -> bool {
     given.text("security.authorization") == Some("disabled")
         && given.name("security.authorization").trim_start_matches('-') != "auth"
 }
 
-/// Sets `insecure` and `sources`; `options.auth` must be set.
+/// Sets `options.insecure` and `options.sources`. `options.auth` must already have its final value.
 pub(super) fn decide(given: &Given, is_mongo_image: bool, options: &mut ServeOptions) {
     if options.auth {
         return;
@@ -36,7 +37,7 @@ pub(super) fn decide(given: &Given, is_mongo_image: bool, options: &mut ServeOpt
     }
 }
 
-/// The warning for a server that listens beyond loopback.
+/// The warning to log if the server listens beyond loopback; `None` with authentication.
 pub(super) fn warning(options: &ServeOptions) -> Option<&'static str> {
     match (options.auth, options.sources) {
         (true, _) => None,

@@ -1,4 +1,4 @@
-//! The options that were given, by key, whatever their source: command line, environment or file.
+//! The mongod options that the user has set, from any source: command line, environment or file.
 //!
 //! Invariants: values have their option's type, a source sets each option at most once, and no
 //! secret is stored.
@@ -19,23 +19,25 @@ pub(super) const COMPONENT: &str = "systemLog.component.";
 /// Shown in place of a secret.
 pub(super) const REDACTED: &str = "<password>";
 
-/// Longer than any option's key. Bounds the nesting of [`Given::document`].
+/// A limit above the length of any option's key. It bounds the nesting depth of
+/// [`Given::document`].
 const KEY_BYTES_MAX: usize = 200;
 
-/// Options by their keys in a YAML file.
+/// The options that the user has set, indexed by their dotted YAML key.
 #[derive(Debug, Default)]
 pub(super) struct Given(BTreeMap<String, Entry>);
 
 /// One option that was given.
 #[derive(Debug)]
 pub(super) struct Entry {
-    /// As the user wrote it, such as `--dbpath` or `storage.dbPath`.
+    /// The option's name as the user wrote it, such as `--dbpath` or `storage.dbPath`.
     pub name: String,
     pub value: Bson,
 }
 
 impl Given {
-    /// Sets the option of a flag, or of a line in a legacy file. `value` is `None` if there was none.
+    /// Sets an option from a flag or from a line in a legacy file. `value` is `None` if the flag
+    /// was given without a value.
     pub fn set_flag(
         &mut self,
         (row, argument): (&Row, Argument),
@@ -108,7 +110,7 @@ impl Given {
         }
     }
 
-    /// Adds the options of a source that takes precedence.
+    /// Merges in the options of `other`, which take precedence.
     pub fn override_with(&mut self, mut other: Given) {
         for (key, replaced) in [
             ("net.bindIp", "net.bindIpAll"),
@@ -154,7 +156,7 @@ impl Given {
         self.entry(key).map_or(key, |entry| &entry.name)
     }
 
-    /// The options whose keys begin with `prefix`, by the rest of their keys.
+    /// The options whose keys begin with `prefix`, each with the prefix removed from its key.
     pub fn under<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Entry)> {
         let entries = self.0.iter();
         entries.filter_map(move |(key, entry)| Some((key.strip_prefix(prefix)?, entry)))
@@ -204,7 +206,8 @@ pub(super) fn parse(value_type: Type, name: &str, text: &str) -> Result<Bson, Er
     value.ok_or_else(|| Error::usage(name, format!("expects {expected}, not {text:?}")))
 }
 
-/// A leading zero means octal, as in `filePermissions: 0770`.
+/// Parses an integer. `0x` means hexadecimal, and a leading zero octal, as in
+/// `filePermissions: 0770`.
 fn integer(text: &str) -> Option<i32> {
     let (digits, radix) = match (text.strip_prefix("0x"), text.strip_prefix('0')) {
         (Some(digits), _) => (digits, 16),

@@ -7,7 +7,8 @@ use super::table::{Argument, Class, ROWS};
 
 const FLAG_COLUMN: usize = 28;
 
-/// Tools parse the first line; it and `version` agree with `buildInfo`.
+/// The output of `--version`. Tools parse its first line, so that line and the `version` field
+/// report the same MongoDB version as `buildInfo`.
 pub(super) fn version() -> String {
     let [major, minor, patch, _] = server::MONGODB_VERSION;
     let version = format!("{major}.{minor}.{patch}");
@@ -22,8 +23,9 @@ pub(super) fn version() -> String {
     format!("db version v{version}\nBuild Info: {info:#}\n")
 }
 
-/// Each flag begins a line, the unsupported ones too: launchers such as mlaunch drop the arguments
-/// that they do not find there, and a dropped security option must not go unnoticed.
+/// The output of `--help`. Every flag, even an unsupported one, begins a line: launchers such as
+/// mlaunch drop the arguments that the help does not list, and a security option must not be
+/// dropped silently.
 pub(super) fn help() -> String {
     let mut text = "Collection Store (cstore), started with mongod's options.\n\n\
         Usage: mongod [OPTIONS]\n       cstore mongod [OPTIONS]\n"
@@ -64,7 +66,8 @@ pub(super) fn yaml(document: &Document, indent: usize) -> String {
     lines.collect()
 }
 
-/// One line for each long flag of the options for which `describe` has a text.
+/// A section of the help, with one line per long flag. It lists the options for whose class
+/// `describe` returns a text.
 fn section(heading: &str, describe: fn(Class) -> Option<String>) -> String {
     let mut text = format!("\n{heading}\n");
     for row in ROWS {

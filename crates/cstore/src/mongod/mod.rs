@@ -4,8 +4,9 @@
 //! `cstore serve`, and behaves as scripts and tools expect of mongod: its exit codes, its JSON log
 //! on standard output, `--fork` and the process ID files. `table` lists every option.
 //!
-//! All options are checked before anything is written, and the data directory before the log file
-//! is opened, because that file may be inside it or belong to a server that is still running.
+//! All options are checked before anything is written. The data directory is checked before the log
+//! file is opened, because that file may be inside the directory or belong to a server that is
+//! still running.
 
 mod command_line;
 mod config_file;
@@ -58,14 +59,14 @@ pub(crate) fn arguments() -> Option<Vec<OsString>> {
 
 /// Runs mongod mode with the arguments that follow the program's name, until the server stops.
 pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
-    // Data files hold password hashes.
+    // Restrict new files to their owner, because data files hold password hashes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     dispatch(arguments).unwrap_or_else(|error| {
         if !std::io::stdout().is_terminal() {
             log_failure(std::io::stdout(), &error);
         }
         let mut stderr = std::io::stderr().lock();
-        // A closed pipe must not replace the exit code with a panic's.
+        // Not `eprintln!`, which would panic on a closed pipe and so change the exit code.
         let _ = writeln!(stderr, "{}mongod: {error}", serve::error_prefix());
         if matches!(error, Error::Usage(_)) {
             let _ = writeln!(stderr, "try 'mongod --help' for more information");
@@ -74,7 +75,8 @@ pub(crate) fn run(arguments: &[OsString]) -> ExitCode {
     })
 }
 
-/// `mongod`, or a name that download tools give it, such as `mongod-x64-debian-8.0.0`.
+/// Whether the program is named `mongod`, or has a name that download tools give it, such as
+/// `mongod-x64-debian-8.0.0`.
 fn is_mongod_name(program: &OsStr) -> bool {
     let name = Path::new(program).file_name().and_then(OsStr::to_str);
     let rest = name.and_then(|name| name.strip_prefix("mongod"));
@@ -124,7 +126,8 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
         }
         translation.mongod.readiness.then = daemon::detach(log_file);
     }
-    // A container whose entry point was replaced still has the image's health check.
+    // Open the admin port in a container, even one whose entry point was replaced: the image's
+    // health check needs the port.
     if is_mongo_image || std::process::id() == 1 {
         let admin = container::admin_address(&given);
         translation.options.admin_listen.get_or_insert(admin);
@@ -134,7 +137,8 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     let log_file = translation.options.log_file.clone();
     let directory = DataDirectory::claim(&translate::db_path(&given))?;
     serve(&given, translation, plan, &directory, initialization).inspect_err(|error| {
-        // Not earlier: the log file may be inside a rejected directory.
+        // Earlier errors are not written to the log file, which may be inside a rejected data
+        // directory.
         let open = |path| {
             std::fs::File::options()
                 .create(true)
@@ -148,7 +152,8 @@ fn dispatch(arguments: &[OsString]) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Flags override the environment, which overrides the file with the text `config`.
+/// Merges the sources of options. Flags override the environment, which overrides the configuration
+/// file, whose text is `config`.
 fn merge(
     flags: Given,
     config: &str,
@@ -208,10 +213,11 @@ fn serve(
     Ok(serve::run_until_stopped(settings)?)
 }
 
-/// Tools look for the cause in the log, which may not have been opened yet.
+/// Writes the error to `output` as a JSON log line. Tools look for the cause of a failure in the
+/// server log, which may not have been opened yet.
 fn log_failure(output: impl Write + Send + 'static, error: &Error) {
     let output = parking_lot::Mutex::new(output);
-    // The error also goes to standard error.
+    // A failed write is ignored, because the error also goes to standard error.
     let write = move |_, line: &str| drop(writeln!(output.lock(), "{line}"));
     let log = ProgramLog::new(LogFormat::Json, Levels::default(), write);
     let notice = Notice::new(Severity::Error, Part::Control, error.log_message());

@@ -1,8 +1,9 @@
 //! The addresses of mongod mode: `--bind_ip`, the Unix domain socket, the advertised address and
 //! the peer port.
 //!
-//! mongod's users know one port, and tools find a server by the one port that its process listens
-//! on. So a standalone opens no other, and the admin port is opened only on request.
+//! mongod's users expect a single port, and tools identify a server by the only port that its
+//! process listens on. A standalone therefore opens no peer port, and the admin port is opened only
+//! on request.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -17,10 +18,11 @@ use crate::serve::{PEER_PORT_OFFSET, ServeOptions, Sockets, Topology, bind_tcp};
 
 const PORT_DEFAULT: u16 = 27017;
 const PERMISSIONS: &str = "net.unixDomainSocket.filePermissions";
-/// Fallback peer ports are this far apart, so that members on adjacent ports do not compete.
+/// The distance between fallback peer ports, large enough that members on adjacent client ports do
+/// not compete for the same one.
 const FALLBACK_STEP: u16 = 101;
 const FALLBACKS_MAX: u16 = 50;
-/// Attempts to find one free port on all addresses, for `--port 0`.
+/// For `--port 0`, the number of attempts to find a port that is free on all addresses.
 const FREE_PORT_ATTEMPTS: usize = 10;
 
 /// The addresses to listen on.
@@ -30,10 +32,10 @@ pub(super) struct Plan {
     addresses: Vec<(IpAddr, String)>,
     port: u16,
     socket_paths: Vec<PathBuf>,
-    /// The directory of `mongodb-PORT.sock`, if that is wanted.
+    /// The directory of `mongodb-PORT.sock`, or `None` if that socket is not opened.
     socket_directory: Option<PathBuf>,
     socket_mode: u32,
-    /// For the server log.
+    /// Warnings to write to the server log once it is open.
     pub warnings: Vec<String>,
 }
 
@@ -53,7 +55,8 @@ pub(super) struct SocketFile {
 }
 
 impl Plan {
-    /// Resolves host names, and rejects an address beyond loopback that `options` do not protect.
+    /// Resolves host names. Rejects a non-loopback address unless `options` enable authentication
+    /// or allow open ports.
     pub fn resolve(given: &Given, options: &ServeOptions) -> Result<Plan, Error> {
         let port = given
             .int("net.port")
@@ -90,7 +93,7 @@ impl Plan {
                 "must include an IP address or host name with --replSet",
             ));
         }
-        // A wildcard includes the other addresses of its family, which could not be bound as well.
+        // Drop the addresses that a wildcard of the same family covers: binding both would fail.
         let all: Vec<IpAddr> = plan.addresses.iter().map(|(ip, _)| *ip).collect();
         let covers = |ip: &IpAddr, by: &IpAddr| {
             by.is_unspecified() && by != ip && by.is_ipv4() == ip.is_ipv4()
@@ -175,7 +178,8 @@ impl Plan {
         }
         if let Some(directory) = &self.socket_directory {
             let path = directory.join(format!("mongodb-{}.sock", bound.port));
-            // Few clients use it, and containers often have no writable /tmp.
+            // A failure is only a warning: few clients use this socket, and containers often have
+            // no writable /tmp.
             if !self.socket_paths.contains(&path)
                 && let Err(error) = bound.add_unix(path, self.socket_mode)
             {
@@ -254,7 +258,7 @@ impl Plan {
     /// The address that other machines are most likely to reach, and its name.
     pub fn main_address(&self) -> (IpAddr, String) {
         let remote = self.addresses.iter().filter(|(ip, _)| !ip.is_loopback());
-        // With `::,0.0.0.0`, IPv4 is the safer choice for the one peer socket.
+        // With `::,0.0.0.0`, prefer IPv4, the safer choice because there is only one peer socket.
         let remote = remote.min_by_key(|(ip, _)| ip.is_ipv6());
         match remote.or(self.addresses.first()) {
             Some((ip, _)) if ip.is_unspecified() => (*ip, host_name()),
@@ -267,7 +271,7 @@ impl Plan {
 impl Bound {
     fn add_unix(&mut self, path: PathBuf, mode: u32) -> Result<(), Error> {
         let bind = || {
-            // A killed server leaves its socket behind. Any other file is not ours to replace.
+            // Remove a socket that a killed server left behind, but never any other kind of file.
             if let Ok(found) = path.symlink_metadata() {
                 if !found.file_type().is_socket() {
                     return Err(std::io::Error::other("the file exists and is not a socket"));
@@ -294,13 +298,14 @@ impl Drop for SocketFile {
             .symlink_metadata()
             .is_ok_and(|it| it.ino() == self.inode)
         {
-            // The next start replaces a leftover file.
+            // Best effort: the next start replaces a leftover file.
             let _ = std::fs::remove_file(&self.path);
         }
     }
 }
 
-/// As for `cstore serve`, or as far below the client port where that would overflow.
+/// The default peer port: the client port plus `PEER_PORT_OFFSET`, as in `cstore serve`, or minus
+/// that offset if the sum would overflow.
 pub(super) fn usual_peer_port(port: u16) -> u16 {
     port.checked_add(PEER_PORT_OFFSET)
         .unwrap_or_else(|| port - PEER_PORT_OFFSET)

@@ -1,8 +1,8 @@
-//! The options of `cstore serve` in mongod mode: as the same flags, as keys of the `cstore:`
-//! section, and as `CSTORE_*` environment variables.
+//! Makes the options of `cstore serve` available in mongod mode: as the same flags, as keys of the
+//! configuration file's `cstore:` section, and as `CSTORE_*` environment variables.
 //!
-//! They are derived from [`ServeOptions`], so a new option needs no entry here unless mongod has a
-//! name for it.
+//! The options are derived from [`ServeOptions`], so a new option needs no entry here unless mongod
+//! has an equivalent.
 
 use std::sync::LazyLock;
 
@@ -14,7 +14,7 @@ use super::given::{self, Given, OWN};
 use super::table::Type;
 use crate::serve::ServeOptions;
 
-/// The flags of `cstore serve` that mongod mode does not take, and what it takes instead.
+/// The flags of `cstore serve` that mongod mode rejects, each with its mongod equivalent.
 pub(super) const COUNTERPARTS: &[(&str, &str)] = &[
     ("data-dir", "--dbpath"),
     ("listen", "--bind_ip and --port"),
@@ -42,15 +42,15 @@ pub(super) const COUNTERPARTS: &[(&str, &str)] = &[
 
 /// One option of `cstore serve`.
 pub(super) struct OwnOption {
-    /// Its key in a configuration file, such as `memory_mib`.
+    /// The key in a configuration file, such as `memory_mib`.
     key: String,
-    /// Its flag without dashes, such as `memory`.
+    /// The flag without dashes, such as `memory`.
     pub flag: String,
     pub is_switch: bool,
     is_repeatable: bool,
 }
 
-/// The options that mongod mode takes.
+/// The options of `cstore serve` that mongod mode accepts.
 pub(super) static OPTIONS: LazyLock<Vec<OwnOption>> = LazyLock::new(|| {
     let command = serve_command();
     let options = command.get_arguments().filter_map(|argument| {
@@ -72,7 +72,8 @@ pub(super) fn find(name: &str) -> Option<&'static OwnOption> {
     OPTIONS.iter().find(|it| it.flag == name || it.key == name)
 }
 
-/// The error for the option `name`, which may be the flag or key `own` of `cstore serve`.
+/// The error for the unknown option `name`. If `own` is a flag or key of `cstore serve` that has a
+/// mongod equivalent, the error suggests the equivalent.
 pub(super) fn unknown(name: &str, own: &str) -> Error {
     match counterpart(&own.replace('_', "-")) {
         Some(instead) => Error::usage(name, format!("belongs to `cstore serve`; use {instead}")),
@@ -92,7 +93,7 @@ pub(super) fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Res
     Ok(given)
 }
 
-/// The defaults of `cstore serve`, with those of its options that were given.
+/// Builds `ServeOptions` from the defaults of `cstore serve` and the `cstore.*` options in `given`.
 pub(super) fn serve_options(given: &Given) -> ServeOptions {
     let mut words = Vec::new();
     for option in OPTIONS.iter() {
@@ -108,7 +109,7 @@ pub(super) fn serve_options(given: &Given) -> ServeOptions {
 }
 
 impl OwnOption {
-    /// Checks a value and sets it. The values of a repeatable option are kept as lines.
+    /// Validates and sets a value. The values of a repeatable option are joined with newlines.
     pub fn set(&self, given: &mut Given, name: &str, value: &str) -> Result<(), Error> {
         if self.is_switch {
             return given.insert(

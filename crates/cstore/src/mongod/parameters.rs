@@ -1,5 +1,5 @@
-//! `--setParameter`: which of mongod's several hundred server parameters are translated, which are
-//! tuning, and which are errors.
+//! `--setParameter`: classifies mongod's several hundred server parameters as translated, ignored
+//! (tuning) or rejected.
 //!
 //! A name that matches no pattern here is an error, as an unknown name is in mongod.
 
@@ -9,7 +9,7 @@ use super::error::Error;
 use super::given::{Given, PARAMETER};
 use super::yaml;
 
-/// Read by `translate` and `security`.
+/// The parameters that take effect. The `translate` and `security` modules read them.
 const MAPPED: &[&str] = &[
     "authenticationMechanisms",
     "cursorTimeoutMillis",
@@ -24,7 +24,8 @@ const MAPPED: &[&str] = &[
     "ttlMonitorSleepSecs",
 ];
 
-/// Parameters that change security or results, with the value that describes this server.
+/// Parameters that affect security or results, each with the only accepted value, which matches
+/// this server's behavior.
 const FIXED: &[(&str, &str)] = &[
     ("allowDiskUseByDefault", "true"),
     ("allowRolesFromX509Certificates", "false"),
@@ -37,7 +38,7 @@ const FIXED: &[(&str, &str)] = &[
     ("requireApiVersion", "false"),
 ];
 
-/// Tuning and diagnostics; `*` stands for any text.
+/// Patterns of the tuning and diagnostics parameters, which are ignored; `*` matches any text.
 const TUNING: &str = "\
     internal* featureFlag* wiredTiger* storageEngine* tcmalloc* heapProfiling* timeseries* \
     diagnosticDataCollection* flowControl* throughputProbing* ingress* tcpFastOpen* connPool* \
@@ -59,7 +60,8 @@ const TUNING: &str = "\
     reportOpWriteConcernCountersInServerStatus allowMultipleArbiters backtraceLogFile \
     testingDiagnosticsEnabled";
 
-/// Parameters that a tuning pattern could match, although they promise security or durability.
+/// Patterns of the parameters that promise security or durability. These are rejected even if they
+/// also match `TUNING`.
 const GUARANTEES: &str = "ldap* oidc* kmip* audit* ocsp* tlsOCSP* sasl* scram* recover* \
     watchdog* authFailed* failpoint.* *ncrypt* *Password* *Auth*";
 
@@ -101,10 +103,11 @@ pub(super) fn number<T: FromStr>(
     typed(given, name, expected, |text| text.parse().ok())
 }
 
-/// `logComponentVerbosity` by dotted component name; the name of the default level is empty.
+/// Parses `logComponentVerbosity` into (dotted component name, level) pairs. The default level has
+/// an empty name.
 pub(super) fn component_verbosity(given: &Given) -> Result<Vec<(String, i32)>, Error> {
     let parse = |text: &str| {
-        // Relaxed JSON is YAML once each colon is followed by a space.
+        // The value is relaxed JSON, which parses as YAML once each colon is followed by a space.
         let leaves = yaml::leaves(&text.replace(':', ": ")).ok()?;
         let levels = leaves.into_iter().map(|yaml::Leaf { key, values }| {
             let name = key.trim_end_matches("verbosity").trim_end_matches('.');

@@ -18,12 +18,13 @@ const CERTIFICATE: &str = "net.tls.certificateKeyFile";
 const CA: &str = "net.tls.CAFile";
 const PROTOCOLS: &str = "net.tls.disabledProtocols";
 
-/// mongod's limits for a secret in a key file.
+/// The length that mongod allows for a secret in a key file.
 const SECRET_CHARACTERS: std::ops::RangeInclusive<usize> = 6..=1024;
-/// The minimum of `cstore serve`.
+/// The minimum secret length that `cstore serve` requires. mongod mode only warns about a shorter
+/// secret.
 const SECRET_CHARACTERS_SAFE: usize = 32;
 
-/// Sets the security options; `options.topology` must be set.
+/// Sets the security options. `options.topology` must already have its final value.
 pub(super) fn translate(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
     tls(given, options)?;
     authentication(given, options)?;
@@ -70,8 +71,8 @@ pub(super) fn has_localhost_exception(given: &Given) -> Result<bool, Error> {
     Ok(parameter.or(key).unwrap_or(true))
 }
 
-/// The secrets of a key file as mongod reads it: a YAML string or a list of them, in which white
-/// space does not count. The error completes the sentence "the key file ...".
+/// Parses the secrets of a key file as mongod does: a YAML string or a list of strings, with white
+/// space removed. The error completes the sentence "the key file ...".
 pub(super) fn split_key_file(text: &str) -> Result<Vec<String>, String> {
     let malformed = || "must contain a key, or a YAML list of keys".to_owned();
     let leaves = yaml::leaves(text).map_err(|_| malformed())?;
@@ -116,7 +117,7 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
         None => options.key_file.is_some(),
         Some("keyFile") if options.key_file.is_some() => true,
         Some("keyFile") => return Err(Error::usage(name, "keyFile requires --keyFile")),
-        // Anyone can get a certificate from a public CA.
+        // Anyone can get a certificate from a public CA, so it does not prove membership.
         Some("x509") if options.tls_use_system_ca => {
             return Err(Error::usage(
                 name,
@@ -124,7 +125,7 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
             ));
         }
         Some("x509") if options.tls_mode == TlsMode::Require => {
-            // In this mode mongod does not accept the key in place of a member's certificate.
+            // In x509 mode, mongod does not accept the key file in place of a member's certificate.
             options.key_file = None;
             true
         }

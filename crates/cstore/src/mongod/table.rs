@@ -1,5 +1,6 @@
 //! Every option of mongod 8.0, and those of older and Enterprise versions that existing setups
-//! still carry: its flags, its keys in `mongod.conf`, its type and what it does here.
+//! still use. Each row gives an option's flags, its keys in `mongod.conf`, its type and how mongod
+//! mode handles it.
 //!
 //! An option that promises security or durability is either honoured or rejected, never ignored.
 
@@ -9,11 +10,11 @@ use Type::{Bool, Float, Int, Secret, Text};
 /// One option.
 #[derive(Debug)]
 pub(super) struct Row {
-    /// Its flags, separated by spaces. `name` takes a value, `name=value` takes none and sets that
-    /// one, and `name?value` sets it if no other is given.
+    /// The option's flags, separated by spaces. `name` requires a value, `name=value` is a switch
+    /// that sets `value`, and `name?value` takes an optional value that defaults to `value`.
     flags: &'static str,
-    /// Its keys in a YAML file, separated by spaces; `getCmdLineOpts` shows the first. A key without
-    /// a dot belongs to an option that only the command line has.
+    /// The option's YAML keys, separated by spaces; `getCmdLineOpts` shows the first. A key without
+    /// a dot marks an option that exists only on the command line.
     keys: &'static str,
     pub value_type: Type,
     pub class: Class,
@@ -33,7 +34,7 @@ pub(super) enum Type {
 /// How an option is handled.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Class {
-    /// It is translated; the text is its help.
+    /// The option is translated into server settings. Holds its help text.
     Mapped(&'static str),
     /// Any value is accepted and needs no change of behavior.
     Satisfied,
@@ -47,7 +48,7 @@ pub(super) enum Class {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Argument {
     Required,
-    /// Takes no value, and sets the given one.
+    /// The flag is a switch: it takes no value, and sets the option to this one.
     Fixed(&'static str),
     /// Takes an optional value, with this default.
     Optional(&'static str),
@@ -94,7 +95,7 @@ const fn row(flags: &'static str, keys: &'static str, value_type: Type, class: C
     }
 }
 
-/// Rejects any use, except for a switch that is off.
+/// The class of an unsupported option: every value except `false` is rejected with `reason`.
 const fn never(reason: &'static str) -> Class {
     Only(&["false"], reason)
 }
@@ -127,7 +128,7 @@ pub(super) static ROWS: &[Row] = &[
     row("storageEngine", "storage.engine", Text, Mapped("wiredTiger; ephemeralForTest and mmapv1 are ignored")),
     row("wiredTigerCacheSizeGB", "storage.wiredTiger.engineConfig.cacheSizeGB", Float, Mapped("Size of the block cache")),
     row("journal=true nojournal=false dur=true nodur=false", "storage.journal.enabled", Bool, Only(&["true"], "every write is always logged and synced")),
-    // Writes are synced before they are acknowledged, which is sooner than any interval.
+    // Ignoring these intervals is safe: writes are always synced before they are acknowledged.
     row("journalCommitInterval", "storage.journal.commitIntervalMs", Int, Ignored),
     row("syncdelay", "storage.syncPeriodSecs", Float, Ignored),
     row("directoryperdb=true", "storage.directoryPerDB", Bool, Ignored),
@@ -245,7 +246,7 @@ pub(super) static ROWS: &[Row] = &[
     row("logRotate", "systemLog.logRotate", Text, Mapped("rename or reopen")),
     row("syslog=syslog", "systemLog.destination", Text, Mapped("Ignored: the log goes to standard output")),
     row("verbose?v v?v", "systemLog.verbosity", Int, Mapped("Log more; also -v to -vvvvv")),
-    // Connections, which this option hides in mongod, are only logged with -v.
+    // In mongod, `--quiet` hides connection events. This server logs them only with `-v` anyway.
     row("quiet=true", "systemLog.quiet", Bool, Satisfied),
     row("syslogFacility", "systemLog.syslogFacility", Text, Ignored),
     row("timeStampFormat", "systemLog.timeStampFormat", Text, Ignored),

@@ -145,7 +145,8 @@ fn the_configuration_files_of_the_packages_start() {
     assert_eq!(ignored, ["smallfiles"]);
 }
 
-/// The values are those of `mongod --outputConfig`, which rejects `auth` beside `noauth`.
+/// The expected values come from `mongod --outputConfig`. Unlike mongod mode, mongod rejects a file
+/// that has both `auth` and `noauth`.
 #[test]
 fn a_legacy_switch_that_is_false_sets_the_opposite() {
     for (legacy, yaml) in [

@@ -1,5 +1,5 @@
-//! Translates mongod's options into [`ServeOptions`]. Touches neither files nor the network:
-//! `network` adds the addresses.
+//! Translates mongod's options into [`ServeOptions`], without accessing files or the network. The
+//! `network` module adds the addresses later.
 
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ const SAMPLE_RATE: &str = "operationProfiling.slowOpSampleRate";
 const MILLISECONDS: &str = "a number of milliseconds";
 const SECONDS: &str = "a positive number of seconds";
 
-/// The log components that exist here, by their names in mongod and in `--log-level`.
+/// The supported log components, as (name in mongod, name in `--log-level`).
 const COMPONENTS: &[(&str, &str)] = &[
     ("accessControl", "access"),
     ("command", "command"),
@@ -37,7 +37,8 @@ const COMPONENTS: &[(&str, &str)] = &[
 #[derive(Debug)]
 pub(super) struct Translation {
     pub options: ServeOptions,
-    /// The addresses of its readiness line are not yet set.
+    /// The settings specific to mongod mode. The addresses and port in `readiness` are set later,
+    /// once the sockets are bound.
     pub mongod: MongodSettings,
     /// The options that have no effect, as the user wrote them.
     pub ignored: Vec<String>,
@@ -120,7 +121,7 @@ fn classify(given: &Given) -> Result<Vec<String>, Error> {
 fn replication(given: &Given, options: &mut ServeOptions) -> Result<(), Error> {
     let (with_seeds, plain) = ("replication.replSet", "replication.replSetName");
     options.topology = Topology::Standalone;
-    // Templates leave the name blank for a standalone.
+    // An empty name means a standalone, because configuration templates leave the name blank.
     let text = |key| given.text(key).filter(|value| !value.is_empty());
     if let Some(value) = text(with_seeds).or(text(plain)) {
         let name = value.split('/').next().unwrap_or_default();
@@ -153,7 +154,8 @@ fn storage(
     options.data_dir = Some(db_path(given));
     match given.text(ENGINE) {
         None | Some("wiredTiger" | "cstore") => {}
-        // Test tools pass these, and delete the directory afterwards.
+        // Test tools request these engines and delete the directory afterwards, so storing the data
+        // on disk is harmless.
         Some("ephemeralForTest" | "mmapv1") => ignored.push(given.name(ENGINE).to_owned()),
         Some(other) => {
             let name = format!("{} {other}", given.name(ENGINE));
@@ -186,7 +188,8 @@ fn log(given: &Given, options: &mut ServeOptions, ignored: &mut Vec<String>) -> 
         Some("file") if path.is_none() => {
             return Err(Error::usage(name, "file requires systemLog.path"));
         }
-        // Containers name standard output as the file, which must not be renamed.
+        // Containers often set the path to `/dev/stdout`. Do not treat that as a log file, which
+        // rotation would rename.
         None | Some("file") => {
             options.log_file = path.filter(|it| *it != "/dev/stdout").map(PathBuf::from)
         }
@@ -209,7 +212,8 @@ fn log(given: &Given, options: &mut ServeOptions, ignored: &mut Vec<String>) -> 
     if let Some(threshold) = given.int("operationProfiling.slowOpThresholdMs") {
         options.slow_ms = threshold;
     }
-    // Later levels override earlier ones, so --log-level takes precedence.
+    // Prepend mongod's levels: later levels override earlier ones, and `--log-level` takes
+    // precedence.
     let levels = log_levels(given, ignored)?;
     options.log_level.splice(..0, levels);
     Ok(())

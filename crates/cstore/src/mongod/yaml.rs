@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use yaml_rust2::parser::{Event, Parser};
 
-/// Deeper than any option.
+/// The maximum nesting depth, which exceeds that of any option.
 const DEPTH_MAX: usize = 16;
 /// Bounds the memory that aliases and long key prefixes can expand to.
 const COPIED_BYTES_MAX: usize = 16 << 20;
@@ -15,9 +15,9 @@ const COPIED_BYTES_MAX: usize = 16 << 20;
 /// A scalar, or a list of scalars, and the keys that lead to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leaf {
-    /// Empty if the document is not a mapping.
+    /// The dotted path of keys; empty if the document is not a mapping.
     pub key: String,
-    /// A key without a value has one empty string.
+    /// The scalars' text. A key without a value has one empty string.
     pub values: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ impl Reader<'_> {
             }
             _ => return Err(self.error("the YAML is nested too deeply")),
         };
-        // The parser numbers anchors from 1.
+        // 0 means that the node has no anchor.
         if anchor != 0 {
             self.anchors.insert(anchor, leaves.clone());
         }
@@ -121,7 +121,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Accounts for one leaf, in each mapping that contains it.
+    /// Counts a leaf's size against `COPIED_BYTES_MAX`. Called once for each mapping that encloses
+    /// the leaf.
     fn charge(&mut self, name: &str, key: &str, values: &[String]) -> Result<(), String> {
         let texts = values.iter().map(String::as_str).chain([name, key]);
         self.copied_bytes += texts

@@ -98,8 +98,8 @@ fn beside(
     }
 }
 
-/// Whether the peer port requires authentication. A certificate from a public CA proves no
-/// membership.
+/// Whether the peer port authenticates members. TLS with the system's CAs does not count, because a
+/// certificate from a public CA does not prove membership.
 fn knows_members(options: &ServeOptions) -> bool {
     options.key_file.is_some()
         || (options.tls_mode == TlsMode::Require && !options.tls_use_system_ca)

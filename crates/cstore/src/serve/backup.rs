@@ -53,8 +53,8 @@ pub(crate) enum BackupOptionError {
     NoLocation(&'static str),
 }
 
-/// Reads the credentials and the key, but does not contact the store: a member must start during an
-/// outage.
+/// Opens the backup repository, if one is configured. Reads the credentials and the key, but does
+/// not contact the object store, because a member must be able to start while the store is down.
 pub(super) fn resolve(
     options: &ServeOptions,
 ) -> Result<Option<(Repository, AgentSettings)>, BackupOptionError> {
@@ -87,9 +87,9 @@ pub(super) fn resolve(
     Ok(Some((repository, settings)))
 }
 
-/// Creates the directory that `--backup-to` names, unless its parent is missing or empty, as a mount
-/// point is while nothing is mounted. A parent that will hold the data directory is no such mount
-/// point. The agent reports a missing directory until it exists.
+/// Creates the directory that `--backup-to` names, unless its parent is missing or empty and so may
+/// be an unmounted mount point. A parent that will also hold the data directory is exempt from this
+/// check. If the directory is not created, the backup agent reports it as missing until it exists.
 fn create_directory(directory: &Path, data_dir: &Path) {
     let parent = directory.parent().and_then(|it| std::fs::read_dir(it).ok());
     let has_entries = parent.is_some_and(|mut entries| entries.next().is_some());

@@ -12,7 +12,8 @@ use super::settings::Settings;
 /// Maximum connections waiting to be accepted.
 const BACKLOG: i32 = 4_096;
 
-/// The listening sockets of the process. They stay open while a server is replaced by another.
+/// The listening sockets of the process. They stay open when the server restarts within the
+/// process, as it does to join a replica set.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets {
     pub tcp: Vec<TcpListener>,
@@ -90,7 +91,8 @@ pub(crate) fn bind_tcp(address: SocketAddr, is_single_stack: bool) -> io::Result
 }
 
 impl Sockets {
-    /// Handles of the client sockets and the admin socket. To be called within the runtime.
+    /// Duplicates the client and admin sockets as tokio listeners. Must be called within a tokio
+    /// runtime.
     pub(super) fn for_server(
         &self,
     ) -> io::Result<(ClientListeners, Option<tokio::net::TcpListener>)> {

@@ -28,7 +28,7 @@ pub(super) fn server_log(options: &ServeOptions) -> Result<Arc<ProgramLog>, Sett
         let file = file.map_err(|error| unusable("log-file", path, &error))?;
         return Ok(ProgramLog::to_file(format, levels, file));
     }
-    // A log that cannot be written, such as a closed pipe, must not stop the server.
+    // Write errors are ignored below, so that a closed pipe does not stop the server.
     if options.log_to_stdout {
         let write = |_, line: &str| drop(writeln!(std::io::stdout().lock(), "{line}"));
         return Ok(ProgramLog::new(format, levels, write));

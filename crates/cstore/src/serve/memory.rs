@@ -1,4 +1,5 @@
-//! Relates `--memory` and `--worker-threads` to the machine or container.
+//! Reads the memory and CPU limits of the machine or container, for the defaults of `--memory` and
+//! `--worker-threads`.
 
 use node::{MEMORY_BYTES_DEFAULT, MemoryBudget, Notices, Part};
 
@@ -7,12 +8,14 @@ pub(crate) fn default_mib() -> u64 {
     MemoryBudget::for_machine(platform::memory_limit_bytes()).bytes() >> 20
 }
 
-/// The CPUs that the process may use, by its affinity mask and the quota of its cgroup (v1 or v2).
+/// The number of CPUs that the process may use, given its affinity mask and its cgroup quota (v1 or
+/// v2).
 pub(super) fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Logs a default budget that was lowered, and warns of a budget that the process cannot get.
+/// Warns if the budget reaches the memory limit. Otherwise logs both figures if the limit is small
+/// enough to lower the default budget.
 pub(super) fn report(budget: MemoryBudget, limit_bytes: Option<u64>, notices: &Notices) {
     let Some(limit_mib) = limit_bytes.map(|bytes| bytes >> 20) else {
         return;

@@ -79,7 +79,8 @@ pub(crate) fn bootstrap(flags: ServeFlags) -> Result<(PathBuf, Bootstrapped), St
         .node;
     initdb::defer(options).map_err(|error| error.to_string())?;
     let bootstrapped = node::bootstrap(&platform::OsDisk, &platform::OsEntropy, &config);
-    // Provisioning scripts run `cstore init` again while the member is up.
+    // A directory that a running member has locked counts as initialized, because provisioning
+    // scripts rerun `cstore init` while the member is up.
     let bootstrapped = bootstrapped.or_else(|error| {
         match node::Identity::read(&platform::OsDisk, &config.data_dir) {
             Ok(Some(identity)) if matches!(error, node::StartError::Locked { .. }) => {
@@ -100,8 +101,8 @@ pub(crate) fn prepare(options: &ServeOptions) -> Result<Settings, SettingsError>
     Settings::resolve(options)
 }
 
-/// Rejects a directory with MongoDB's files. The node does so too, but log files are opened before
-/// it starts, and may be inside that directory.
+/// Rejects a directory with MongoDB's files. The node repeats this check, but too late for the log
+/// files, which are opened before the node starts and may be inside that directory.
 pub(crate) fn reject_mongodb(data_dir: &Path) -> Result<(), node::StartError> {
     let entries = std::fs::read_dir(data_dir).into_iter().flatten().flatten();
     let names: Vec<_> = entries.map(|it| it.file_name()).collect();
@@ -122,7 +123,8 @@ fn tune_process() {
     let _ = platform::avoid_huge_pages();
     // If this is denied, the server keeps fewer files open.
     let _ = platform::raise_open_files_max();
-    // New threads inherit the short time slices, except those that lower their priority.
+    // Request short scheduler time slices. New threads inherit them, except threads that lower
+    // their priority.
     let _ = platform::prefer_short_turns();
 }
 

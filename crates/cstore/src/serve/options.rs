@@ -319,7 +319,7 @@ pub(crate) struct ServeOptions {
     pub memtable_kib: Option<u64>,
 }
 
-/// Returns the secrets in the text of a key file.
+/// A parser that extracts the secrets from the text of a key file.
 pub(crate) type SplitKeyFile = fn(&str) -> Result<Vec<String>, String>;
 
 /// What rotation does with the log file.
@@ -376,7 +376,7 @@ pub(crate) enum TlsMode {
     Require,
 }
 
-/// A boolean as environment variables and mongod's files spell it.
+/// Parses a boolean as environment variables and mongod's files spell it.
 pub(crate) fn parse_switch(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "1" | "yes" | "on" => Some(true),
@@ -461,8 +461,9 @@ impl ServeFlags {
             options.insecure = parse_switch(&value).ok_or(ConfigError::Insecure(value))?;
         }
         options.advertise = advertise.or(options.advertise);
-        // Outside a container the variables may be meant for another server, as in a project's
-        // `.env` file, and must not lock this one's clients out.
+        // `MONGO_INITDB_ROOT_*` enables authentication only under the container's entry point.
+        // Elsewhere the variables may be meant for another server, as in a project's `.env` file,
+        // and must not lock out this server's clients.
         options.auth |= std::env::var_os(super::initdb::SCRIPTS_VARIABLE).is_some()
             && super::initdb::has_root_user(|name| std::env::var(name).ok());
         Ok(options)

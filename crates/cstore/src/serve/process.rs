@@ -1,8 +1,9 @@
 //! One node's process: sockets, the node, the server, signals, and a clean stop.
 //!
 //! The ports are bound before the data directory is opened, so that a port conflict is reported at
-//! once. On a signal the server stops first, then the node, which flushes. A member that is invited
-//! to a replica set restarts both, while its client sockets stay open.
+//! once. On a signal the server stops first, then the node, which flushes. When `rs.initiate` or
+//! `rs.add` invites this member to a replica set, the server and the node restart, while the client
+//! sockets stay open.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -75,7 +76,8 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
         let starting = tokio::task::spawn_blocking(move || start_node(&config, log_dir.as_deref()));
         let node = tokio::select! {
             started = starting => started.expect("starting a node does not panic")?,
-            // A joining node may wait long to be admitted, and needs no clean shutdown.
+            // A joining node may wait a long time to be admitted, so a signal must interrupt the
+            // start. Such a node needs no clean shutdown.
             () = stop.received() => return Ok(()),
         };
         if let Some(serves) = serves.take() {
@@ -90,7 +92,8 @@ async fn serve(mut settings: Settings) -> Result<(), ServeError> {
             admins,
         );
         let backup = start_backup(&settings, &node)?;
-        // As in mongod, a removed member keeps running: a supervisor would restart it in a loop.
+        // In mongod mode a removed member keeps running, as mongod does. If it exited, a supervisor
+        // would restart it in a loop.
         let exits_if_removed = node.start_mode() == StartMode::Automatic;
         tokio::select! {
             reason = wait_for_end(node.clone()) => return match reason {
@@ -127,7 +130,8 @@ async fn stop_all(
     server.stop().await;
     let stopping = tokio::task::spawn_blocking(move || {
         let reason = node.stop();
-        // Last, so that a slow store does not delay the leadership transfer.
+        // Stop the backup agent last, so that a slow object store does not delay the leadership
+        // transfer.
         if let Some(backup) = backup {
             backup.stop();
         }
@@ -165,8 +169,8 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
     }
 }
 
-/// Prints a line that scripts wait for: to stdout if the log format is text, and to the server log
-/// if that is JSON or a file.
+/// Prints a line that scripts wait for. It goes to stdout if the log format is text, and to the
+/// server log if the format is JSON or the log is a file.
 fn announce(log: &Arc<ProgramLog>, text: String) {
     if log.format() == LogFormat::Text {
         println!("{text}");
@@ -176,7 +180,8 @@ fn announce(log: &Arc<ProgramLog>, text: String) {
     }
 }
 
-/// Resolves when this member is removed from the cluster, after which it can only stop.
+/// Resolves to a message when this member is removed from the cluster. A removed member cannot
+/// serve again.
 fn removal(node: &Node) -> oneshot::Receiver<String> {
     let (sender, receiver) = oneshot::channel();
     let sender = parking_lot::Mutex::new(Some(sender));

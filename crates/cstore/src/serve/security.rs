@@ -11,9 +11,9 @@ use super::options::{ServeOptions, TlsMode, Topology};
 
 /// The security configuration of a node's ports.
 pub(super) struct Protection {
-    /// For client connections.
+    /// The TLS configuration for client connections.
     pub encryption: Option<Encryption>,
-    /// For peer connections.
+    /// The authentication and TLS configuration for peer connections.
     pub members: Security,
 }
 

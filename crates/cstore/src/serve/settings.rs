@@ -22,7 +22,7 @@ use super::security::{Protection, ProtectionError};
 const TICK_MS: u64 = 10;
 /// The automatic election timeout on a LAN.
 const AUTOMATIC_ELECTION_TIMEOUT_MS_MIN: u64 = 150;
-/// Smaller segments and memtables would be mostly overhead.
+/// The minimum size of a WAL segment or a memtable. Smaller ones would be mostly overhead.
 const SIZE_KIB_MIN: u64 = 16;
 
 /// The startup settings of one node.
@@ -185,7 +185,8 @@ impl Settings {
     }
 }
 
-/// Clients must not take the file descriptors that storage needs.
+/// `--connections-max`, lowered if necessary so that clients cannot use up the file descriptors
+/// that storage needs.
 fn connections_max(options: &ServeOptions, notices: &Notices) -> usize {
     let budget = platform::DescriptorBudget::of_process();
     if budget.client_connections < options.connections_max {
@@ -199,7 +200,8 @@ fn connections_max(options: &ServeOptions, notices: &Notices) -> usize {
     options.connections_max.min(budget.client_connections)
 }
 
-/// The election timeout before any round trip is added.
+/// The base election timeout. Unless it was set explicitly, the node adds the measured round-trip
+/// time.
 fn election_timeout_ms(options: &ServeOptions) -> u64 {
     options
         .election_timeout_ms

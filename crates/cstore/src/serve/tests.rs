@@ -14,8 +14,9 @@ use test_certificates::Authority;
 
 use super::*;
 
-/// A flag, its equivalent in the file, another value in the file, and the flag's effect on the
-/// settings. `FILES` is a directory of certificates and secrets.
+/// One case per option: the flag, the equivalent line in the configuration file, a line with
+/// another value, and text that the flag must produce in the settings' debug output. `FILES` stands
+/// for a directory of certificates and secrets.
 const OPTIONS: &[(&str, &str, &str, &str)] = &[
     (
         "--data-dir=a",
@@ -366,7 +367,8 @@ fn files() -> &'static Path {
     made.path()
 }
 
-/// The resulting settings as text, or the error message.
+/// Resolves the flags and the configuration `file`. Returns the settings' debug output, or the
+/// error message.
 fn started_with(flags: &[&str], file: &str) -> Result<String, String> {
     let files = files().to_str().expect("plain");
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -464,9 +466,9 @@ fn the_list_of_options_is_whole() {
                 .next()
                 .expect("a name")
         })
-        // An open file's debug output differs on each start.
+        // Not in `OPTIONS`. The audit log's debug output differs on each start.
         .chain(["config", "insecure", "audit-log"])
-        // Secrets have no debug output; see the next test.
+        // These secrets have no debug output, so the next test covers them.
         .chain(["backup-key-file", "s3-credentials-file"])
         .collect();
     let command = CommandLine::command();

@@ -22,7 +22,7 @@ const HELD_SUFFIX: &str = "-held";
 
 /// Change streams on the collection, consumed on a dedicated thread.
 pub(super) struct Watchers {
-    /// Shared by all streams, so that ending it closes them all.
+    /// The session of all streams. Ending the session closes their cursors.
     session: RawDocumentBuf,
     told: Arc<Told>,
     failure: Receiver<ClientError>,
@@ -77,7 +77,7 @@ impl Watchers {
             failure,
             thread,
         };
-        // If the channel was closed instead, `check` returns the error.
+        // If the thread failed before all streams were open, `check` returns its error.
         let _ = is_ready.recv();
         watchers.check()?;
         Ok(watchers)
@@ -91,7 +91,7 @@ impl Watchers {
     /// Closes the streams. Fails if any of them failed during the run.
     pub fn stop(self, client: &mut Client) -> Result<(), CliError> {
         self.check()?;
-        // `endSessions` closes only cursors that have no `getMore` in progress.
+        // Stop the streams first: `endSessions` skips cursors that have a `getMore` in progress.
         self.told.is_enough.store(true, Ordering::Relaxed);
         if self.thread.join().is_err() {
             return Err(CliError::Failed("a worker thread panicked".to_owned()));
@@ -108,7 +108,7 @@ impl Watchers {
     }
 }
 
-/// One client's stream.
+/// One change stream, on its own connection.
 struct ChangeStream {
     connection: Connection,
     next: Vec<u8>,
@@ -157,7 +157,8 @@ impl OpenTransactions {
     pub fn begin(client: &mut Client, args: &BenchArgs) -> Result<OpenTransactions, CliError> {
         let collection = format!("{}{HELD_SUFFIX}", args.collection);
         if args.open_transactions > 0 {
-            // Create the collection first: a transaction that creates it would lock out the others.
+            // Create the collection first: a transaction that creates it would block the other
+            // transactions.
             let document = rawdoc! { "n": 0 };
             let command = rawdoc! { "insert": collection.as_str() };
             client.write(&args.db, &command, Some(("documents", &[document])))?;
@@ -174,7 +175,7 @@ impl OpenTransactions {
         Ok(OpenTransactions(sessions.collect::<Result<_, CliError>>()?))
     }
 
-    /// Fails if any of the transactions was no longer open.
+    /// Aborts the transactions. Fails if any of them was no longer open.
     pub fn abort(self, client: &mut Client) -> Result<(), CliError> {
         for session in self.0 {
             let command = rawdoc! {

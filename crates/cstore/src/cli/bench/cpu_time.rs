@@ -4,7 +4,7 @@ use bson::{Bson, Document};
 
 use super::super::status;
 
-/// Units of /proc/PID/stat: USER_HZ, 100 on every Linux that Rust builds for.
+/// The unit of the times in `/proc/PID/stat`: USER_HZ, which is 100 on all of Rust's Linux targets.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Total CPU seconds of all members; `None` if a member is remote or `/proc` is unavailable.
@@ -21,7 +21,8 @@ fn of_member(member: &Bson) -> Option<f64> {
     in_stat(&std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?)
 }
 
-/// User plus system time. The preceding program name may contain spaces and parentheses.
+/// The user plus system CPU seconds in a `/proc/PID/stat` line. Fields are counted from the last
+/// `)`, because the program name may contain spaces and parentheses.
 fn in_stat(stat: &str) -> Option<f64> {
     let (_, numbers) = stat.rsplit_once(')')?;
     let mut numbers = numbers.split_ascii_whitespace().skip(11);

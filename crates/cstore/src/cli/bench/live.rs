@@ -13,7 +13,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
 /// The state that the progress line displays.
 pub(super) struct LiveView<'a> {
-    /// Draw nothing, only wait.
+    /// If set, `show` waits for the run to end without drawing anything.
     pub quiet: bool,
     pub measured: Limit,
     pub timeline: &'a Timeline,

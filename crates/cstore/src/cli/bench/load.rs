@@ -23,7 +23,7 @@ use super::{BenchArgs, Workload};
 /// Latencies are recorded with three significant digits, from 1 µs to 10 minutes.
 pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
 const LATENCY_DIGITS: u8 = 3;
-/// An operation that still fails after this time aborts the run.
+/// How long an operation is retried before its error aborts the run.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Delay before a retry.
 const REPEAT_PAUSE: Duration = Duration::from_millis(5);
@@ -39,15 +39,15 @@ pub(super) struct Outcome {
     pub beside: Beside,
     /// Change events received by all watchers, including warm-up.
     pub events_told: u64,
-    /// One point per second.
+    /// The time series of throughput and latency, with one point per second.
     pub points: Vec<Point>,
     pub whole: Whole,
 }
 
 /// Additional measurements of the transaction workload.
 pub(super) struct Beside {
-    /// Latencies of updates outside transactions, of which each connection makes one after each
-    /// transaction.
+    /// Latencies of the non-transactional update that each connection sends after each transaction,
+    /// as a baseline.
     pub update_us: Histogram<u64>,
     /// Transactions retried after a conflict.
     pub run_again: u64,
@@ -58,7 +58,7 @@ pub(super) struct Beside {
 pub(super) struct Whole {
     pub elapsed: Duration,
     pub operations: u64,
-    /// Operations that write.
+    /// The number of write operations.
     pub writes: u64,
     /// Documents inserted.
     pub inserted: u64,
@@ -84,7 +84,7 @@ impl Outcome {
         }
     }
 
-    /// Adds the figures of another thread.
+    /// Merges another thread's results into `self`.
     fn add(&mut self, other: &Outcome) {
         const SAME: &str = "histograms of the same shape";
         self.latency_us.add(&other.latency_us).expect(SAME);
@@ -115,7 +115,7 @@ pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<
     let plan = Plan {
         clients: args.concurrency as usize,
         threads: usize::from(args.threads).min(args.concurrency as usize),
-        // No warm-up: the supply of documents is finite, so every delete is measured.
+        // `bulkDelete` gets no warm-up, which would use up the documents to be deleted.
         warm_up: match args.workload {
             Workload::BulkDelete => Duration::ZERO,
             _ => Duration::from_secs_f64(args.warmup),
@@ -154,7 +154,7 @@ pub(super) fn run(args: &BenchArgs, access: &Access, address: String) -> Result<
         },
     )?;
     let mut outcome = Outcome::empty();
-    // Dropping a tally hands its last second to the timeline.
+    // Iterate by value: dropping a tally submits its last histogram to the timeline.
     for tally in tallies {
         outcome.add(&tally.outcome);
     }
@@ -175,7 +175,8 @@ impl From<RunError> for CliError {
 struct Completed {
     documents: u64,
     writes: bool,
-    /// The single update that follows a transaction, which is measured separately.
+    /// Whether this is the baseline update that follows a transaction, which is measured
+    /// separately.
     is_beside: bool,
     retries: u64,
     run_again: u64,
@@ -254,7 +255,8 @@ impl Connector for Workers<'_> {
     }
 }
 
-/// One connection, which cycles through the transfer, if there is one, and the messages.
+/// One benchmark client. It cycles through its operations: the `transfer` transaction, if any, and
+/// then each of `messages`.
 struct Worker {
     shared: Arc<Shared>,
     link: Link,

@@ -1,8 +1,8 @@
 //! `cstore bench`: throughput and latency of one kind of operation, with many connections on few
 //! threads.
 //!
-//! The client must be cheap because it shares the machine with the server: messages are built once
-//! and patched in place, replies are not deserialized, and latencies go into one histogram per
+//! The client must use little CPU because it shares the machine with the server: messages are built
+//! once and patched in place, replies are not deserialized, and latencies go into one histogram per
 //! thread and second. Writes carry a session and a `txnNumber`, as in drivers, so an operation
 //! retried after a failover is applied and counted once.
 
@@ -233,7 +233,7 @@ fn write(file: &Path, content: &str) -> Result<(), CliError> {
 /// Drops the collection, and reloads it if the workload needs existing documents.
 fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
     match client.run(&args.db, &rawdoc! { "drop": args.collection.as_str() }) {
-        // NamespaceNotFound.
+        // Code 26 is NamespaceNotFound.
         Ok(_) | Err(ClientError::Command { code: 26, .. }) => {}
         Err(error) => return Err(error.into()),
     }

@@ -25,7 +25,7 @@ const LINES: [(&str, &str, f64); 3] = [
 ];
 const THROUGHPUT_COLOUR: &str = "#2e7d4f";
 
-/// Draws the points under a title and a line of figures.
+/// Renders the points as an SVG document, with `figures` as its subtitle.
 pub(super) fn svg(title: &str, figures: &str, points: &[Point]) -> String {
     let points = merged(points);
     let mut picture = format!(
@@ -48,12 +48,13 @@ pub(super) fn svg(title: &str, figures: &str, points: &[Point]) -> String {
     picture
 }
 
-/// One or more seconds, merged: the highest max and p99, and the mean of p50 and throughput.
+/// One plotted sample, which covers one or more seconds: their highest max and p99 latency, and
+/// their mean p50 latency and throughput.
 #[derive(Clone, Copy)]
 struct Column {
     second: f64,
     per_second: f64,
-    /// Milliseconds, in the order of [`LINES`]; `None` if no operation completed.
+    /// Latencies in the order of [`LINES`]; `None` if no operation completed.
     latencies_ms: Option<[f64; 3]>,
 }
 
@@ -129,7 +130,7 @@ impl Axis {
         self.places.0 + part * (self.places.1 - self.places.0)
     }
 
-    /// Round tick values; a linear axis gets at most `intervals` intervals.
+    /// The tick positions, at round values. A linear axis gets at most `intervals` intervals.
     fn ticks(&self, intervals: f64) -> Vec<f64> {
         if self.logarithmic {
             let decades = self.low as i32..=self.high as i32;
@@ -214,7 +215,7 @@ fn draw_time(picture: &mut String, time: &Axis) {
     );
 }
 
-/// The horizontal lines of a panel and the values beside them.
+/// Draws a panel's horizontal grid lines and their labels.
 fn grid(picture: &mut String, scale: &Axis, unit: &str) {
     for value in scale.ticks(VALUE_INTERVALS) {
         let y = scale.at(value);
@@ -234,7 +235,7 @@ fn legend(picture: &mut String, at: (f64, f64), name: &str, colour: &str) {
     text(picture, (x + 23.0, y + 4.0), "start", 12, name);
 }
 
-/// A line that breaks where there is no point.
+/// Draws a line through `places`, with a gap at each `None`.
 fn polyline(
     picture: &mut String,
     places: impl Iterator<Item = Option<(f64, f64)>>,

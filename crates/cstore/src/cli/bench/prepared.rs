@@ -73,7 +73,8 @@ pub(super) fn template(body: &RawDocumentBuf, sequence: Option<Sequence<'_>>) ->
     Template::new(body, sequence, &ID_MARK.to_le_bytes())
 }
 
-/// The message for one operation; its documents get consecutive ids from `first_id`.
+/// Patches the template for one operation: sets its `txnNumber` to `number`, and gives its
+/// documents consecutive ids from `first_id`.
 pub(super) fn fill(message: &mut Template, number: i64, first_id: i64) -> &[u8] {
     message.set_number(number);
     for (which, id) in (0..message.ids()).zip(first_id..) {
@@ -82,14 +83,14 @@ pub(super) fn fill(message: &mut Template, number: i64, first_id: i64) -> &[u8] 
     message.bytes()
 }
 
-/// The messages one connection alternates between.
+/// The request templates of the workload, which a connection sends in rotation.
 pub(super) fn messages(args: &BenchArgs, session: &RawDocumentBuf) -> Vec<Template> {
     match args.workload {
         Workload::Insert => vec![insert(args, session, 1)],
         Workload::InsertMany => vec![insert(args, session, args.batch as usize)],
         Workload::Read => vec![read(args, session)],
-        // The transaction workload sends this update between transfers, on the same session, as a
-        // driver would.
+        // The transaction workload sends this update between its transactions, on the same session,
+        // as a driver would.
         Workload::Update | Workload::Transaction => {
             vec![update(args, session)]
         }

@@ -1,5 +1,5 @@
-//! What `bench` requires of the server, which may be MongoDB. The check runs before the collection
-//! is dropped, so a run that is rejected changes nothing.
+//! Checks that the server, which may be MongoDB, can run the workload. The check runs before the
+//! collection is dropped, so a run that is rejected changes nothing.
 
 use bson::rawdoc;
 use client::{Client, ClientError};
@@ -8,7 +8,7 @@ use super::super::CliError;
 use super::transfer::Level;
 use super::{BenchArgs, Workload};
 
-/// MongoDB's answer to `cstoreStatus`.
+/// The error code that MongoDB returns for `cstoreStatus`.
 pub(super) const COMMAND_NOT_FOUND: i32 = 59;
 
 /// Fails if the server cannot run the workload.

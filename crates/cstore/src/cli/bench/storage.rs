@@ -1,5 +1,5 @@
-//! The cost of a run in syncs, bytes and CPU time, from the members' counters (`space` in
-//! `cstoreStatus`) and process statistics before and after it.
+//! The cost of a run in syncs, bytes and CPU time, computed from the members' counters (`space` in
+//! `cstoreStatus`) and process statistics before and after the run.
 //!
 //! The leader's counters represent any member, since all write the same data. If the leader changed
 //! or restarted during the run, the counters are not comparable and no cost is reported.
@@ -25,7 +25,7 @@ pub(super) struct Counters {
     compacted: u64,
     memtables: u64,
     tables: u64,
-    /// Total of all members, if they run on this machine.
+    /// The total CPU time of all members, if they run on this machine.
     processor_seconds: Option<f64>,
 }
 
@@ -72,7 +72,7 @@ impl Counters {
 pub(super) struct Cost {
     fsyncs_per_second: f64,
     operations_per_fsync: Option<f64>,
-    /// Bytes of documents that were written; updates count as a document each.
+    /// The size of the documents written. An update counts as one whole document.
     user_bytes: u64,
     log_bytes: u64,
     flushed_bytes: u64,
@@ -81,12 +81,12 @@ pub(super) struct Cost {
     pending_bytes: u64,
     /// Growth of SSTables and memtables per inserted document.
     bytes_per_document: Option<f64>,
-    /// Total of all members.
+    /// CPU time per operation, summed over all members.
     processor_us_per_operation: Option<f64>,
 }
 
 impl Cost {
-    /// Computed from the counters before and after the run, including warm-up.
+    /// Computes the cost from the counters before and after the run, including warm-up.
     pub fn between(
         before: Option<Counters>,
         after: Option<Counters>,

@@ -1,6 +1,6 @@
-//! Per-second latency. Each thread records into a histogram for the second in which its operations
-//! complete, and submits it when the next second begins. A second becomes a point once all threads
-//! have moved past it.
+//! Per-second latency statistics. Each thread records its completed operations in a histogram for
+//! the current second, and submits the histogram when the next second begins. Once all threads have
+//! moved past a second, its merged histogram is reduced to a `Point`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const DIGITS: u8 = 2;
 /// One second of the measurement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Point {
-    /// Since the measurement began.
+    /// The offset from the start of the measurement.
     pub second: u64,
     /// Operations completed in this second.
     pub operations: u64,

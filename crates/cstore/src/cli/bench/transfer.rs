@@ -34,7 +34,7 @@ impl Transfer {
             Level::Snapshot => "snapshot",
             Level::Strict => "linearizable",
         };
-        // Single updates change another field.
+        // Transfers change `balance`, whose sum the baseline updates of `n` do not affect.
         let update = |amount: i32| {
             let mut body = rawdoc! {
                 "update": args.collection.as_str(), "ordered": true, "lsid": session.clone(), "txnNumber": Template::NUMBER,

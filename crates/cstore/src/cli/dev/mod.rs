@@ -1,6 +1,7 @@
 //! `cstore dev`: a local cluster on loopback, with one process per node. Stops all nodes on exit.
 //!
-//! The data directory can be reused: nodes that have an identity restart, and new nodes join them.
+//! The data directory can be reused: nodes that are already members restart, and new nodes join
+//! them.
 
 mod processes;
 
@@ -26,7 +27,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const URI_RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
-/// WAL that a node retains for a stopped member.
+/// The amount of WAL that a node retains so that a stopped member can catch up.
 const LOG_RETAINED_MIB: u64 = 512;
 
 /// The flags of `dev`.
@@ -81,8 +82,8 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Waits until all nodes are ready, prints their addresses and reports exits. Returns only on
-/// error.
+/// Waits until all nodes are ready and prints their addresses, then reports each node that exits.
+/// Returns only on error.
 async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
     let replica_set = wait_until_ready(nodes, args.auth).await?;
     super::print(&describe(nodes, &replica_set, args.auth))?;
@@ -183,14 +184,15 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
     let Some((primary, hosts, replica_set)) = primary else {
         return Err("no primary has been elected yet".to_owned());
     };
-    // An unauthenticated client sees only the voters' addresses.
+    // With authentication, `cstoreStatus` is unavailable, so count the voters that `hello` lists.
     let voters = if auth {
         Ok(hosts)
     } else {
         count_voters(primary)
     };
     match voters {
-        // There are more if a node restarted on an empty directory: its old ID is still a member.
+        // Voters can outnumber nodes: if a node restarted on an empty directory, its old ID is
+        // still a member.
         Ok(voters) if voters >= addresses.len() => Ok(replica_set),
         Ok(voters) => Err(format!("{voters} of {} nodes are voters", addresses.len())),
         Err(error) => Err(error.to_string()),
@@ -200,7 +202,8 @@ fn check_ready(addresses: &[String], auth: bool) -> Result<String, String> {
 fn count_voters(primary: &str) -> Result<usize, CliError> {
     let mut connection = Connection::open(primary, None, CONNECT_TIMEOUT, CONNECT_TIMEOUT * 4)?;
     let reply = match connection.run("admin", rawdoc! { "cstoreStatus": 1 }) {
-        // With `--auth`, an unauthenticated client sees the voters but not their reachability.
+        // `--auth` may be among the `serve` flags. Fall back to `hello`, which lists the voters but
+        // not their reachability.
         Err(ClientError::Unauthorized { .. }) => {
             let hello = connection.hello()?;
             return Ok(hello.get_array("hosts").into_iter().flatten().count());
@@ -246,8 +249,8 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     })?;
     let directory = |number: u16| args.data_dir.join(format!("node{number}"));
     let peer = |number: u16| format!("127.0.0.1:{}", args.base_port + number + PEER_PORT_OFFSET);
-    // Node 0 bootstraps the cluster, unless a node already has an identity: then all new nodes
-    // join.
+    // Node 0 bootstraps the cluster, unless some node is already a member. In that case every new
+    // node joins the existing cluster.
     let founded = (0..args.nodes).any(|number| has_identity(&directory(number)));
     let mut further_flags = with_small_defaults(&args.serve_flags);
     if args.auth {
@@ -286,7 +289,8 @@ fn plan(args: &DevArgs) -> Result<Vec<Plan>, CliError> {
     Ok(plans)
 }
 
-/// Adds limits that do not grow with the machine, unless a flag or a configuration file may set them.
+/// Adds small defaults for `--memory` and `--log-retained-mib`, which otherwise scale with the
+/// machine. A default is omitted if `flags` contains that flag or `--config`.
 fn with_small_defaults(flags: &[String]) -> Vec<String> {
     let is_given = |name: &str| {
         flags

@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 
 use super::super::CliError;
 
-/// A node that has not stopped by itself after this long is killed.
+/// How long a node may take to exit after SIGTERM before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Lines of a dead node's log that are shown.
+/// The number of log lines shown when a node dies.
 const LAST_WORDS_LINES: usize = 8;
 
-/// Logged by a node that exits because it was removed ([`node::removed_text`]).
+/// The text that a node logs when it exits because it was removed ([`node::removed_text`]).
 const REMOVED: &str = "was removed from the cluster";
 
 /// Environment variable that marks a child of `dev`.
@@ -94,12 +94,12 @@ impl Plan {
             .stdout(log.try_clone()?)
             .stderr(log)
             .process_group(0);
-        // The nodes run without authentication.
+        // Keep `MONGO_INITDB_ROOT_*` from enabling authentication or creating a user.
         for variable in crate::serve::initdb::VARIABLES {
             command.env_remove(variable);
         }
-        // A new node contacts only the first member: nodes that are still joining would accept its
-        // connection but could not reply.
+        // A new node contacts only the first address in `join`: nodes that are still joining would
+        // accept its connection but could not reply.
         let known = self.directory.join("identity").exists();
         let join = if known {
             &self.join[..]
@@ -115,7 +115,7 @@ impl Plan {
 
 /// How a process exited, with a message.
 pub(super) enum Death {
-    /// It exited because it was removed from the cluster.
+    /// The node was removed from the cluster.
     Removed(String),
     Died(String),
 }
@@ -145,7 +145,7 @@ impl Node {
         self.child.as_ref().map_or(0, Child::id)
     }
 
-    /// Reports the process's exit, once.
+    /// Polls the process. Returns `Some` only on the first call after it has exited.
     pub fn has_died(&mut self) -> Result<Option<Death>, CliError> {
         let Some(child) = &mut self.child else {
             return Ok(None);

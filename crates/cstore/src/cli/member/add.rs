@@ -1,9 +1,9 @@
 //! `cstore member add [HOST:PEERPORT]`: monitors a joining node until it becomes a voter.
 //!
-//! The node itself requests to join, with `cstore serve --join`, since only it knows its data
-//! directory. This command prints how to start it, waits for it and shows its progress, and is safe
-//! to interrupt and repeat. It changes the cluster only with `--learner`, by demoting a node that
-//! joined without that flag.
+//! The new node itself requests to join, with `cstore serve --join`, since only that node knows its
+//! data directory. This command prints how to start the node, waits for it and shows its progress,
+//! and is safe to interrupt and repeat. The command changes the cluster only with `--learner`, by
+//! demoting a node that joined without that flag.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -96,12 +96,13 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Watches one node.
+/// Tracks the progress of the joining node.
 struct Follower {
     peer: Option<String>,
-    /// The members at the start. They match only if `peer` names them.
+    /// The IDs of the members that existed when the command started. Without `peer`, the joining
+    /// node is the member that is not among them.
     known: BTreeSet<i64>,
-    /// Whether it is meant to be non-voting.
+    /// Whether the node is to be a permanent non-voting member (`--learner`).
     non_voting: bool,
     id: Option<i64>,
     bar: TransferProgress,

@@ -33,7 +33,7 @@ pub(super) fn run(args: &DemoteArgs) -> Result<ExitCode, CliError> {
     conversation.conclude(&doc! { "demoted": id, "already": already, "leader": after.leader })
 }
 
-/// Returns whether the member was non-voting already.
+/// Demotes the member, and returns whether it was already non-voting.
 pub(super) fn demote(conversation: &mut Conversation, id: i64) -> Result<bool, CliError> {
     let reply = conversation.ask(&rawdoc! { "cstoreDemoteMember": 1, "member": id })?;
     Ok(reply.get_bool("already").unwrap_or(false))

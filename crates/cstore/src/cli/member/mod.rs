@@ -58,20 +58,20 @@ pub(crate) fn run(command: &MemberCommand) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Error codes whose message is meant for the operator: unknown member, and a change that the
-/// current membership does not allow.
+/// Error codes whose message is shown to the operator as is: unknown member (74), and a change that
+/// the current membership does not allow (103).
 const REFUSALS: [i32; 2] = [74, 103];
 /// The error code for a change that is still in progress; the command should be retried.
 const UNDER_WAY: i32 = 262;
-/// A leader replies sooner, even if the change is still in progress, unless it is partitioned or
-/// hung.
+/// The timeout for one reply. A leader replies within this time even while the change is in
+/// progress, unless it is partitioned or hung.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The client session with the leader for one membership change.
 struct Conversation {
     access: Access,
     client: Client,
-    /// How long a change may take.
+    /// How long a change is retried while it is in progress (`--wait`).
     patience: Duration,
     json: bool,
 }
@@ -155,7 +155,8 @@ impl Cluster {
         self.members.iter().find(|member| member.id == id)
     }
 
-    /// An older leader lacks the commands for non-voting members and would give no useful error.
+    /// Fails unless the cluster's feature level supports non-voting members. Checked on the client,
+    /// because an older leader lacks the commands and would give no useful error.
     fn require_non_voting_level(&self) -> Result<(), CliError> {
         let (level, needed) = (self.feature_level, node::FEATURE_LEVEL_NON_VOTING);
         if level >= i64::from(needed) {
@@ -212,7 +213,7 @@ impl Cluster {
     }
 }
 
-/// Ids in a reply's array.
+/// The member IDs in the array `field` of a reply.
 fn ids(reply: &RawDocument, field: &str) -> Vec<i64> {
     let Ok(array) = reply.get_array(field) else {
         return Vec::new();

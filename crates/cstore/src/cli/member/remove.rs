@@ -39,7 +39,8 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
     let mut members = bson::RawArrayBuf::new();
     named.iter().for_each(|id| members.push(*id));
     let reply = conversation.ask(&rawdoc! { "cstoreRemoveMembers": 1, "members": members })?;
-    // After a lost reply, the retry does not list the members that the first attempt removed.
+    // If a reply was lost, the retry's reply omits the members that the first attempt removed. So
+    // also count every node that was a member before the command.
     for id in &named {
         let removed = ids(&reply, "removed").contains(id) || before.member(*id).is_some();
         conversation.say(&match removed {

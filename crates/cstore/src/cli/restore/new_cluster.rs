@@ -133,7 +133,7 @@ fn usage(message: &str) -> CliError {
     CliError::Failed(message.to_owned())
 }
 
-/// A dump cannot initialize a cluster.
+/// The error for a dump given with `--data-dir`: only a backup can initialize a cluster.
 fn not_a_backup(path: &Path) -> CliError {
     CliError::File {
         path: path.display().to_string(),

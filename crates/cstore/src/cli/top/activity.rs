@@ -9,7 +9,7 @@ use crate::cli::status::MemberStatus;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Activity {
-    /// Milliseconds since 1970, as are all times.
+    /// The current time. All timestamps are in milliseconds since the Unix epoch.
     pub now_ms: i64,
     /// The member that replied.
     pub member: i64,
@@ -73,7 +73,7 @@ pub(super) struct SlowCommand {
     pub command: String,
     pub namespace: String,
     pub took_ms: i64,
-    /// The number of similar commands.
+    /// The number of similar commands that this entry summarizes.
     pub times: i64,
     pub plan: Option<String>,
     pub documents_examined: Option<i64>,
@@ -107,7 +107,7 @@ pub(super) struct Event {
     pub at_ms: i64,
     pub severity: String,
     pub sentence: String,
-    /// The members that reported it.
+    /// The IDs of the members that reported the event.
     pub members: Vec<i64>,
 }
 

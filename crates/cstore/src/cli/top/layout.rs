@@ -46,7 +46,8 @@ pub(super) struct Column {
     pub head: &'static str,
     pub cells: Vec<Piece>,
     pub is_number: bool,
-    /// In a narrow terminal, the highest values are dropped first. 0 is kept, truncated if needed.
+    /// The order in which columns are dropped in a narrow terminal, highest value first. A column
+    /// with 0 is never dropped, only truncated.
     pub spare: u8,
 }
 
@@ -161,9 +162,9 @@ pub(super) fn fit(line: &Line, width: usize) -> Line {
     fitting
 }
 
-/// Sections one below the other, with an empty line between two. Where there are too many rows, the
-/// longest section loses its last ones. The first `pinned` sections are cut only if they alone
-/// exceed the height.
+/// Stacks the sections vertically, separated by empty lines. If they exceed the height, rows are
+/// removed from the end of the longest section. The first `pinned` sections are cut only if they
+/// alone exceed the height.
 pub(super) fn stack(mut sections: Vec<Vec<Line>>, pinned: usize, size: Size) -> Vec<Line> {
     sections.retain(|section| !section.is_empty());
     let rows = |sections: &[Vec<Line>]| {

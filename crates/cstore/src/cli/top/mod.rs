@@ -1,8 +1,8 @@
 //! `cstore top`: a terminal dashboard of cluster activity, refreshed every second. With `--once`,
 //! or if stdout is not a terminal, it prints one page and exits.
 //!
-//! Any member reports on the whole cluster (`cstoreActivity`); if it becomes unreachable, another
-//! one is used.
+//! Any member can report on the whole cluster (`cstoreActivity`). If the polled member becomes
+//! unreachable, `top` switches to another.
 
 mod activity;
 mod layout;
@@ -21,7 +21,7 @@ use self::activity::Activity;
 use self::layout::Size;
 use super::{CliError, ClusterArgs, status};
 
-/// Reply timeout, which includes the time the member needs to query the others.
+/// The reply timeout. It includes the time that the polled member needs to query the other members.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Seconds of history shown.
 const SECONDS_SHOWN: i64 = 120;
@@ -58,7 +58,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 
 pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
     let mut source = Source::new(args.cluster.access()?);
-    // An error in the first poll is reported like that of any other command.
+    // Poll once before opening the screen, so that an error is printed as for any other subcommand.
     let first = source.look()?;
     if args.json {
         let json = Bson::Document(first).into_relaxed_extjson();
@@ -94,7 +94,7 @@ fn look_on(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Acti
 struct Source {
     access: Access,
     connection: Option<Connection>,
-    /// Start of the requested time series, in seconds by the members' clocks.
+    /// The start of the time series to request, in Unix seconds on the server's clock.
     since: i64,
 }
 
@@ -107,7 +107,7 @@ impl Source {
         }
     }
 
-    /// Fetches the activity, switching to another member if this one is unreachable.
+    /// Fetches the activity, switching to another member if the connected one is unreachable.
     fn look(&mut self) -> Result<Document, CliError> {
         if let Some(connection) = &mut self.connection {
             match ask(connection, self.since) {
@@ -127,7 +127,8 @@ impl Source {
         Ok(found)
     }
 
-    /// Adds the discovered members to the seed list, in case the current one becomes unreachable.
+    /// Adds the discovered members to the seed list, in case the connected member becomes
+    /// unreachable.
     fn remember(&mut self, found: &Document) {
         for member in status::members(found).unwrap_or_default() {
             if !member.listen.is_empty() && !self.access.hosts.contains(&member.listen) {

@@ -130,7 +130,8 @@ fn members(activity: &Activity, width: usize) -> Vec<Line> {
     }
     let warnings = activity.warnings.iter();
     lines.extend(warnings.map(|warning| vec![piece(warning, Style::Bad)]));
-    // Not in the headers, where it would push other columns off a narrow terminal.
+    // The averaging window gets its own line: in the column headers it would push other columns off
+    // a narrow terminal.
     let window = "writes/s and reads/s: average of the last 5 s";
     lines.push(vec![piece(window, Style::Quiet)]);
     lines
@@ -193,7 +194,8 @@ fn events(activity: &Activity) -> Vec<Line> {
             piece(format!("{}  ", time(event.at_ms)), Style::Quiet),
             piece(&event.sentence, style),
         ];
-        // Name the member if only one reported the event, which may then be local to it.
+        // If only one member reported the event, name that member, since the event may be local to
+        // it.
         if let [member] = event.members[..]
             && activity.members.len() > 1
         {
@@ -216,7 +218,7 @@ fn titled(title: &str, rows: Vec<Line>) -> Vec<Line> {
     }
 }
 
-/// A table of up to `ROWS_MAX` rows; empty if there are none.
+/// A table of the first `ROWS_MAX` rows, or no lines if `rows` is empty.
 fn list<T>(
     rows: &[T],
     width: usize,

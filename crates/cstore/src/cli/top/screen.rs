@@ -59,7 +59,7 @@ pub(super) fn show(
     Ok(())
 }
 
-/// Whether a retry cannot succeed.
+/// Whether the error is permanent, so that polling again is pointless.
 fn is_final(error: &CliError) -> bool {
     match error {
         CliError::Client(error) => error.is_refusal(),
@@ -107,7 +107,8 @@ struct Screen(Stdout);
 
 impl Screen {
     fn open() -> std::io::Result<Self> {
-        // A panic exits the process without running destructors.
+        // A panic exits the process without running destructors, so restore the terminal in a panic
+        // hook.
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
             give_back();
@@ -183,7 +184,7 @@ impl Drop for Screen {
     }
 }
 
-/// Restores the terminal. Errors are ignored, because it may have been closed.
+/// Restores the terminal. Errors are ignored, because the terminal may have been closed.
 fn give_back() {
     let mut out = stdout();
     let _ = queue!(out, cursor::Show, EnableLineWrap, LeaveAlternateScreen);

@@ -8,7 +8,8 @@ use crate::serve::Settings;
 const IMAGE: (&str, &str) = (MONGO_IMAGE_VARIABLE, "1");
 const DISABLED: &str = "security:\n  authorization: disabled\n";
 
-/// The sources that the ports accept, and the warnings.
+/// Resolves a `--bind_ip_all` setup. Returns the source addresses that it accepts, and its
+/// warnings.
 fn exposed(line: &str, file: &str, variables: &[(&str, &str)]) -> Result<(Sources, String), Error> {
     let given = given_with(&format!("--bind_ip_all {line}"), file, variables)?;
     let mut options = translate::translate(&given, Vec::new())?.options;

@@ -18,7 +18,7 @@ pub(crate) const VARIABLES: [&str; 4] = [
     "MONGO_INITDB_ROOT_USERNAME_FILE",
     "MONGO_INITDB_ROOT_PASSWORD_FILE",
 ];
-/// A longer file was probably specified by mistake.
+/// The size limit of a `_FILE` value. A larger file was probably specified by mistake.
 const FILE_BYTES_MAX: u64 = 4096;
 
 /// The name and password of the root user.
@@ -69,7 +69,7 @@ pub(crate) fn has_root_user(lookup: impl Fn(&str) -> Option<String>) -> bool {
 }
 
 impl RootCredentials {
-    /// `None` if no variable is set.
+    /// Reads the credentials from the environment; `None` if no variable is set.
     pub(crate) fn from_env() -> Result<Option<Self>, CredentialsError> {
         Self::read(&|name| std::env::var_os(name))
     }
@@ -123,7 +123,7 @@ fn line_of(variable: &'static str, path: &Path) -> Result<String, CredentialsErr
 mod tests {
     use super::*;
 
-    /// Names are given without their common prefix.
+    /// Reads credentials from `variables`, whose names omit the `MONGO_INITDB_ROOT_` prefix.
     fn read(variables: &[(&str, &str)]) -> Result<Option<RootCredentials>, String> {
         let lookup = |name: &str| {
             let name = name.strip_prefix("MONGO_INITDB_ROOT_");

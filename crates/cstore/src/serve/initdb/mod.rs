@@ -1,9 +1,10 @@
-//! First initialization, as in the `mongo` image: the root user from `MONGO_INITDB_ROOT_*`, then
-//! the scripts that the container's entry point has named.
+//! Initializes a new database as MongoDB's image does: creates the root user from
+//! `MONGO_INITDB_ROOT_*`, then runs the scripts in the directory that the container's entry point
+//! names.
 //!
-//! Both run before the server's ports open, on a node without a peer port, so no client or member
-//! sees a partly initialized database. [`progress`] makes them resume after a crash. They never run
-//! on a directory that has served clients, or on a member that joins a cluster.
+//! Both steps run before the server's ports open, on a node without a peer port, so no client or
+//! member sees a partly initialized database. [`progress`] lets them resume after a crash. They
+//! never run on a directory that has served clients, or on a member that joins a cluster.
 
 mod credentials;
 mod progress;
@@ -27,10 +28,12 @@ pub(crate) use credentials::{USERNAME, VARIABLES, has_root_user};
 use progress::Progress;
 use scripts::{Script, ScriptError};
 
-/// Names the directory of the scripts. Only the container's entry point sets it.
+/// The environment variable with the directory of the initialization scripts. Only the container's
+/// entry point sets it.
 pub(crate) const SCRIPTS_VARIABLE: &str = "CSTORE_INITDB_DIR";
 
-/// Set in place of `MONGO_INITDB_ROOT_*` if a script has started mongod in the `mongo` image.
+/// The environment variable that `container::wrapper` sets when it removes `MONGO_INITDB_ROOT_*`,
+/// so that the server can log why those variables were ignored.
 pub(crate) const IGNORED_VARIABLE: &str = "CSTORE_INITDB_IGNORED";
 
 /// The initialization to run before serving clients.
@@ -38,7 +41,7 @@ pub(crate) const IGNORED_VARIABLE: &str = "CSTORE_INITDB_IGNORED";
 pub(crate) struct Initialization {
     root: Option<(RootCredentials, RootUser)>,
     scripts: Vec<Script>,
-    /// For the server log.
+    /// Messages to write to the server log once it is open.
     remarks: Vec<String>,
 }
 
@@ -60,7 +63,8 @@ pub(crate) enum InitdbError {
 }
 
 impl Initialization {
-    /// Reads the environment and the data directory, and changes nothing.
+    /// Determines the work to do from the environment and the data directory, without changing
+    /// anything.
     pub(crate) fn plan(options: &ServeOptions) -> Result<Initialization, InitdbError> {
         let mut plan = Initialization::default();
         let mut credentials = None;
@@ -99,7 +103,8 @@ impl Initialization {
         Ok(plan)
     }
 
-    /// Returns `Break` if a signal has stopped it; the process must then exit.
+    /// Runs the initialization. Returns `Break` if a signal interrupted it; the process must then
+    /// exit.
     pub(crate) fn run(mut self, options: &ServeOptions) -> Result<ControlFlow<()>, InitdbError> {
         let progress = Progress::of(
             options
@@ -184,11 +189,13 @@ impl Initialization {
         Ok(())
     }
 
-    /// A server that only scripts can reach, without authentication or TLS.
+    /// The settings of the temporary server that the scripts connect to. It listens on loopback
+    /// only, without authentication or TLS.
     fn temporary_settings(&self, options: &ServeOptions) -> Result<Settings, SettingsError> {
         let mut settings = Settings::resolve(&ServeOptions {
             listen: scripts::ADDRESS.to_owned(),
-            // `rs.initiate` needs a peer address on record. The port is not opened.
+            // `rs.initiate` needs a peer address to store in the membership. The port is not
+            // opened.
             peer_listen: Some("127.0.0.1:0".to_owned()),
             admin_listen: None,
             advertise: None,
@@ -201,8 +208,9 @@ impl Initialization {
             tls_certificate_key_file: None,
             tls_ca_file: None,
             log_file: None,
-            // A member accepts no writes before `rs.initiate`. Without a root user the `mongo`
-            // image keeps `--replSet`, so that a script can initiate the set.
+            // A replica set member accepts no writes before `rs.initiate`, so the root user is
+            // created on a standalone. Without a root user, `--replSet` is kept, as in MongoDB's
+            // image, so that a script can initiate the set.
             topology: match options.topology {
                 Topology::ReplicaSet if self.root.is_some() => Topology::Standalone,
                 topology => topology,
@@ -215,8 +223,8 @@ impl Initialization {
     }
 }
 
-/// Leaves the first initialization of a directory that `cstore init` is about to create to the
-/// server's first start.
+/// Marks the initialization as pending in a directory that `cstore init` is about to bootstrap, so
+/// that the server's first start still runs it.
 pub(super) fn defer(mut options: ServeOptions) -> Result<(), InitdbError> {
     options.join.clear();
     match &options.data_dir {
@@ -248,8 +256,8 @@ fn is_first_start(options: &ServeOptions) -> bool {
     }
 }
 
-/// Runs `work` once the node accepts writes, until it completes, a signal arrives or the node
-/// fails.
+/// Runs `work` once the node accepts writes. Returns `None` if a signal arrives or the node exits
+/// before `work` completes.
 async fn supervise<T>(
     node: &Node,
     stop: &mut StopSignals,

@@ -1,8 +1,8 @@
-//! The `initializing` file: a first initialization that has begun and not finished.
+//! The `initializing` file, which records that the first initialization has begun and not finished.
 //!
-//! It is durable before the directory gets its identity, and is removed before the first client is
-//! served. It lists the scripts that have succeeded, each name followed by a slash. A torn name
-//! does not count, so that script runs again.
+//! The file is synced before the node writes its identity file, and is removed before the first
+//! client is served. It lists the scripts that have succeeded, each name followed by a slash. A
+//! name that a torn write left without its slash does not count, so that script runs again.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -32,7 +32,7 @@ impl Progress {
         self.path.exists()
     }
 
-    /// Keeps the progress of an earlier attempt.
+    /// Creates the file, or keeps it with its content if an earlier attempt created it.
     pub fn begin(&self) -> Result<(), InitdbError> {
         self.update(|| {
             OsDisk.create_dir_all(&self.data_dir)?;

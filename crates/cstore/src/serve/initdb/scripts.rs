@@ -17,7 +17,7 @@ use super::credentials::{self, RootCredentials};
 
 /// The address at which scripts expect the server, whatever `--port` says.
 pub(super) const ADDRESS: &str = "127.0.0.1:27017";
-/// The database that JavaScript files start in.
+/// The environment variable that names the initial `db` of JavaScript files.
 const DATABASE: &str = "MONGO_INITDB_DATABASE";
 const MONGOSH_FLAGS: &str = "--host 127.0.0.1 --port 27017 --quiet";
 
@@ -51,7 +51,8 @@ pub(crate) enum ScriptError {
     Failed { path: PathBuf, status: ExitStatus },
 }
 
-/// The scripts in `directory`, which need not exist. Other files get a remark.
+/// The scripts in `directory`, which need not exist. Any other file is skipped, with a message in
+/// `remarks`.
 pub(super) fn find(
     directory: &Path,
     remarks: &mut Vec<String>,
@@ -61,7 +62,7 @@ pub(super) fn find(
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         listed => listed.map_err(unreadable(directory))?,
     };
-    // Kubernetes keeps the versions of a ConfigMap in hidden entries.
+    // Skip hidden entries, in which Kubernetes keeps the versions of a ConfigMap.
     entries.retain(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     entries.sort_by_key(std::fs::DirEntry::file_name);
     let mut scripts = Vec::new();
@@ -88,7 +89,7 @@ pub(super) fn find(
 }
 
 impl Script {
-    /// Dropping the future terminates the script and its children.
+    /// Runs the script. Dropping the future terminates the script and its children.
     pub async fn run(
         &mut self,
         root: Option<&RootCredentials>,
@@ -122,13 +123,13 @@ impl Script {
     }
 }
 
-/// The process group of a running script.
+/// A guard that terminates the process group of a running script when dropped.
 struct Group(Option<Pid>);
 
 impl Drop for Group {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // It may have exited just now.
+            // The script may have exited just now.
             let _ = kill_process_group(group, Signal::TERM);
         }
     }

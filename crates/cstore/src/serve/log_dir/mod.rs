@@ -1,13 +1,13 @@
 //! `--log-dir`: keeps the WAL in a separate directory, usually on its own disk.
 //!
-//! The data directory has a symlink `wal` to it, so the member finds its WAL even without the
-//! option, and can distinguish an unmounted WAL from a lost one. The `owner` file in the WAL
-//! directory points back to the data directory: a copy of the data directory has the same symlink,
-//! and must not write to the original's WAL.
+//! The data directory has a symlink `wal` to the WAL directory, so the member finds its WAL even
+//! without the option, and can distinguish an unmounted WAL from a lost one. The `owner` file in
+//! the WAL directory points back to the data directory, because a copy of the data directory has
+//! the same symlink and must not write to the original's WAL.
 //!
-//! A WAL in another location is moved at startup: it is copied and synced, the symlink replaces it
-//! atomically, and the old files are deleted. A crash leaves one complete WAL in use, and no other
-//! with the same owner.
+//! A WAL in another location is moved at startup: its files are copied and synced, `wal` is
+//! atomically replaced with a symlink to the copy, and the old files are deleted. After a crash,
+//! `wal` leads to a complete WAL, and no second WAL has the same owner.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -21,8 +21,8 @@ use platform::{Disk, OsDisk};
 
 /// The WAL's name in a data directory.
 const LOG: &str = "wal";
-/// During a move, a symlink to the destination, which holds a partial copy. After the exchange with
-/// `wal`, it is the old WAL.
+/// A temporary name in the data directory during a move. It is first a symlink to the destination,
+/// which holds a partial copy. Once it has been swapped with `wal`, it names the old WAL.
 const NEW: &str = "wal.new";
 /// The file in the WAL directory that holds the data directory's path and a newline.
 const OWNER: &str = "owner";
@@ -107,7 +107,7 @@ pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Resul
     let is_own = owner(&wanted).as_ref() == Some(&data_dir);
     if is_unmounted(&log) {
         if is_own {
-            // The same disk at another mount point.
+            // The WAL disk is now mounted at another path, so only the symlink needs updating.
             begin(&data_dir, &wanted)?;
             replace(&data_dir, &[])?;
         }
@@ -129,8 +129,9 @@ pub(super) fn is_in(data_dir: &Path, log_dir: &Path) -> bool {
     identity(&data_dir.join(LOG)).is_some_and(|log| Some(log) == identity(log_dir))
 }
 
-/// Rejects a data directory whose WAL belongs to another one; a renamed directory keeps its WAL.
-/// Must be called before anything writes to the WAL.
+/// Rejects a data directory whose WAL belongs to another data directory. If the recorded owner no
+/// longer uses the WAL, as after a rename, `data_dir` becomes the owner. Must be called before
+/// anything writes to the WAL.
 pub(crate) fn check_owner(data_dir: &Path) -> Result<(), LogDirError> {
     let log = data_dir.join(LOG);
     let Some(owner) = owner(&log).filter(|_| log.is_symlink()) else {
@@ -178,7 +179,9 @@ fn is_unmounted(log: &Path) -> bool {
     log.is_symlink() && all_names(log).unwrap_or_default().is_empty()
 }
 
-/// A repair quarantines only the symlink. This quarantines the WAL files too, on their own disk.
+/// Completes the quarantine of a WAL in `wanted`. A repair moves only the `wal` symlink aside, so
+/// this moves the WAL files into a directory of the same name on the WAL disk. Fails if `wanted`
+/// holds a WAL that no quarantine directory links to.
 fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     let mut asides = all_names(data_dir)?;
     asides.retain(|name| is_aside(name) && is_in(&data_dir.join(name), wanted));
@@ -222,7 +225,7 @@ fn move_log(data_dir: &Path, wanted: &Path, notices: &Notices) -> Result<(), Log
         notices.warn(Part::Storage, sentence);
     }
     if !log.exists() {
-        // A new member, or one that has lost its WAL; the node handles both.
+        // There is no WAL to move: the member is new or has lost its WAL. The node handles both.
         symlink(wanted, &log).map_err(failed("create the symlink", &log))?;
         return sync_directory(data_dir);
     }
@@ -269,12 +272,13 @@ fn all_names(directory: &Path) -> Result<Vec<String>, LogDirError> {
     Ok(names)
 }
 
-/// Creates the destination, which must be empty except for a partial copy of `log`.
+/// Creates the destination directory, or empties it. It may contain only the partial copy of `log`
+/// from an interrupted move (`was_begun`).
 fn prepare(wanted: &Path, log: &Path, was_begun: bool) -> Result<(), LogDirError> {
     OsDisk
         .create_dir_all(wanted)
         .map_err(failed("create", wanted))?;
-    // Another member may have claimed the directory in the meantime.
+    // Another member may have become the directory's owner since the interrupted move.
     let was_begun = was_begun && owner(wanted).is_none();
     let is_copied = |name: &str| name.ends_with(".wal") || log.join(name).exists();
     let mut found = names(wanted)?;

@@ -75,7 +75,7 @@ fn a_strangers_directory_is_refused_and_nothing_moved() {
     assert_eq!(fs::read(wanted.join("1.wal")).expect("there"), b"another's");
 }
 
-/// A data directory, and the directory to which its log has been moved.
+/// Creates a data directory and moves its WAL. Returns the data directory and the WAL directory.
 fn moved(disk: &Path) -> (PathBuf, PathBuf) {
     let (data, log) = (disk.join("data"), disk.join("log"));
     written(&data.join(LOG), &[("1.wal", "one")]);

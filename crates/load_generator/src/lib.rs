@@ -55,7 +55,8 @@ pub trait Connector: Sync {
     /// The clients' type.
     type Client: Client;
 
-    /// Connects `clients`, which are numbered from 0 to `total` across all threads.
+    /// Connects the clients with the numbers in `clients`, which is this thread's share of
+    /// `0..total`.
     async fn connect(
         &self,
         clients: Range<usize>,
@@ -115,7 +116,8 @@ pub fn run<C: Connector, R: Recorder<<C::Client as Client>::Output>>(
         if is_ready.iter().count() == threads {
             let schedule = Arc::new(Schedule::new(plan, Instant::now()));
             for start in &starts {
-                // A thread that has exited reports why when it is joined.
+                // The send fails only if the thread has exited, and joining the thread returns its
+                // error.
                 let _ = start.send(Arc::clone(&schedule));
             }
             monitor(&schedule, &|| handles.iter().any(|it| !it.is_finished()));
@@ -129,7 +131,8 @@ pub fn run<C: Connector, R: Recorder<<C::Client as Client>::Output>>(
     })
 }
 
-/// One thread. Returns `None` if the run was cancelled because another thread could not connect.
+/// The body of one load thread. Returns `None` if the run was cancelled because another thread
+/// could not connect.
 fn work<C: Client, R: Recorder<C::Output>>(
     connecting: impl Future<Output = Result<Vec<C>, C::Error>>,
     (ready, started): (SyncSender<()>, Receiver<Arc<Schedule>>),

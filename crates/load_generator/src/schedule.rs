@@ -1,7 +1,7 @@
-//! When operations start, and from when their latency is measured.
+//! Decides when each operation starts, and the instant from which its latency is measured.
 //!
-//! In a closed loop, a server pause shows in only one latency per client. In an open loop,
-//! operations are due at fixed times and go to the next free client, so a pause shows in every
+//! In a closed loop, a server pause affects only one latency sample per client. In an open loop,
+//! operations are due at fixed times and go to the next free client, so a pause affects every
 //! operation that was due during it (no coordinated omission).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,7 +15,7 @@ const TIMER_SLACK: Duration = Duration::from_millis(2);
 /// When a measurement ends.
 #[derive(Clone, Copy, Debug)]
 pub enum Limit {
-    /// No operation that is due later than this is started.
+    /// The measurement lasts this long. Operations that are due after it are not started.
     Duration(Duration),
     /// This many operations are started after the warm-up.
     Operations(u64),
@@ -67,7 +67,8 @@ impl Schedule {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until the next operation is due and returns the start of its latency; `None` at the end.
+    /// Waits until the next operation is due, and returns the instant from which its latency is
+    /// measured. Returns `None` once the run has ended.
     pub(crate) async fn next(&self) -> Option<Instant> {
         let claimed = Instant::now();
         let due = self.claim(claimed)?;
@@ -78,7 +79,7 @@ impl Schedule {
         Some(self.latency_start(due, claimed, Instant::now()))
     }
 
-    /// Takes the next operation and returns when it is due.
+    /// Reserves the next operation and returns when it is due, or `None` once the run has ended.
     fn claim(&self, now: Instant) -> Option<Instant> {
         let due = match self.plan.pace {
             Pace::ClosedLoop => now,

@@ -57,12 +57,12 @@ impl Template {
         }
     }
 
-    /// Replaces an id with one of the placeholder's length.
+    /// Overwrites the id at position `which`. `id` must have the placeholder's length.
     pub fn set_id(&mut self, which: usize, id: &[u8]) {
         self.patch(self.ids_at[which], id);
     }
 
-    /// Replaces a value with one of the placeholder's length.
+    /// Overwrites the value at position `which`. `value` must have the placeholder's length.
     pub fn set_value(&mut self, which: usize, value: &[u8]) {
         self.patch(self.values_at[which], value);
     }

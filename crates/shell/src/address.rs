@@ -55,7 +55,7 @@ impl Address {
         Ok(address)
     }
 
-    /// `[SET/]HOST[:PORT][,HOST[:PORT]…]`
+    /// Parses `[SET/]HOST[:PORT][,HOST[:PORT]…]`.
     fn of_hosts(text: &str, port: Option<u16>) -> Result<Self, String> {
         let mut address = Address::default();
         let (set, hosts) = text.split_once('/').unwrap_or(("", text));
@@ -71,7 +71,8 @@ impl Address {
     }
 
     fn parse(uri: &str) -> Result<Self, String> {
-        // `client` explains what is wrong without quoting the password.
+        // Reuse the error of `client`'s parser, which explains the problem without quoting the
+        // password.
         let invalid = || match uri.parse::<ConnectionString>() {
             Err(error) => error.to_string(),
             Ok(_) => "invalid connection string".to_owned(),

@@ -1,9 +1,10 @@
 //! Converts between JavaScript values and BSON, as mongosh does: a whole number in the 32-bit range
-//! is an int32 and any other a double; `undefined` is null; an int64 is read as a `Long`.
-//! The legacy shell stores every number as a double, and keeps `undefined`.
+//! becomes an int32 and any other number a double; `undefined` becomes null; an int64 is read as a
+//! `Long`. The legacy `mongo` shell stores every number as a double, and keeps `undefined`.
 //!
-//! Primitives, arrays and plain objects are converted here. Other values pass through `describe` and
-//! `revive` of `api/types.js`, as a BSON type number and up to two parts.
+//! Primitives, arrays and plain objects are converted here. Other values are converted by the
+//! functions `describe` and `revive` in `api/types.js`, which represent a value as a BSON type
+//! number and up to two components.
 
 use std::collections::HashSet;
 
@@ -15,13 +16,15 @@ use rquickjs::object::Property;
 use rquickjs::{Array, Coerced, Ctx, Exception, Function, IntoJs, Object, Result, Type};
 use rquickjs::{TypedArray, Value};
 
-/// Deeper than any document that a server stores or returns.
+/// The maximum nesting depth, which exceeds that of any document that a server stores or returns.
 const DEPTH_MAX: usize = 400;
 
-/// Below the wire protocol's limit, so that the server can report an oversized document itself.
+/// The maximum encoded size. It is above the 16 MiB document limit but below the message limit, so
+/// that the server can report an oversized document itself.
 const BYTES_MAX: usize = 30 << 20;
-/// In the legacy dialect, a hidden property with the names of a read document's int32 fields, which
-/// keep their type when it is written back. No field can have this name.
+/// In the legacy dialect, the name of a hidden property that lists a decoded document's int32
+/// fields, so that they stay int32 when the document is written back. The NUL prevents a collision
+/// with a field name.
 const INT32_FIELDS: &str = "\0int32";
 
 pub(crate) struct Codec<'js> {
@@ -30,7 +33,7 @@ pub(crate) struct Codec<'js> {
     revive: Function<'js>,
     plain_prototype: Option<Object<'js>>,
     is_legacy: bool,
-    /// The name of a script that had invalid bytes.
+    /// The name of a script that contained invalid UTF-8, if any; see `intact`.
     invalid_input: Option<String>,
 }
 
@@ -61,7 +64,7 @@ impl<'js> Codec<'js> {
         }
     }
 
-    /// `None` for a symbol, which is omitted.
+    /// Converts a value to BSON. Returns `None` for a JavaScript symbol, which is omitted.
     fn encode_value(&self, value: Value<'js>, depth: usize) -> Result<Option<RawBson>> {
         if depth > DEPTH_MAX {
             return Err(self.error("cannot convert a circular or too deeply nested value to BSON"));
@@ -77,7 +80,8 @@ impl<'js> Codec<'js> {
             Type::Array => {
                 let mut array = RawArrayBuf::new();
                 let items: Array = value.get()?;
-                // `Array::len` panics on a length of 2^31 or more.
+                // Read `length` as a property, because `Array::len` panics on a length of 2^31 or
+                // more.
                 let length: f64 = items.as_object().get("length")?;
                 self.check_size(length as usize)?;
                 for item in items.iter() {
@@ -166,7 +170,8 @@ impl<'js> Codec<'js> {
             Some(ElementType::Decimal128) => RawBson::Decimal128(self.parse(&first)?),
             Some(ElementType::MinKey) => RawBson::MinKey,
             Some(ElementType::MaxKey) => RawBson::MaxKey,
-            // Type 0: a value that stands for another.
+            // Type 0 means that `first` is encoded in place of the value, as for the result of
+            // `toBSON`.
             _ => return self.encode_value(first, depth + 1),
         }))
     }
@@ -208,14 +213,16 @@ impl<'js> Codec<'js> {
                 self.revived((kind, code.code, self.decode_document(code.scope, depth)?))
             }
             RawBsonRef::Timestamp(time) => {
-                // As `u32`, a part of 2^31 or more would arrive negative.
+                // Pass doubles, because a `u32` of 2^31 or more would reach JavaScript as a
+                // negative number.
                 self.revived((kind, f64::from(time.time), f64::from(time.increment)))
             }
             RawBsonRef::Int64(value) => self.revived((kind, value.to_string())),
             RawBsonRef::Decimal128(value) => self.revived((kind, value.to_string())),
             RawBsonRef::MinKey | RawBsonRef::MaxKey => self.revived((kind,)),
             RawBsonRef::DbPointer(_) => {
-                // Extended JSON is the only access to the fields of this deprecated type.
+                // The `bson` crate exposes the fields of this deprecated type only through Extended
+                // JSON.
                 let pointer = bson::Bson::try_from(value).map_err(|error| self.error(error))?;
                 self.revived((kind, pointer.into_relaxed_extjson().to_string()))
             }
@@ -231,7 +238,8 @@ impl<'js> Codec<'js> {
             if self.is_legacy && value.element_type() == ElementType::Int32 {
                 int32_fields.push(name.as_str());
             }
-            // An assignment to `__proto__` would lose the field.
+            // Define the property instead of assigning it, which would lose a field named
+            // `__proto__`.
             let property = Property::from(self.decode_value(value, depth + 1)?);
             object.prop(
                 name.as_str(),
@@ -262,7 +270,8 @@ impl<'js> Codec<'js> {
         Ok(())
     }
 
-    /// Rejects a text in which decoding the script has replaced characters.
+    /// Rejects a string that contains U+FFFD if a script had invalid UTF-8, since the character
+    /// then probably replaces corrupted text.
     fn intact(&self, text: String) -> Result<String> {
         match &self.invalid_input {
             Some(input) if text.contains(char::REPLACEMENT_CHARACTER) => Err(self.error(format!(

@@ -17,7 +17,7 @@ macro_rules! modules {
     ($($name:literal),*) => { [$(($name, include_str!(concat!("../api/", $name)))),*] };
 }
 
-/// Each module imports only those before it.
+/// The modules in dependency order: each imports only those before it.
 const MODULES: [(&str, &str); 17] = modules![
     "errors.js",
     "buffer.js",
@@ -69,8 +69,8 @@ impl Engine {
         })
     }
 
-    /// Calls a function of `main.js`. These report the errors of scripts themselves, so an error here
-    /// is an interrupt or a lack of memory.
+    /// Calls a function exported by `main.js`. Those functions report script errors themselves, so
+    /// an `Err` means an interrupt or that memory ran out.
     pub fn call<A, R>(&self, name: &str, arguments: A) -> Result<R, ShellError>
     where
         A: for<'js> IntoArgs<'js>,

@@ -22,11 +22,11 @@ use crate::options::ServerApi;
 use crate::{Dialect, password, source};
 
 const NAME: &str = "__host";
-/// Only a batch of one document is larger.
+/// The size limit of a write batch. A single document that is larger forms its own batch.
 const BATCH_BYTES: usize = 16 << 20;
 const BATCH_DOCUMENTS_MAX: usize = 100_000;
 
-/// What the command line decides about the scripts' environment.
+/// The settings from the command line that the JavaScript modules can read.
 pub(crate) struct Settings {
     pub dialect: Dialect,
     pub interactive: bool,
@@ -57,7 +57,8 @@ pub(crate) fn install(ctx: &Ctx<'_>, settings: Settings, interrupt: &Interrupt) 
     ctx.globals().prop(NAME, host)
 }
 
-/// Tells `runtime.js` that a promise was rejected without a handler, or has got one since.
+/// Notifies `runtime.js` that a promise was rejected without a handler, or that a handler was
+/// attached to it later (`is_handled`).
 pub(crate) fn track_rejection<'js>(
     ctx: Ctx<'js>,
     promise: Value<'js>,
@@ -66,7 +67,8 @@ pub(crate) fn track_rejection<'js>(
 ) {
     let host = ctx.globals().get::<_, Object>(NAME);
     let track = host.and_then(|host| host.get::<_, Function>("trackRejection"));
-    // It is not yet defined while the modules load, and `Engine::start` reports their errors.
+    // `trackRejection` is undefined while the modules load. `Engine::start` reports errors from
+    // that phase.
     let _ = track.and_then(|it| it.call::<_, ()>((promise, reason, is_handled)));
 }
 
@@ -122,7 +124,8 @@ fn write(ctx: Ctx<'_>, content: Value<'_>, Opt(is_error): Opt<bool>) -> Result<(
             .and_then(|()| output.flush())
     };
     match written {
-        // After `| grep -q`, the script still has to finish its writes.
+        // Ignore a closed pipe, as with `| grep -q`, so that the script still completes its
+        // database writes.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(|error| file_error(&ctx, "the output", &error)),
     }
@@ -262,7 +265,8 @@ fn send<'js>(
     interrupt: &Interrupt,
 ) -> Result<Value<'js>> {
     check(ctx, interrupt)?;
-    // Encoding runs scripts' getters, which may use the link, so it comes before the borrow.
+    // Encode before borrowing `link`: encoding runs the script's getters, which may use the link
+    // too.
     let codec = Codec::of(&ctx.globals().get(NAME)?)?;
     let command = codec.encode(request.get("command")?)?;
     let batch = match request.get::<_, Option<Object>>("batch")? {
@@ -284,7 +288,7 @@ fn send<'js>(
     codec.decode(&reply.map_err(|error| failure(ctx, &error))?)
 }
 
-/// Encodes as many items from `batch.start` on as fit a message, and sets `batch.end`.
+/// Encodes as many items as fit in one message, starting at `batch.start`, and sets `batch.end`.
 fn encode_batch<'js>(codec: &Codec<'js>, batch: &Object<'js>) -> Result<Vec<RawDocumentBuf>> {
     let (items, start): (Array, usize) = (batch.get("items")?, batch.get("start")?);
     let (mut documents, mut bytes) = (Vec::new(), 0);

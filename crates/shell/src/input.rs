@@ -15,7 +15,8 @@ use crate::{Options, ShellError, print_error, source};
 const HISTORY_FILE: &str = ".cstore_shell_history";
 const HISTORY_ENTRIES: usize = 1000;
 const STARTUP_FILE: &str = ".mongoshrc.js";
-/// Statements with one of these may contain a password, and stay out of the history.
+/// A statement that contains one of these words may contain a password, and is not saved in the
+/// history.
 const SENSITIVE: [&str; 10] = [
     "auth",
     "createuser",
@@ -41,7 +42,8 @@ impl Pending {
     fn push(&mut self, line: &str, engine: &Engine) -> Result<Option<String>, ShellError> {
         self.text.push_str(line);
         self.scanner.feed(line);
-        // Only the parser knows that `if (a)` or `a +` continues.
+        // The scanner misses incomplete statements such as `if (a)` or `a *`, so ask the parser
+        // too.
         let continues = self.scanner.needs_more()
             || (self.scanner.is_top_level() && engine.call("isIncomplete", (&self.text,))?);
         Ok((!continues).then(|| std::mem::take(self).text))
@@ -133,7 +135,8 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
                 .any(|it| contains_word(&statement.to_lowercase(), it))
             && editor.add_history_entry(statement.trim_end())?
         {
-            // Saved at once, because `exit` does not return. The home directory may be read-only.
+            // Save after each statement, because `exit` ends the process without returning here.
+            // Errors are ignored, since the home directory may be read-only.
             let _ = editor.append_history(path);
         }
         match engine.call::<_, u8>("runStatement", (statement,)) {
@@ -144,7 +147,8 @@ pub(crate) fn interact(engine: &Engine, options: &Options) -> Result<u8, ShellEr
     }
 }
 
-/// Whether `word` occurs other than as the start of a longer name, as `auth` does in `authors`.
+/// Whether `word` occurs in `text`, not counting prefixes of longer names, such as `auth` in
+/// `authors`.
 fn contains_word(text: &str, word: &str) -> bool {
     let mut rests = text.split(word).skip(1);
     rests.any(|rest| !rest.starts_with(char::is_alphanumeric))

@@ -10,7 +10,8 @@ use parking_lot::{Condvar, Mutex};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
-/// Clones share their state. Until [`Interrupt::listen`] it is never raised.
+/// The flag that Ctrl-C raises. Clones share it. It is never raised before [`Interrupt::listen`] is
+/// called.
 #[derive(Clone, Default)]
 pub(crate) struct Interrupt(Arc<Shared>);
 
@@ -23,12 +24,12 @@ struct Shared {
     raised: Condvar,
 }
 
-/// While it exists, an interrupt closes a connection.
+/// A guard during whose lifetime an interrupt shuts down the watched connection.
 pub(crate) struct Watch<'a>(&'a Shared);
 
 impl Interrupt {
-    /// Handles SIGINT from now on. A second signal before [`Interrupt::clear`] ends the process,
-    /// since connecting cannot be interrupted.
+    /// Handles SIGINT from now on. A second signal before [`Interrupt::clear`] exits the process,
+    /// because that is the only way to abort a connection attempt.
     pub fn listen(&self) -> std::io::Result<()> {
         let mut signals = Signals::new([SIGINT])?;
         let shared = self.0.clone();

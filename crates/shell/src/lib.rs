@@ -29,7 +29,8 @@ use clap::Parser;
 use engine::Engine;
 pub use options::Options;
 
-/// Larger than the engine's own limit, so that deep recursion is a JavaScript error.
+/// The stack size of the shell's thread. It exceeds QuickJS's own stack limit, so that deep
+/// recursion throws a JavaScript error instead of overflowing the stack.
 const STACK_BYTES: usize = 4 * engine::STACK_BYTES_MAX;
 
 /// The shell whose behavior scripts expect.
@@ -86,7 +87,7 @@ pub fn run(dialect: Dialect, arguments: Vec<OsString>, host_name: fn() -> String
     )
 }
 
-/// Unlike `eprintln`, does not panic if standard error is closed.
+/// Prints an error. Unlike `eprintln`, does not panic if standard error is closed.
 fn print_error(message: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "cstore shell: {message}");
 }

@@ -50,7 +50,7 @@ pub(crate) struct Link {
     pub address: Address,
     pub database: String,
     access: Access,
-    /// `None` for a direct connection.
+    /// The client that discovers the replica set's members; `None` for a direct connection.
     replica_set: Option<Client>,
     connections: [Option<Connection>; 2],
 }
@@ -87,7 +87,7 @@ impl Link {
         self.replica_set.is_none()
     }
 
-    /// Returns the reply, whether or not the command succeeded.
+    /// Sends a command and returns the reply, whether or not the command succeeded.
     pub fn send(
         &mut self,
         request: &Request<'_>,
@@ -110,7 +110,8 @@ impl Link {
                 Ok(reply) => client::reply_error("", reply).is_some_and(|it| it.is_retryable()),
                 Err(_) => true,
             };
-            // A direct connection stays open, because there is no other member to try.
+            // Drop the connection so that `select` chooses a member again. A direct connection
+            // stays open after an error reply, because there is no other member to try.
             if outcome.is_err() || (is_stale && self.replica_set.is_some()) {
                 *slot = None;
             }

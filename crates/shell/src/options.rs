@@ -1,4 +1,4 @@
-//! mongosh's command line, and the connection string that it amounts to.
+//! Parses mongosh's command line, and builds the equivalent connection string.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -181,8 +181,9 @@ fn is_script(word: &str) -> bool {
     !word.contains("://") && [".js", ".mongodb"].iter().any(|it| word.ends_with(it))
 }
 
-/// The arguments for clap, with a program name. The legacy shell accepts `-name` for `--name`, and
-/// mongosh a value after a switch: `--tls true`, `--json relaxed`.
+/// Rewrites the arguments into a form that clap parses, and prepends a program name. The legacy
+/// shell accepts `-name` for `--name`, and mongosh accepts a separate value after a switch:
+/// `--tls true`, `--json relaxed`.
 pub(crate) fn normalized(arguments: &[OsString]) -> Vec<OsString> {
     let command = Options::command();
     let find = |name: &str| {
@@ -228,7 +229,7 @@ pub(crate) fn normalized(arguments: &[OsString]) -> Vec<OsString> {
     output
 }
 
-/// Prints the help or a usage error. mongosh's exit code for the latter is 1.
+/// Prints the help or a usage error, and returns the exit code: 1 for a usage error, as in mongosh.
 pub(crate) fn report(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     let follows_password = |option: &str| {
         arguments.windows(2).any(|it| {

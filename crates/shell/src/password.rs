@@ -9,12 +9,12 @@ const VARIABLE: &str = "CSTORE_PASSWORD";
 
 static INPUT_IS_SCRIPT: AtomicBool = AtomicBool::new(false);
 
-/// From now on, a line of standard input is never taken for a password.
+/// Reserves standard input for statements, so that `prompt` never reads a password from it.
 pub(crate) fn reserve_input() {
     INPUT_IS_SCRIPT.store(true, Ordering::Relaxed);
 }
 
-/// The password for connecting.
+/// The login password: `$CSTORE_PASSWORD`, or else the result of `prompt`.
 pub(crate) fn of_login() -> Result<String, LinkError> {
     let given = std::env::var(VARIABLE).ok().filter(|it| !it.is_empty());
     given.map_or_else(prompt, Ok)

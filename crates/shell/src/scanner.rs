@@ -1,5 +1,5 @@
-//! A JavaScript tokenizer that knows just enough to track nesting: comments, strings, template
-//! literals, regular expressions and brackets. It resumes at line boundaries, so that reading a long
+//! A minimal JavaScript tokenizer that tracks nesting: comments, strings, template literals,
+//! regular expressions and brackets. It resumes at line boundaries, so that reading a long
 //! statement line by line takes linear time.
 
 use std::ops::Range;
@@ -22,11 +22,12 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Open {
-    /// A bracket that this byte closes.
+    /// An open bracket, with the byte that closes it.
     Bracket(u8),
-    /// A string or a template literal that this byte closes.
+    /// An open string or template literal, with the quote that closes it.
     Quote(u8),
-    /// The parenthesis after `if`, `while` or `for`, which a statement follows.
+    /// The open parenthesis of an `if`, `while` or `for`. A statement follows its `)`, so a `/`
+    /// there starts a regular expression.
     Condition,
     Comment,
 }
@@ -63,7 +64,7 @@ impl Scanner {
         (!self.is_top_level() || self.last == Last::Operator) && !self.is_malformed
     }
 
-    /// Scans whole lines.
+    /// Scans `text`, which must consist of whole lines.
     pub fn feed(&mut self, text: &str) {
         let mut at = 0;
         while let Some((_, range)) = self.next(text, at) {

@@ -1,10 +1,10 @@
-//! Turns shell input into JavaScript. Line numbers do not change.
+//! Rewrites shell input as plain JavaScript, preserving line numbers.
 
 use crate::scanner::{Kind, Scanner};
 
-/// Decodes a script: UTF-8, or UTF-16 with a byte order mark. Also returns whether it had invalid
-/// bytes, which become U+FFFD. They are harmless in comments and messages, so only `codec` rejects
-/// them.
+/// Decodes a script: UTF-8, or UTF-16 with a byte order mark. Also returns whether the script had
+/// invalid bytes, which become U+FFFD. Such bytes are harmless in comments and messages, so they
+/// are rejected only when `codec` encodes them into BSON.
 pub(crate) fn decode(bytes: &[u8]) -> (String, bool) {
     let (text, _, has_invalid_bytes) = encoding_rs::UTF_8.decode(bytes);
     (text.into_owned(), has_invalid_bytes)
@@ -19,7 +19,8 @@ pub(crate) fn rewrite(text: &str) -> String {
     }
     let mut output = String::with_capacity(text.len());
     let (mut scanner, mut at) = (Scanner::default(), 0);
-    // Whether a statement may start here, and whether the last token leaves an expression open.
+    // `at_start`: whether a statement may start here. `is_open`: whether the last token leaves an
+    // expression incomplete.
     let (mut at_start, mut is_open) = (true, false);
     while let Some((kind, range)) = scanner.next(text, at) {
         at = range.end;
@@ -58,7 +59,7 @@ fn has_operand(rest: &str) -> bool {
         && name.starts_with(|it: char| it.is_alphanumeric() || "_$'\"".contains(it))
 }
 
-/// The rest of the statement.
+/// The text up to the end of the statement: a semicolon, a line break or a `//` comment.
 fn operand(rest: &str) -> &str {
     let statement = &rest[..rest.find([';', '\n']).unwrap_or(rest.len())];
     statement.split("//").next().unwrap_or(statement)

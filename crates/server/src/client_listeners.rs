@@ -22,19 +22,19 @@ enum Socket {
 }
 
 impl ClientListeners {
-    /// Also accepts on this TCP socket.
+    /// Adds a TCP socket to the set.
     pub fn add_tcp(&mut self, listener: TcpListener) {
         self.sockets.push(Socket::Tcp(listener));
     }
 
-    /// Also accepts on this Unix domain socket.
+    /// Adds a Unix domain socket to the set.
     pub fn add_unix(&mut self, listener: UnixListener) {
         self.sockets.push(Socket::Unix(listener));
     }
 
     /// The next connection on any of the sockets, and its client's address. Cancel safe.
     pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
-        // A busy socket must not starve the others.
+        // Poll the sockets round-robin, so that a busy socket cannot starve the others.
         if !self.sockets.is_empty() {
             self.sockets.rotate_left(1);
         }
@@ -59,8 +59,9 @@ impl Socket {
             Socket::Tcp(listener) => listener.poll_accept(context),
             Socket::Unix(listener) => {
                 let (stream, _) = ready!(listener.poll_accept(context))?;
-                // Connections use only calls that work on every stream socket, and tolerate the
-                // failure of TCP options. One stream type keeps dispatch out of their I/O.
+                // Wrap the Unix socket in a `TcpStream`, so that connection I/O needs no dispatch
+                // on the stream type. This works because connections use only system calls that
+                // every stream socket supports, and tolerate a failure to set TCP options.
                 let stream = TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())?;
                 Poll::Ready(Ok((stream, (Ipv4Addr::LOCALHOST, 0).into())))
             }

@@ -28,9 +28,9 @@ pub(crate) enum Class {
     DocumentRead,
     /// Any other command that writes documents.
     DocumentWrite,
-    /// `hello`, which may wait on purpose.
+    /// `hello`, which may block for a long time while it awaits a topology change.
     Handshake,
-    /// A status request that `cstore status`, `top`, `check` and others repeat.
+    /// A status request that `cstore status`, `cstore top`, `cstore check` and other tools poll.
     Status,
     Other,
 }
@@ -40,7 +40,7 @@ pub(crate) enum Class {
 pub(crate) enum InTransaction {
     Never,
     Statement,
-    /// A statement, but not the first.
+    /// A statement that is allowed in a transaction, but cannot start one.
     LaterStatement,
     End,
 }
@@ -48,28 +48,32 @@ pub(crate) enum InTransaction {
 /// The per-client thread limit that a command counts against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Threads {
-    /// It only reads, unless [`Entry::writes_if`] says otherwise.
+    /// The limit for queries. The command only reads, unless [`Entry::writes_if`] says otherwise.
     Query,
-    /// A query if it names a collection. `$currentOp` names none.
+    /// Like `Query` if the request names a collection, and otherwise like `Other`. For example, an
+    /// `aggregate` with `$currentOp` names no collection.
     QueryOfCollection,
     Other,
-    /// It is short, and a client at its limit needs it to monitor, log in or stop its work.
+    /// No limit. The command is short, and a client that has reached its limits still needs it for
+    /// monitoring, logging in or stopping its operations.
     Exempt,
 }
 
-/// One command. The default `H` hides its handler from the modules below the commands.
+/// The registry entry of one command. `H` is the type of the handler; its default erases that type,
+/// so that lower-level modules can use an entry without depending on the commands.
 pub(crate) struct Entry<H: ?Sized = dyn Sync> {
     pub name: &'static str,
-    /// Other spellings.
+    /// Alternative spellings of `name`.
     pub aliases: &'static [&'static str],
     pub help: &'static str,
-    /// The command's own fields; others are rejected. `None` accepts any field.
+    /// The fields specific to this command; unknown fields are rejected. `None` accepts any field.
     pub fields: Option<Fields>,
-    /// The types of fields that the handler does not check as strictly as MongoDB.
+    /// The required types of those fields that the handler itself checks less strictly than
+    /// MongoDB.
     pub types: &'static [(&'static str, Type)],
     pub needs: Needs,
     pub access: Access,
-    /// Whether a request of a command that usually reads is a write.
+    /// For a command that usually only reads: returns whether a given request writes.
     pub writes_if: Option<fn(&Request<'_>) -> bool>,
     pub class: Class,
     pub in_transaction: InTransaction,
@@ -77,17 +81,18 @@ pub(crate) struct Entry<H: ?Sized = dyn Sync> {
     pub admin_only: bool,
     /// Part of MongoDB's Stable API, version 1.
     pub in_api_1: bool,
-    /// It supports the read concern `snapshot` outside transactions.
+    /// The command supports the read concern `snapshot` outside transactions.
     pub reads_snapshots: bool,
-    /// It reads, but accepts the `writeConcern` of a command that it wraps.
+    /// The command only reads, but accepts `writeConcern` because it wraps another command.
     pub wraps_command: bool,
-    /// Its value names a collection, although neither its class nor its privileges imply that.
+    /// The value of the command's first field is a collection name, although neither `class` nor
+    /// `needs` implies that.
     pub names_collection: bool,
-    /// The profiler skips it, although it reads.
+    /// The profiler skips the command, although it reads data.
     pub is_unprofiled: bool,
-    /// It changes users, roles or members, and so is written to the audit log.
+    /// The command changes users, roles or members, and so is written to the audit log.
     pub is_audited: bool,
-    /// Its arguments contain a password or an authentication proof, and are redacted.
+    /// The command's arguments contain a password or an authentication proof, and are redacted.
     pub has_secrets: bool,
     pub handler: H,
 }
@@ -128,12 +133,13 @@ impl<H> Entry<H> {
 }
 
 impl<H: ?Sized> Entry<H> {
-    /// Whether the reply is the request's only effect, so that it may be abandoned.
+    /// Whether the request has no effect besides its reply, so that the server may abandon it.
     pub(crate) fn is_query(&self, request: &Request<'_>) -> bool {
         matches!(self.threads, Threads::Query | Threads::QueryOfCollection) && !self.writes(request)
     }
 
-    /// Whether its value names a collection, rather than a user or a log component.
+    /// Whether the value of the command's first field names a collection, rather than a user or a
+    /// log component.
     pub(crate) fn is_about_collection(&self) -> bool {
         self.names_collection
             || self.class.writes_documents()
@@ -145,8 +151,9 @@ impl<H: ?Sized> Entry<H> {
         request.check_fields(self.name, self.fields.as_ref(), self.types)
     }
 
-    /// Rejects a `writeConcern` of a command that never writes, and a read concern level of one
-    /// that reads no snapshot. In a transaction, the level is the transaction's.
+    /// Rejects `writeConcern` on a command that never writes, and a read concern level other than
+    /// `local` on a command that reads no snapshot. The level is not checked in a transaction,
+    /// where it belongs to the transaction.
     pub(crate) fn check_concerns(&self, request: &Request<'_>) -> Result<(), Failure> {
         let may_write =
             self.access == Access::Write || self.writes_if.is_some() || self.wraps_command;
@@ -167,7 +174,7 @@ impl<H: ?Sized> Entry<H> {
 }
 
 impl Class {
-    /// Whether it opens a read of documents.
+    /// Whether the command starts a read of documents; `getMore` only continues one.
     pub(crate) fn reads_documents(self) -> bool {
         matches!(self, Class::Query | Class::DocumentRead)
     }
@@ -177,13 +184,13 @@ impl Class {
         matches!(self, Insert | Update | Remove | BulkWrite | DocumentWrite)
     }
 
-    /// Whether our own tools poll it. The dashboard omits such commands from its slow and running
-    /// operations, where they would displace the applications' commands.
+    /// Whether our own tools poll the command. The dashboard omits such commands from its slow and
+    /// running operations, where they would displace the applications' commands.
     pub(crate) fn is_polled(self) -> bool {
         matches!(self, Class::Handshake | Class::Status)
     }
 
-    /// MongoDB's `op` field.
+    /// The value of the `op` field in MongoDB's `currentOp` and profiler output.
     pub(crate) fn op(self) -> &'static str {
         match self {
             Class::Query => "query",

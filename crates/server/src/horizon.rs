@@ -1,8 +1,9 @@
-//! Split-horizon addresses: a single member advertises a different address to each client network.
+//! Split-horizon addresses: the member of a one-member cluster advertises a different address to
+//! each client network.
 //!
-//! Drivers reconnect to the address in `hello`, and a container has none that both its neighbors
-//! and the clients of its published port can reach. Horizons do not apply to a larger cluster,
-//! whose members would list each other inconsistently.
+//! Drivers reconnect to the address in `hello`, but a container has no single address that both the
+//! other containers and the clients of its published port can reach. Horizons do not apply to a
+//! larger cluster, whose members would list each other inconsistently.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::str::FromStr;
@@ -49,7 +50,7 @@ impl Horizon {
     }
 }
 
-/// The topology as `client` is to see it.
+/// The topology to report to `client`, with the address of its horizon if one applies.
 pub(crate) fn view_for(horizons: &[Horizon], client: IpAddr, view: Arc<View>) -> Arc<View> {
     let is_alone = view.hosts.len() == 1 && view.passives.is_empty() && view.is_primary();
     match address_for(horizons, client) {

@@ -26,8 +26,8 @@
 //! codes, and [`database`] implements the operations. Raft and command line parsing are also
 //! outside this crate.
 //!
-//! Modules depend on each other one way: `security`, `command_entry`, `diagnostics`, and above
-//! those `mongo_wire` and `admin_http`.
+//! Module dependencies are acyclic. From the lowest layer up, the order is `security`,
+//! `command_entry`, `diagnostics`, and then `mongo_wire` and `admin_http`.
 #![forbid(unsafe_code)]
 
 mod admin_http;

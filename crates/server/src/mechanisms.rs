@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use wire_protocol::scram::Mechanism;
 
-/// The name of authentication by certificate.
+/// The name of the mechanism that authenticates a client by its X.509 certificate.
 pub(crate) const X509: &str = "MONGODB-X509";
 
 /// A non-empty set of mechanisms; all of them by default.
@@ -14,7 +14,7 @@ pub struct Mechanisms {
     has_x509: bool,
 }
 
-/// A list names a mechanism that is not implemented.
+/// The error for a mechanism name that this server does not implement.
 #[derive(Debug, thiserror::Error)]
 #[error("{0:?} is not one of SCRAM-SHA-1, SCRAM-SHA-256 and {X509}")]
 pub struct UnknownMechanism(String);

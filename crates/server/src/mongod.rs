@@ -1,5 +1,6 @@
-//! mongod mode: the options that only its command line has, and the log lines that tools wait for,
-//! with mongod's ids and texts.
+//! mongod mode, in which the process is started with mongod's command line. Defines the options
+//! that exist only in this mode, and the startup log lines that tools wait for, with mongod's ids
+//! and texts.
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -40,20 +41,20 @@ pub struct MongodSettings {
 /// The announcement that the process accepts commands.
 #[derive(Debug)]
 pub struct Readiness {
-    /// The addresses and socket paths that it listens on.
+    /// The addresses and socket paths that the server listens on.
     pub addresses: Vec<String>,
     /// The client port.
     pub port: u16,
     /// Whether TLS is offered.
     pub has_tls: bool,
-    /// Called after the lines are written.
+    /// Called after the announcement has been logged.
     pub then: fn(),
-    /// Makes the announcement happen once in a process.
+    /// Ensures that the announcement is made only once per process.
     pub once: Once,
 }
 
 impl Readiness {
-    /// Writes "Waiting for connections", unless that has been done.
+    /// Logs "Listening on" and "Waiting for connections", on the first call only.
     fn announce(&self, log: &ProgramLog) {
         self.once.call_once(|| {
             let line = |text| Notice::new(Severity::Info, Part::Network, text);
@@ -77,7 +78,8 @@ pub(crate) async fn announce_when_ready(
     log: Arc<ProgramLog>,
 ) {
     let (ready, mut is_now_ready) = tokio::sync::watch::channel(false);
-    // The topology's observer was registered earlier, so `hello` already reflects this status.
+    // The topology registered its status callback before this one, so `hello` already reflects the
+    // status when readiness is announced.
     node.on_change(Box::new(move |status| {
         if is_ready(status) {
             ready.send_replace(true);
@@ -88,15 +90,17 @@ pub(crate) async fn announce_when_ready(
     }
 }
 
-/// The only member is ready once it accepts writes. A member of a larger set is ready at once, as in
-/// mongod: scripts start the next member only after this one, so it cannot wait for an election.
+/// The member of a one-member cluster is ready once it accepts writes. A member of a larger set is
+/// ready immediately, as in mongod. It cannot wait for an election, because scripts start the next
+/// member only after this one is ready.
 fn is_ready(status: &NodeStatus) -> bool {
     if !status.membership.members.keys().eq([&status.id]) {
         return true;
     }
-    // The initial member's first membership change records its addresses and feature level.
+    // Wait for the first membership change, which records the initial member's addresses and
+    // feature level.
     let own = status.member(status.id).unwrap_or_default();
     let is_recorded = status.settled && !own.addresses.client.is_empty();
-    // With a full disk, an operator has to connect in order to free space.
+    // A member with a full disk counts as ready, because an operator has to connect to free space.
     (is_recorded && status.writable) || status.disk_full.is_some()
 }

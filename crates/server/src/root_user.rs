@@ -29,10 +29,10 @@ pub enum RootUserError {
     /// SASLprep rejects the password.
     #[error("the password has characters that SCRAM-SHA-256 does not allow (RFC 4013)")]
     Password,
-    /// The user could never log in.
+    /// No password mechanism is enabled, so the user could never log in.
     #[error("authenticationMechanisms enables no SCRAM mechanism")]
     NoMechanism,
-    /// The node did not commit the user.
+    /// The write that creates the user failed.
     #[error("{0}")]
     Write(String),
 }
@@ -63,8 +63,8 @@ impl RootUser {
         }))
     }
 
-    /// Waits until `node`, a sole voter without a server, is the leader, and commits the user.
-    /// Returns false if the cluster has had a user before.
+    /// Waits until `node` is the leader, and commits the user. The node must be a sole voter that
+    /// no server is using. Returns false if the cluster has had a user before.
     pub async fn create(
         &self,
         node: Node,
@@ -74,7 +74,7 @@ impl RootUser {
         let runtime = Runtime::new(TokioExecutor::current());
         let database = Database::new(node, settings.database(), runtime, notices);
         let mut views = database.topology().subscribe();
-        // The sender lives as long as `database`.
+        // Waiting cannot fail, because the sender lives as long as `database`.
         let _ = views.wait_for(|view| view.is_primary()).await;
         let security = Security::new(database.clone(), settings);
         let context = OperationContext::new(&database, &Uninterrupted);

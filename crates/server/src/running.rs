@@ -34,7 +34,8 @@ pub struct RunningServer {
     server: Arc<Server>,
     accepting: JoinHandle<()>,
     shutdown: watch::Receiver<bool>,
-    /// Aborted when this is dropped, so that a process can start another server.
+    /// The background tasks. They are aborted when the server is dropped, so that the process can
+    /// start another server.
     _background: JoinSet<()>,
 }
 
@@ -101,13 +102,13 @@ impl RunningServer {
     /// server and the node, and start both again.
     pub async fn invited(&self) {
         let mut invited = self.server.invited.subscribe();
-        // The sender lives as long as `self`.
+        // Waiting cannot fail, because the sender lives as long as `self`.
         let _ = invited.wait_for(|invited| *invited).await;
     }
 
     /// Completes once a client has run `shutdown`. The caller then calls [`RunningServer::stop`].
     pub async fn shutdown_requested(&self) {
-        // The sender is part of the server, which outlives this call.
+        // Waiting cannot fail, because the sender is part of the server, which outlives this call.
         let _ = self.shutdown.clone().wait_for(|requested| *requested).await;
     }
 
@@ -121,7 +122,7 @@ impl RunningServer {
         if others && views.borrow_and_update().is_primary() {
             server.database.node().transfer_leadership();
             let handed_over = views.wait_for(|view| !view.is_primary() && view.primary.is_some());
-            // If the transfer times out, the others elect a leader after this member exits.
+            // If the transfer times out, the other members elect a leader after this member exits.
             let _ = timeout(TRANSFER_TIMEOUT, handed_over).await;
         }
         server.database.topology().announce_stop();

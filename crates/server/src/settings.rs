@@ -18,7 +18,8 @@ pub struct Settings {
     pub listen: SocketAddr,
     /// The client address advertised to drivers, `host:port`.
     pub advertise: String,
-    /// Replace `advertise` for the clients in some networks.
+    /// Alternative addresses that are advertised instead of `advertise` to the clients in certain
+    /// networks.
     pub horizons: Vec<crate::Horizon>,
     /// The advertised peer address, `host:port`.
     pub peer_advertise: String,
@@ -28,7 +29,7 @@ pub struct Settings {
     pub encryption: Option<tls::Encryption>,
     /// The replica-set name that drivers see.
     pub replica_set: String,
-    /// Whether the fail points of drivers' test suites are offered.
+    /// Whether `configureFailPoint`, which drivers' test suites use, is enabled.
     pub enable_test_commands: bool,
     /// Maximum number of client connections; further ones are closed.
     pub connections_max: usize,
@@ -52,7 +53,7 @@ pub struct Settings {
     pub audit_log: Option<Arc<LogFile>>,
     /// The bearer token that the admin port requires for metrics and dashboard data.
     pub admin_token: Option<String>,
-    /// Whether the admin port serves only the health routes without TLS.
+    /// Whether the admin port requires TLS for everything except the health routes.
     pub admin_require_tls: bool,
     /// The slow operation threshold in milliseconds; if negative, every operation is logged.
     pub slow_ms: i32,
@@ -63,7 +64,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The part that concerns the database layer.
+    /// The subset of the settings that configures the database layer.
     pub(crate) fn database(&self) -> database::Config {
         database::Config {
             spill_dir: self.data_dir.join(node::SPILL_DIRECTORY),

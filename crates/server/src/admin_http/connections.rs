@@ -1,7 +1,8 @@
 //! Accepts the connections of the admin port and negotiates TLS.
 //!
-//! A new connection never waits for an earlier one. At the limit it evicts the oldest connection of
-//! the address that has the most, so idle connections cannot delay a health probe.
+//! A new connection never waits for an earlier one. At the connection limit, it evicts the oldest
+//! connection of the client address with the most connections, so idle connections cannot delay a
+//! health probe.
 
 use std::collections::HashMap;
 use std::io;
@@ -18,20 +19,20 @@ use tokio_rustls::TlsAcceptor;
 use super::{Connection, answer};
 use crate::diagnostics::Diagnostics;
 
-/// Covers the TLS handshake, the request and the response.
+/// The time limit of a whole connection: the TLS handshake, the request and the response.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Responses that are rendered at once, each on a blocking thread.
+/// The maximum number of responses that are rendered concurrently, each on a blocking thread.
 const RENDERERS_MAX: usize = 8;
 
 /// Answers requests until the task is dropped.
 pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) {
     let renderers = Arc::new(Semaphore::new(RENDERERS_MAX));
     let connections_max = platform::DescriptorBudget::of_process().admin_connections;
-    // Oldest first.
+    // The client address and task of each open connection, oldest first.
     let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
-            // Out of file descriptors: let connections close first.
+            // The process is probably out of file descriptors. Wait for some connections to close.
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
@@ -39,7 +40,7 @@ pub(crate) async fn serve(diagnostics: Arc<Diagnostics>, listener: TcpListener) 
         if open.len() >= connections_max {
             let (_, evicted) = open.remove(eviction_victim(&open));
             evicted.abort();
-            // Its socket is open until the task has been dropped.
+            // Wait for the aborted task, because its socket stays open until the task is dropped.
             drop(evicted.await);
         }
         let serving = serve_connection(diagnostics.clone(), renderers.clone(), stream, peer.ip());

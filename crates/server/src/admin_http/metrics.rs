@@ -169,14 +169,15 @@ pub(super) fn render(diagnostics: &Diagnostics, may_see_names: bool) -> String {
     }
     peers(&mut text, diagnostics);
     storage_metrics::render(&mut text, diagnostics);
-    // Only these labels name collections, which a page must not read through DNS rebinding.
+    // Only the search metrics have collection names in their labels. A web page must not be able to
+    // read those names through DNS rebinding.
     if may_see_names {
         search_metrics::render(&mut text, diagnostics);
     }
     text
 }
 
-/// The transactions that began on this member.
+/// Writes the metrics of the transactions that began on this member.
 fn write_transactions(text: &mut String, diagnostics: &Diagnostics) {
     let totals = transaction_totals(diagnostics);
     for (name, help, kind, value) in [

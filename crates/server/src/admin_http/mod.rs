@@ -1,8 +1,9 @@
 //! The admin port: the dashboard, `/health/live`, `/health/ready` and `/metrics` (Prometheus text)
 //! over HTTP/1.1, and over TLS on the same port if the member has a certificate.
 //!
-//! Answers GET and HEAD, one request per connection, and reads at most a few kilobytes of it. Shows
-//! no documents. The health routes require neither the token nor TLS.
+//! The server answers GET and HEAD, one request per connection, and reads at most a few kilobytes
+//! of a request. No response contains user documents. The health routes require neither the admin
+//! token nor TLS.
 
 mod backup_metrics;
 mod connections;
@@ -43,7 +44,7 @@ struct Connection {
     is_encrypted: bool,
     /// The client connected to a loopback address.
     is_loopback: bool,
-    /// Bounds the blocking threads of all requests.
+    /// Limits the number of blocking threads that render responses, across all requests.
     renderers: Arc<Semaphore>,
 }
 
@@ -114,14 +115,15 @@ async fn answer(
         let _permit = permit;
         respond(&diagnostics, &method, &path, may_see_all, !is_misled)
     });
-    // The panic has already been logged.
+    // An error means that rendering panicked, which has already been logged.
     let Ok(response) = responding.await else {
         return Ok(());
     };
     write(&mut stream, &response, with_body).await
 }
 
-/// Health probes need no blocking thread, so they never queue behind other requests.
+/// Answers a health probe; `None` for any other request. Probes need no blocking thread, so they
+/// never queue behind other requests.
 async fn health(diagnostics: &Diagnostics, method: &str, path: &str) -> Option<Response> {
     match (method, path.split('?').next()?) {
         ("GET" | "HEAD", "/health/live") => Some(Response::text(200, "live\n")),

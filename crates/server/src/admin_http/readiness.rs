@@ -1,9 +1,9 @@
 //! `/health/ready`: whether this member counts towards the quorum or, if it is non-voting, serves
-//! current reads, so that a rolling restart may proceed to the next one.
+//! up-to-date reads. A rolling restart waits for this before it restarts the next member.
 //!
-//! A follower cannot tell from its own state how far behind it is: heartbeats report the commit
-//! index only up to the end of its log. So each probe asks the leader for a read index (Raft §8)
-//! and waits until that is applied here.
+//! A follower cannot determine its lag from its own state, because heartbeats report the commit
+//! index only up to the end of the follower's log. So each probe asks the leader for a read index
+//! (Raft §8) and waits until this member has applied that index.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use tokio::time::timeout;
 use super::Response;
 use crate::diagnostics::Diagnostics;
 
-/// A member that needs longer to apply what the leader has committed is not ready.
+/// The time limit for obtaining and applying the read index. A slower member is not ready.
 const LAG_MAX: Duration = Duration::from_secs(2);
 
-/// Why a member that waits for `replSetInitiate` is not ready.
+/// The reason that the readiness probe reports while a member waits for `replSetInitiate`.
 pub const NOT_INITIATED: &str = "the replica set is not initiated";
 
-/// 200, or 503 with the reason.
+/// Responds with 200 if this member is ready, and otherwise with 503 and the reason.
 pub(super) async fn check(diagnostics: &Diagnostics) -> Response {
     match confirmed_primary(diagnostics).await {
         Ok(primary) => Response::text(200, format!("ready; the primary is {primary}\n")),
@@ -32,7 +32,7 @@ pub(super) async fn check(diagnostics: &Diagnostics) -> Response {
 async fn confirmed_primary(diagnostics: &Diagnostics) -> Result<String, &'static str> {
     known_primary(diagnostics)?;
     match timeout(LAG_MAX, read_index(&diagnostics.database)).await {
-        // The entries applied meanwhile may have changed the membership.
+        // Check again: the entries applied during the wait may have changed the membership.
         Ok(Ok(_)) => known_primary(diagnostics),
         Ok(Err(_)) => Err("the leader did not confirm its commit index"),
         Err(_) => Err("catching up with the leader"),

@@ -1,4 +1,4 @@
-//! Metrics of this member's search indexes. There are none without an index.
+//! Metrics of this member's search indexes. They are omitted if no search index exists.
 
 use std::fmt::Write;
 
@@ -95,7 +95,8 @@ fn write_states(text: &mut String, labeled: &[(String, &SearchIndexStatus)]) {
     }
 }
 
-/// There is no label `namespace`, because Prometheus on Kubernetes sets that itself.
+/// The Prometheus labels that identify an index. No label is called `namespace`, because Prometheus
+/// on Kubernetes sets a label of that name itself.
 fn labels(status: &SearchIndexStatus) -> String {
     let escaped = |value: &str| {
         value

@@ -3,29 +3,30 @@
 use node::BackupStatus;
 use serde::{Deserialize, Serialize};
 
-/// One member's view. Ages are in seconds, so that they do not depend on the reader's clock.
+/// The state of continuous backup as seen by one member. It holds ages in seconds instead of
+/// timestamps, so that it does not depend on the reader's clock.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct BackupReport {
-    /// The repository.
+    /// The location of the backup repository.
     pub location: String,
     /// The age of the newest backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_age_s: Option<u64>,
-    /// The last shipped entry.
+    /// The index of the last log entry that was shipped to the repository.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shipped_index: Option<u64>,
-    /// Its age, which also grows while the cluster is idle.
+    /// The age of the last shipped entry, which also grows while the cluster is idle.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shipped_age_s: Option<u64>,
     /// The age of the oldest write that is not known to be shipped; 0 if there is none.
     pub lag_s: u64,
-    /// The current failure.
+    /// The error message, while WAL shipping, a scheduled backup or retention is failing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
 
-/// Whole seconds since a time in milliseconds since the epoch.
+/// The whole seconds elapsed since `since_ms`, which is in milliseconds since the Unix epoch.
 pub(crate) fn age_s(since_ms: i64) -> u64 {
     u64::try_from(database::wall_ms().saturating_sub(since_ms) / 1_000).unwrap_or(0)
 }

@@ -11,7 +11,7 @@ use node::{NodeId, NodeStatus, RoleName, hex};
 use super::member_status::MemberStatus;
 use super::{Diagnostics, memory_use, space_report};
 
-/// The request kind on the peer transport.
+/// Identifies a request for a member's status on the peer transport.
 pub(super) const MEMBER_REPORT: u8 = 1;
 /// Timeout of a request to a peer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -91,7 +91,7 @@ fn named_numbers(numbers: Vec<(&'static str, u64)>) -> Document {
         .collect()
 }
 
-/// The part of a member's status that the membership records.
+/// The fields of a member's status that are stored in the cluster membership.
 fn recorded(status: &NodeStatus, id: NodeId) -> MemberStatus {
     let membership = &status.membership;
     let context = status.member(id).unwrap_or_default();
@@ -127,7 +127,7 @@ fn role_name(role: RoleName) -> &'static str {
     }
 }
 
-/// The reply to another member's request for this one's status.
+/// Encodes this member's status in response to a peer's request.
 pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String> {
     answer(
         &hex(&diagnostics.node.status().cluster_id),
@@ -175,7 +175,7 @@ fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<Memb
     })
 }
 
-/// All members, in order of id.
+/// The status of every member, in order of id.
 pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus> {
     let status = diagnostics.node.status();
     let mut asked = Vec::new();
@@ -221,7 +221,7 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
 
 fn note_lag(members: &mut [MemberStatus]) {
     let newest = members.iter().map(|member| member.last_index).max();
-    // Leaders' clocks may disagree, so the newest write is that of the highest index.
+    // Successive leaders' clocks may disagree, so find the newest write by index, not by time.
     let furthest = members.iter().max_by_key(|member| member.applied_index);
     let newest_ms = furthest.and_then(|member| member.written_ms);
     for member in members.iter_mut().filter(|member| member.reachable) {
@@ -292,7 +292,7 @@ mod tests {
     fn an_answer_has_the_fields_that_other_versions_read() {
         let bytes = answer("c", &MemberStatus::default()).expect("written");
         let answer = Document::from_reader(&*bytes).expect("a document");
-        // Other fields may appear between these.
+        // The fields that other versions read, in order. Other fields may appear between them.
         let known = "cluster_id id role voter leaving priority feature_level pid listen peer_listen admin_listen version \
                      uptime_s last_index commit_index applied_index durable_index";
         let known: Vec<&str> = known.split(' ').collect();

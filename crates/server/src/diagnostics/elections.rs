@@ -1,8 +1,9 @@
 //! Election counters, and the duration of the last election that this member won: from the first
 //! pre-vote (Raft thesis §9.6) to the first commit of the new term, after which it accepts writes.
 //!
-//! Measured on the monotonic clock from the node's status changes. An attempt that another member
-//! wins is not timed; a repeated attempt is timed from its first vote request.
+//! Durations are measured on the monotonic clock, from the node's status changes. An election that
+//! another member wins is not timed. If this member needs several attempts, the time counts from
+//! the first attempt's vote request.
 
 use std::time::{Duration, Instant};
 
@@ -14,11 +15,11 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ElectionTimes {
     pub term: u64,
-    /// When it first requested votes, in milliseconds since the Unix epoch.
+    /// When this member first requested votes, in milliseconds since the Unix epoch.
     pub began_ms: i64,
-    /// From then until a majority had voted for it.
+    /// The time from the first vote request until a majority had voted for this member.
     pub elected: Duration,
-    /// From then until an entry of the new term was committed.
+    /// The time from the first vote request until an entry of the new term was committed.
     pub writable: Duration,
     /// The previous leader transferred leadership to this member.
     pub by_hand_over: bool,
@@ -33,7 +34,7 @@ impl ElectionTimes {
     }
 }
 
-/// Elections called and won for one reason, since process start.
+/// The number of elections that this member has started and won for one cause, since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Attempts {
     pub called: u64,
@@ -43,9 +44,9 @@ pub(crate) struct Attempts {
 /// Election counters since process start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ElectionCounts {
-    /// The election timeout expired.
+    /// Elections started because the election timeout expired.
     pub after_timeout: Attempts,
-    /// The leader transferred leadership to this member, which then skips the pre-vote.
+    /// Elections started by a leadership transfer to this member, which skip the pre-vote.
     pub after_hand_over: Attempts,
     /// How often this member lost the leadership.
     pub deposed: u64,
@@ -69,7 +70,7 @@ struct State {
 }
 
 impl State {
-    /// The counters for the reason of the latest attempt.
+    /// The counters for the cause of the latest election: a timeout or a leadership transfer.
     fn attempts(&mut self) -> &mut Attempts {
         match self.by_hand_over {
             true => &mut self.counts.after_hand_over,
@@ -90,7 +91,8 @@ impl Elections {
         state.counts.deposed += u64::from(state.leads && !leads);
         state.leads = leads;
         if state.began.is_none() && !matches!(status.role, RoleName::Follower | RoleName::Learner) {
-            // A sole voter also skips the pre-vote.
+            // Skipping the pre-vote indicates a leadership transfer, except on a sole voter, which
+            // always skips it.
             let others = status.membership.voters.len() > 1;
             state.by_hand_over = others && status.role == RoleName::Candidate;
             state.attempts().called += 1;

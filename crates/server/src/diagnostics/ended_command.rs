@@ -1,5 +1,5 @@
-//! A finished command, as the slow operation log and the profiler report it. The fields that they
-//! share are computed here, on demand.
+//! A finished command, as the slow operation log and the profiler report it. The fields that both
+//! report are computed here, on demand.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ impl EndedCommand<'_> {
             || (command.access != Access::Free && !command.is_unprofiled)
     }
 
-    /// The namespace of the command's collection, or the database's command namespace.
+    /// The namespace of the command's collection, or a `$cmd` namespace if it names no collection.
     pub(crate) fn namespace(&self) -> String {
         let mut namespace = String::new();
         match self.first_namespace() {
@@ -193,7 +193,7 @@ fn add_written(command: &str, reply: &RawDocument, about: &mut Document) {
 
 /// The uncompressed size of the message that carries `reply`.
 pub(crate) fn message_bytes(reply: &[u8]) -> u64 {
-    // The flags and the section kind.
+    // An `OP_MSG` has 4 bytes of flags and 1 byte of section kind between header and document.
     (HEADER_BYTES + 4 + 1 + reply.len()) as u64
 }
 

@@ -7,7 +7,7 @@ use document::raw::DocumentWriter;
 
 use crate::request::{Request, bounded_name};
 
-/// Bytes retained of a command.
+/// The maximum number of bytes that an excerpt keeps of a command.
 pub(crate) const EXCERPT_BYTES_MAX: usize = 1024;
 
 /// The largest command that [`whole_or_excerpt`] returns untruncated.
@@ -16,8 +16,8 @@ pub(crate) const WHOLE_BYTES_MAX: usize = 50_000;
 /// Size of the length prefix of BSON documents and strings.
 const LENGTH_BYTES: usize = 4;
 
-/// A prefix of a command: its body, then the documents of its first sequence. Reusable without
-/// allocating.
+/// A prefix of a command's bytes: its body, then the documents of its first `OP_MSG` document
+/// sequence. The buffers are reused from one command to the next, to avoid allocations.
 #[derive(Debug, Default)]
 pub(crate) struct Excerpt {
     bytes: Vec<u8>,
@@ -29,8 +29,8 @@ pub(crate) struct Excerpt {
 }
 
 impl Excerpt {
-    /// Replaces the contents with a prefix of `request`. If it `has_secrets`, only its first field
-    /// is kept.
+    /// Replaces the contents with a prefix of `request`. With `has_secrets`, only the first field
+    /// of the command's body is kept.
     pub(crate) fn take(&mut self, request: &Request<'_>, has_secrets: bool) {
         let named;
         let body = match has_secrets {
@@ -58,7 +58,7 @@ impl Excerpt {
         }
     }
 
-    /// Returns whether all of `bytes` fit.
+    /// Appends as much of `bytes` as fits, and returns whether all of it did.
     fn append(&mut self, bytes: &[u8]) -> bool {
         let left = EXCERPT_BYTES_MAX - self.bytes.len();
         let taken = &bytes[..bytes.len().min(left)];
@@ -123,8 +123,8 @@ fn whole(request: &Request<'_>) -> Option<Document> {
     Some(command)
 }
 
-/// Decodes as much as possible of the document at the start of `bytes`, and returns its full
-/// length.
+/// Decodes as much as possible of the document at the start of `bytes`. Also returns the length of
+/// the document before truncation.
 fn readable(bytes: &[u8]) -> (Document, usize) {
     let mut mended = Vec::with_capacity(bytes.len() + 64);
     mend(bytes, &mut mended);

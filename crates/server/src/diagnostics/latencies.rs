@@ -2,8 +2,8 @@
 //! (`opLatencies`) and `top`.
 //!
 //! The counts are local to the member, held in memory and start at zero with the process. Dropping
-//! a collection through this member resets its counts. Costs two lookups and a few additions per
-//! command.
+//! a collection through this member resets its counts. Recording a command costs two map lookups
+//! and a few additions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::request::{Request, bounded_name};
 /// collections count only towards the total.
 const COLLECTIONS_MAX: usize = 4_096;
 
-/// One bucket per power of two, and two in the most relevant range, 2^11 to 2^21 µs.
+/// The number of histogram buckets: one per power of two, and two per power of two in the most
+/// relevant range, 2^11 to 2^21 µs.
 const CLASSES: usize = 51;
 const SPLIT: std::ops::Range<u32> = 11..21;
 
@@ -113,7 +114,7 @@ pub(crate) struct Histograms {
     writes: Histogram,
     commands: Histogram,
     transactions: Histogram,
-    /// By [`Usage`].
+    /// The totals of each `top` category, indexed by [`Usage`].
     usage: [Total; USAGES],
 }
 
@@ -153,7 +154,7 @@ impl Latencies {
             },
         };
         match named.map(bounded_name) {
-            // Later commands on this name refer to a new collection.
+            // Reset the counts, because later commands on this name refer to a new collection.
             Some(collection) if command.name == "drop" => self.forget(request.database, collection),
             Some(collection) => {
                 if let Some(histograms) = self.of_or_new(request.database, collection) {

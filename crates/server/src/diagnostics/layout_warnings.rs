@@ -7,7 +7,7 @@ use node::{MemberContext, NodeId, NodeStatus, Tags, VOTERS_MAX};
 /// The tag that identifies a failure domain.
 const REGION: &str = "region";
 
-/// One sentence for each weakness of the layout.
+/// Returns one warning for each weakness of the cluster's layout.
 pub(crate) fn of(status: &NodeStatus) -> Vec<String> {
     let members = status.members().map(|(id, member)| (id, member.tags));
     let members: Vec<(NodeId, Tags)> = members.collect();
@@ -42,7 +42,8 @@ pub(crate) fn of(status: &NodeStatus) -> Vec<String> {
     warnings
 }
 
-/// A cluster within one region is not expected to survive its loss, and gets no warning.
+/// Warns about each region whose loss would also lose the quorum. A cluster that lies within a
+/// single region is not expected to survive the loss of that region, and gets no warning.
 fn critical_regions(status: &NodeStatus, members: &[(NodeId, Tags)]) -> Vec<String> {
     let regions = members.iter().filter_map(|(_, tags)| tags.get(REGION));
     let regions: BTreeSet<&str> = regions.collect();
@@ -68,7 +69,8 @@ mod tests {
 
     use super::*;
 
-    /// Members in these regions, of which the first `voters` vote.
+    /// The warnings for a cluster with one member for each entry of `regions`. The first `voters`
+    /// members are voters.
     fn warnings(regions: &[&str], voters: u64, change: fn(&mut MemberContext)) -> Vec<String> {
         let mut status = crate::mongo_wire::tests::status(RoleName::Leader, 1, true);
         for (id, region) in (1..).map(NodeId).zip(regions) {

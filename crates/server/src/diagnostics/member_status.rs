@@ -11,71 +11,74 @@ use serde::{Deserialize, Serialize};
 
 use super::backup_report::BackupReport;
 
-/// A member's own report, its membership record, and whether it is reachable.
+/// The status of one member: its own report, its record in the cluster membership, and whether it
+/// is reachable.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct MemberStatus {
-    /// Its id in the membership.
+    /// The member's id in the cluster membership.
     pub id: u64,
-    /// `leader`, `follower`, `candidate`, `learner`, or `unknown` if it is unreachable.
+    /// `leader`, `follower`, `candidate`, `learner`, or `unknown` if the member is unreachable.
     pub role: String,
-    /// Whether it is a voter in the newest configuration.
+    /// Whether the member is a voter in the newest configuration.
     pub voter: bool,
-    /// It votes only until the current membership change completes.
+    /// The member votes only until the current membership change completes.
     pub leaving: bool,
-    /// It is a permanent non-voting member, as opposed to a learner that waits for promotion.
+    /// The member is permanently non-voting, as opposed to a learner that waits for promotion.
     pub non_voting: bool,
-    /// It is not listed to drivers.
+    /// The member is omitted from the host lists that drivers receive.
     pub hidden: bool,
     pub tags: BTreeMap<String, String>,
-    /// It has not caught up since it started or is in maintenance mode, and serves no local reads.
+    /// The member serves no local reads, because it has not caught up since it started or is in
+    /// maintenance mode.
     pub recovering: bool,
-    /// Its last measured round trip to the leader; absent on the leader, and where unknown.
+    /// The last measured round-trip time to the leader; absent on the leader, and if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round_trip_ms: Option<f64>,
-    /// When it was elected, in milliseconds since the Unix epoch; only on the leader.
+    /// When the member was elected, in milliseconds since the Unix epoch; only on the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub elected_ms: Option<i64>,
-    /// Its election priority.
+    /// The member's election priority.
     pub priority: u32,
-    /// The newest feature level that it supports.
+    /// The newest feature level that the member supports.
     pub feature_level: u32,
-    /// Its `--hold-feature-level`, if its program supports a higher level.
+    /// The value of `--hold-feature-level`, if the member's release supports a higher level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_feature_level: Option<u32>,
     pub pid: u32,
-    /// The client address it advertises.
+    /// The address that the member advertises to clients.
     pub listen: String,
     /// The address that other members dial.
     pub peer_listen: String,
-    /// The address of its admin port.
+    /// The address of the member's admin port.
     pub admin_listen: String,
     /// The server version.
     pub version: String,
-    /// Seconds since its process started.
+    /// Seconds since the member's process started.
     pub uptime_s: u64,
-    /// The last entry in its log.
+    /// The index of the last entry in the member's log.
     pub last_index: u64,
-    /// The last entry that it knows to be committed.
+    /// The index of the last entry that the member knows to be committed.
     pub commit_index: u64,
-    /// The last entry that it has applied.
+    /// The index of the last entry that the member has applied.
     pub applied_index: u64,
-    /// The cluster time of that entry, as seconds and increment. Released versions omit it.
+    /// The cluster time of the last applied entry, as seconds and increment. Members that run an
+    /// earlier release omit it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub applied_time: Option<(u32, u32)>,
-    /// The last entry that it has on disk.
+    /// The index of the last entry that the member has synced to disk.
     pub durable_index: u64,
-    /// The planning time of its last applied write, in milliseconds since the Unix epoch; absent if
-    /// unknown.
+    /// When the leader planned the last write that this member has applied, in milliseconds since
+    /// the Unix epoch; absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub written_ms: Option<i64>,
     /// Bytes received so far of an incoming snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,
-    /// The snapshots that it is sending or receiving.
+    /// The snapshots that the member is sending or receiving.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<Transfer>,
-    /// Bytes by part of the memory budget, with `budget` and `resident`.
+    /// Memory use in bytes by component, plus the total `budget` and the `resident` set size.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub memory: Document,
     /// The last archived log index, if archiving is enabled.
@@ -84,23 +87,24 @@ pub(crate) struct MemberStatus {
     /// Why archiving fails, or which entries the archive lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_error: Option<String>,
-    /// Its view of continuous backup, if that is enabled.
+    /// The state of continuous backup as seen by the member, if continuous backup is enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupReport>,
-    /// The component that ran out of space, while its disk is full.
+    /// The component that ran out of space, while the member's disk is full.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk_full: Option<String>,
-    /// The members whose checksum of the applied writes differs from its own.
+    /// The ids of the peers whose checksum of the applied writes differs from this member's.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub checksum_mismatches: Vec<u64>,
-    /// Its disk usage, as named numbers.
+    /// The member's disk usage, as computed by the `space_report` module.
     #[serde(skip_serializing_if = "Document::is_empty")]
     pub space: Document,
-    /// Whether it responded. If not, all self-reported fields are empty or zero.
+    /// Whether the member responded. If not, all self-reported fields are empty or zero.
     pub reachable: bool,
-    /// The highest last index of any member, minus its applied index.
+    /// The highest `last_index` of any member, minus this member's `applied_index`.
     pub lag_entries: Option<u64>,
-    /// How much older its last applied write is than the newest that any member has applied.
+    /// How much older this member's last applied write is than the newest write that any member has
+    /// applied.
     pub lag_seconds: Option<f64>,
     /// Why the status request failed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -131,7 +135,7 @@ impl From<node::TransferStatus> for Transfer {
 }
 
 impl MemberStatus {
-    /// The cluster time of the last entry that it has applied.
+    /// The cluster time of the last entry that the member has applied.
     pub(crate) fn optime(&self) -> Timestamp {
         match self.applied_time {
             Some((time, increment)) => Timestamp { time, increment },

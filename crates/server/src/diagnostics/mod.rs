@@ -1,5 +1,5 @@
-//! What operators can learn about a member: counters, running and slow operations, the profiler,
-//! latencies, and the status of the other members. Nothing here changes data.
+//! Diagnostics for operators: counters, running and slow operations, the profiler, latencies, and
+//! the status of the other members. Nothing here changes data.
 
 pub(crate) mod activity;
 pub(crate) mod backup_report;
@@ -50,7 +50,7 @@ pub(crate) struct Diagnostics {
     pub activity: activity::Activity,
     pub elections: elections::Elections,
     pub started: Instant,
-    /// Returns the bytes held by wire protocol messages.
+    /// Returns the memory, in bytes, that wire protocol messages currently occupy.
     message_bytes: Box<dyn Fn() -> usize + Send + Sync>,
 }
 
@@ -113,7 +113,7 @@ impl Diagnostics {
         }
     }
 
-    /// Counts a finished command, and logs or profiles it if it qualifies.
+    /// Counts a finished command, and passes it to the slow operation log and the profiler.
     pub(crate) fn note(&self, ended: &ended_command::EndedCommand<'_>) {
         let (operation, elapsed) = (ended.operation, ended.elapsed);
         if let Some(transaction) = ended.transaction {
@@ -145,7 +145,7 @@ pub(crate) struct TransactionTotals {
     pub open: u64,
     /// Open transactions that are running a command; the others wait for their clients.
     pub active: u64,
-    /// This and the following fields count from process start.
+    /// Transactions started since process start. `committed` and `aborted` cover the same period.
     pub started: u64,
     pub committed: u64,
     /// Transactions that aborted, or whose outcome is unknown to this member.

@@ -1,6 +1,6 @@
 //! The registry of running commands, for `currentOp` and `killOp`. A connection runs one command at
-//! a time, so it has one reusable slot. A command costs a rarely contended lock and a copy of its
-//! first KiB.
+//! a time, so each connection has one reusable slot. Registering a command costs a rarely contended
+//! lock and a copy of the command's first KiB.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -30,34 +30,37 @@ pub(crate) struct Operation {
     /// `client.application.name` of the handshake.
     pub app_name: Mutex<Option<String>>,
     state: Mutex<State>,
-    /// The control for commands that open no cursor.
+    /// The connection's own control block, which commands that open no cursor use. A control block
+    /// (`Control`) interrupts an operation, and records its plan and the work it has done.
     own: Arc<Control>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// `None` between commands, when the other fields describe the previous command.
+    /// The operation id. `None` between commands, when the other fields describe the previous
+    /// command.
     id: Option<i32>,
     name: &'static str,
     class: Class,
     access: Access,
     began: Instant,
     namespace: String,
-    /// Its session; empty if it has none.
+    /// The command's session id; empty if it has no session.
     session: Vec<u8>,
-    /// The number of the transaction that it belongs to or ends.
+    /// The `txnNumber` of the transaction that the command belongs to or ends.
     transaction: Option<i64>,
     excerpt: Excerpt,
-    /// The control that interrupts the command; `None` until it starts interruptible work.
+    /// The control block that interrupts the command; `None` until the command starts interruptible
+    /// work.
     control: Option<Arc<Control>>,
     killed: bool,
-    /// The reply is the command's only effect.
+    /// The command has no effect besides its reply, so it is killed if its client disconnects.
     is_read: bool,
     deadline: Option<Instant>,
-    /// Some of its work was interrupted before completion.
+    /// Some of the command's work was interrupted before completion.
     cut_short: bool,
     progress: Option<Progress>,
-    /// The work of all commands of this connection.
+    /// The work counters, summed over all commands of this connection.
     totals: WorkTotals,
 }
 
@@ -66,12 +69,13 @@ struct State {
 pub(crate) struct Progress {
     pub done: u64,
     pub total: u64,
-    /// The time and `done` of the first report, since a command can join work in progress.
+    /// The time and the value of `done` at the first progress report. That value may be above zero,
+    /// because a command can join work that is already in progress.
     first: (Instant, u64),
 }
 
 impl Progress {
-    /// Extrapolated from the rate since the first report.
+    /// The estimated time to completion, extrapolated from the rate since the first report.
     pub fn seconds_remaining(&self) -> Option<u128> {
         let (since, before) = self.first;
         let left = u128::from(self.total.saturating_sub(self.done));
@@ -104,7 +108,7 @@ impl Caller for Operation {
         self.identity.client_id()
     }
 
-    /// Whether `killOp` named the command.
+    /// Whether `killOp` has targeted the command.
     fn is_killed(&self) -> bool {
         self.state.lock().killed
     }
@@ -115,7 +119,7 @@ impl Caller for Operation {
 
     fn set_progress(&self, done: u64, total: u64) {
         let progress = &mut self.state.lock().progress;
-        // A lower count means that the next index has started.
+        // If `done` has decreased, work on the next index has begun, so restart the estimate.
         let continued = progress.filter(|it| it.done <= done);
         let first = continued.map_or_else(|| (Instant::now(), done), |it| it.first);
         *progress = Some(Progress { done, total, first });
@@ -155,16 +159,16 @@ pub(crate) struct CommandReport {
     pub name: &'static str,
     pub class: Class,
     pub namespace: String,
-    /// Empty if it has none.
+    /// The command's session id; empty if it has no session.
     pub session: Vec<u8>,
-    /// The number of its transaction.
+    /// The `txnNumber` of the command's transaction.
     pub transaction: Option<i64>,
     pub command: Document,
     pub running: Duration,
     pub plan: Option<PlanSummary>,
     pub progress: Option<Progress>,
     pub killed: bool,
-    /// It is waiting for new data, as a tailable cursor does.
+    /// The command is waiting for new data, as a tailable cursor does.
     pub waits: bool,
 }
 
@@ -238,7 +242,7 @@ impl Operation {
         self.state.lock().totals.add_writes(outcome);
     }
 
-    /// Attaches `control` to the running command, and passes on an earlier kill.
+    /// Attaches `control` to the running command, and kills it if the command was already killed.
     pub(crate) fn runs_under(&self, control: &Arc<Control>) {
         let mut state = self.state.lock();
         if state.killed {
@@ -247,7 +251,7 @@ impl Operation {
         state.control = Some(control.clone());
     }
 
-    /// The command's control, if one is attached.
+    /// The command's control block, if one is attached.
     pub(crate) fn control(&self) -> Option<Arc<Control>> {
         self.state.lock().control.clone()
     }
@@ -262,8 +266,8 @@ impl Operation {
             .unwrap_or_default()
     }
 
-    /// The command's control. If it has none, attaches the connection's own, limited to
-    /// `time_left`.
+    /// The command's control block. If none is attached yet, attaches the connection's own block,
+    /// with `time_left` as its time limit.
     pub(crate) fn control_within(&self, time_left: Option<Duration>) -> Arc<Control> {
         let mut state = self.state.lock();
         if let Some(control) = &state.control {
@@ -313,7 +317,8 @@ impl Operation {
         Some((name, state.began.elapsed()))
     }
 
-    /// Interrupts the command if it has this id. Returns its transaction, if it has one.
+    /// Interrupts the running command if it has this id. Returns the interrupted command's
+    /// transaction, if any.
     fn kill(&self, id: i32) -> Option<TransactionName> {
         let mut state = self.state.lock();
         if state.id != Some(id) {
@@ -327,7 +332,7 @@ impl Operation {
     }
 }
 
-/// Session and number of a transaction.
+/// Identifies a transaction by its session id and `txnNumber`.
 pub(crate) type TransactionName = (Vec<u8>, i64);
 
 /// Counts of running commands, by type of data access.
@@ -342,8 +347,8 @@ pub(crate) struct ActiveCommands {
 #[derive(Debug, Default)]
 pub(crate) struct Operations {
     places: Mutex<BTreeMap<i64, Arc<Operation>>>,
-    /// The work of closed connections. Locked before `places`, so that a report counts a closing
-    /// connection exactly once.
+    /// The summed work counters of closed connections. Lock this before `places`, so that a report
+    /// counts a closing connection exactly once.
     closed: Mutex<WorkTotals>,
     issued: AtomicU64,
 }
@@ -370,7 +375,7 @@ impl Operations {
         }
     }
 
-    /// The work of all connections since the process started.
+    /// The work counters, summed over all connections since the process started.
     pub(crate) fn totals(&self) -> WorkTotals {
         let (mut totals, open) = {
             let closed = self.closed.lock();
@@ -411,7 +416,8 @@ impl Operations {
         active
     }
 
-    /// The user who runs the command with this id; `None` if no such command is running.
+    /// The user who runs the command with this id; `Some(None)` if its connection is
+    /// unauthenticated, and `None` if no such command is running.
     pub(crate) fn owner_of(&self, id: i32) -> Option<Option<Arc<Login>>> {
         let places = self.all();
         let place = places
@@ -420,8 +426,8 @@ impl Operations {
         place.map(|place| place.identity.login())
     }
 
-    /// Interrupts the command with this id at its next check, if it is still running. Returns its
-    /// transaction.
+    /// Interrupts the command with this id at its next interrupt check, if it is still running.
+    /// Returns the command's transaction, if any.
     pub(crate) fn kill(&self, id: i32) -> Option<TransactionName> {
         self.all().iter().find_map(|place| place.kill(id))
     }

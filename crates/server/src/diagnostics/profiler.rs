@@ -2,7 +2,7 @@
 //! size limit at which the oldest are evicted. Clients read them from the database's
 //! `system.profile` collection.
 //!
-//! While no database is profiled, a command costs one atomic load.
+//! While no database is profiled, the overhead per command is one atomic load.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -235,7 +235,7 @@ impl Profiler {
         if !is_wanted || !ended.is_about_data() {
             return;
         }
-        // Encoding cannot fail for data that a client sent as BSON.
+        // Encoding cannot fail, because the entry holds data that a client sent as BSON.
         let Ok(operation) = described.unwrap_or_else(|| describe(ended)) else {
             return;
         };

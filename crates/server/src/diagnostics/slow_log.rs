@@ -2,8 +2,8 @@
 //! format of MongoDB's "Slow query" lines, and one for each transaction that stays open longer than
 //! the threshold, in the format of its "transaction" lines.
 //!
-//! A fast command costs two clock reads. The plan and the counts come from the command's
-//! [`database::cursors::Control`]; unknown fields are omitted.
+//! For a fast command, the overhead is two clock reads. The plan and the counts come from the
+//! command's [`database::cursors::Control`]; unknown fields are omitted.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -43,7 +43,8 @@ struct LineLimit {
 }
 
 impl LineLimit {
-    /// Returns the number of suppressed lines if a line may be written now, else `None`.
+    /// Applies the rate limit. If a line may be written now, returns the number of lines suppressed
+    /// since the last written one; otherwise returns `None`.
     fn admit(&mut self, now_ms: i64) -> Option<i64> {
         let second = now_ms / 1_000;
         if second != self.second {
@@ -74,7 +75,7 @@ impl SlowLog {
         self.slow_ms.load(Ordering::Relaxed)
     }
 
-    /// A negative threshold logs every operation.
+    /// Sets the threshold. If it is negative, every operation counts as slow.
     pub(crate) fn set_slow_ms(&self, slow_ms: i32) {
         self.slow_ms.store(slow_ms, Ordering::Relaxed);
     }
@@ -89,7 +90,7 @@ impl SlowLog {
 
     /// Whether an operation of this duration is slow and is selected by sampling.
     pub(crate) fn is_chosen(&self, elapsed: Duration) -> bool {
-        // Not rounded: 100.2 ms exceeds a threshold of 100 ms.
+        // Compare without rounding to milliseconds: 100.2 ms exceeds a threshold of 100 ms.
         let slow = match u64::try_from(self.slow_ms()) {
             Ok(slow_ms) => elapsed > Duration::from_millis(slow_ms),
             Err(_) => true,
@@ -105,12 +106,12 @@ impl SlowLog {
 
     fn is_drawn(&self) -> bool {
         let rate = self.sample_rate();
-        // The hasher's keys are random.
+        // `RandomState` has random keys, so hashing a constant yields a random number in 0..1.
         let drawn = || (RandomState::new().hash_one(0) >> 11) as f64 / (1_u64 << 53) as f64;
         rate >= 1.0 || drawn() < rate
     }
 
-    /// Logs a command if it is selected, or if the log level is debug.
+    /// Logs a command if `is_chosen` returns true, or if the log level is debug.
     pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
         if self.tells_of(Part::Command, is_chosen)
             && let Some(line) = self.write(|| line(ended))
@@ -133,7 +134,7 @@ impl SlowLog {
         }
     }
 
-    /// Returns the line, unless the rate limit has suppressed it.
+    /// Builds, writes and returns a log line; `None` if the rate limit suppresses it.
     fn write(&self, line: impl FnOnce() -> Document) -> Option<Document> {
         let left_out = self.written.lock().admit(wall_ms())?;
         let mut line = line();
@@ -183,7 +184,7 @@ fn transaction_line(
         Outcome::Unknown => "unknown",
     };
     let progress = &transaction.progress;
-    // The command that ends the transaction is still running.
+    // The command that ends the transaction is still running, so its time is not recorded yet.
     let under_way = operations.transactions_under_way();
     let last = under_way.get(&transaction.name()).copied();
     let times = progress.times(open, last.unwrap_or_default());

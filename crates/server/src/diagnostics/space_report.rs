@@ -14,15 +14,15 @@ pub(crate) struct Gauge {
     pub value: u64,
 }
 
-/// All numbers of this member. Blocks while it lists the data directory.
+/// All disk usage figures of this member. Blocks while it lists the data directory.
 pub(crate) fn of_member(diagnostics: &Diagnostics) -> Vec<(&'static str, u64)> {
     let files = files(diagnostics).into_iter();
     let files = files.map(|number| (number.name, number.value));
     files.chain(running(diagnostics)).collect()
 }
 
-/// WAL and engine statistics, including the bytes written since process start. `/metrics` has more
-/// of these, under its own names.
+/// WAL and engine statistics, including the bytes written since process start. `/metrics` does not
+/// use this list: it reports more detailed statistics under different names.
 fn running(diagnostics: &Diagnostics) -> [(&'static str, u64); 7] {
     let metrics = diagnostics.node.metrics();
     let (log, engine) = (metrics.log, metrics.engine);

@@ -1,25 +1,28 @@
-//! The work that commands have done, for `serverStatus().metrics`.
+//! Counters of the work that commands have done, for `serverStatus().metrics`.
 //!
-//! Each connection counts its own work under the lock of its slot in the operation registry, so
-//! commands share no cache line for it. A report adds up the connections.
+//! Each connection has its own counters, under the lock of its slot in the operation registry, so
+//! concurrent commands do not contend for a cache line. A report sums the counters of all
+//! connections.
 
 use database::cursors::Control;
 use query::CostlyStep;
 use query::write::{StatementOutcome, WriteOutcome};
 
-/// The work of one or more connections.
+/// The work counters of one connection, or their sum over several connections.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WorkTotals {
-    /// Documents in the batches of queries.
+    /// The number of documents that `find`, `aggregate` and `getMore` have returned.
     pub returned: u64,
-    /// As in MongoDB, upserts are not counted, and aborted transactions are.
+    /// The number of inserted documents. As in MongoDB, this excludes upserts and includes the
+    /// inserts of aborted transactions.
     pub inserted: u64,
     pub updated: u64,
     pub deleted: u64,
     pub keys_examined: u64,
     pub documents_examined: u64,
     steps: [u64; CostlyStep::COUNT],
-    /// A connection uses few different commands, so a linear search is the fastest.
+    /// The totals by command name. A connection uses few different commands, so a linear search is
+    /// faster than a map.
     commands: Vec<(&'static str, CommandTotals)>,
 }
 
@@ -49,13 +52,15 @@ impl WorkTotals {
         &mut self.commands[position].1
     }
 
-    /// Adds the searches of the finished command `name`.
+    /// Adds the query statistics of the finished command `name`, such as keys and documents
+    /// examined.
     pub(super) fn add_searches(&mut self, name: &str, control: &Control) {
         let (keys, documents) = control.examined();
         self.keys_examined += keys;
         self.documents_examined += documents;
         self.add_steps(control.steps());
-        // Other commands with a cursor return rows of the catalog, or results of writes.
+        // Other commands with a cursor return catalog entries or write results, which do not count
+        // as returned documents.
         if matches!(name, "find" | "aggregate" | "getMore") {
             self.returned += control.returned();
         }

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 /// What `LogFile::rotate` does with the current file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rotation {
-    /// Appends the UTC time to its name, as mongod does.
+    /// Renames the file by appending the UTC time to its name, as mongod does.
     Rename,
-    /// Nothing: another program has renamed it.
+    /// Only reopens the path, because another program, such as logrotate, has renamed the file.
     Reopen,
 }
 
@@ -55,7 +55,7 @@ impl LogFile {
         self.file.lock().write_all(line.as_bytes())
     }
 
-    /// Continues in a new file. After an error, lines still go to the previous one.
+    /// Switches to a new file. If that fails, lines are still written to the previous file.
     pub(super) fn rotate(&self) -> io::Result<()> {
         let mut file = self.file.lock();
         if self.rotation == Rotation::Rename {
@@ -77,7 +77,8 @@ fn open_for_append(path: &Path) -> io::Result<File> {
     options.create(true).append(true).mode(0o600).open(path)
 }
 
-/// Renames only a regular file: `/dev/stdout`, a pipe or a link must stay where it is.
+/// Appends the time to the name of a regular file. Anything else, such as `/dev/stdout`, a pipe or
+/// a symlink, must stay where it is.
 fn rename(path: &Path, now: DateTime) -> io::Result<()> {
     if !path.symlink_metadata().is_ok_and(|found| found.is_file()) {
         return Ok(());

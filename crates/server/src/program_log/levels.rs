@@ -111,7 +111,7 @@ impl FromStr for LevelOption {
 #[derive(Debug)]
 pub struct Levels {
     all: AtomicI8,
-    /// In the order of [`PARTS`].
+    /// The level of each component, or `INHERITED`, in the order of [`PARTS`].
     parts: [AtomicI8; PARTS.len()],
 }
 

@@ -18,7 +18,7 @@ pub use file::{LogFile, Rotation};
 pub use levels::{BadLevel, Level, LevelOption, Levels};
 pub(crate) use levels::{components, part_of_component};
 
-/// Lines retained for `getLog`, as in MongoDB.
+/// The number of lines retained for `getLog`, as in MongoDB.
 const LINES_MAX: usize = 1_024;
 /// Retained lines are truncated to this length.
 const LINE_BYTES_MAX: usize = 4 << 10;
@@ -100,7 +100,7 @@ impl ProgramLog {
         })
     }
 
-    /// The file that it writes to, if any.
+    /// The log file; `None` if lines are passed to a callback.
     pub fn file(&self) -> Option<&LogFile> {
         match &self.output {
             Output::File(file) => Some(file),
@@ -108,7 +108,7 @@ impl ProgramLog {
         }
     }
 
-    /// Rotates every file, even after a failure, and logs each outcome.
+    /// Rotates every file, even if an earlier one fails, and logs each outcome.
     pub fn rotate<'a>(
         &self,
         files: impl Iterator<Item = &'a LogFile>,
@@ -135,7 +135,7 @@ impl ProgramLog {
     fn write(&self, severity: Severity, line: &str) {
         match &self.output {
             Output::Callback(write) => write(severity, line),
-            // A full disk must not stop the server.
+            // Ignore write errors: a full disk must not stop the server.
             Output::File(file) => drop(file.write_line(line)),
         }
     }
@@ -163,7 +163,7 @@ impl ProgramLog {
         }
     }
 
-    /// Writes a line that tools recognize, with the `id` that it has in mongod, at any level.
+    /// Writes a line that tools recognize by its mongod log `id`, regardless of the log level.
     pub fn write_event(&self, id: i32, notice: &Notice) {
         self.write_notice(Some(id), notice);
     }
@@ -292,7 +292,7 @@ fn document_of(id: Option<i32>, notice: &Notice, at_ms: i64) -> Document {
 
 /// Formats a notice as a single line of text.
 fn text(notice: &Notice, at_ms: i64) -> String {
-    // Format whole seconds, because the library drops trailing zeros from a fraction.
+    // Format the milliseconds separately, because `bson` drops trailing zeros from a fraction.
     let (second, milliseconds) = (at_ms.div_euclid(1_000) * 1_000, at_ms.rem_euclid(1_000));
     let time = DateTime::from_millis(second);
     let time = time.try_to_rfc3339_string().unwrap_or_default();

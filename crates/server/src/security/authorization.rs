@@ -16,13 +16,13 @@ use super::{DATABASE, Subject, users};
 use crate::failure::{Code, Failure};
 use crate::request::{Request, bounded_name};
 
-/// The privileges under which a command runs. Empty until the command is authorized, and always
-/// without `--auth`.
+/// The privileges that a command was authorized for. Empty until the command is authorized, and
+/// always empty without `--auth`.
 #[derive(Debug, Default)]
 pub(crate) struct Clearance(OnceLock<Arc<Need>>);
 
 impl Clearance {
-    /// Whether `failure` denied the command before it could have any effect.
+    /// Whether `failure` is an authorization error raised before the command could have any effect.
     pub(crate) fn was_denied(&self, failure: &Failure) -> bool {
         failure.code == Code::Unauthorized && !self.is_granted()
     }
@@ -114,7 +114,7 @@ impl Subject<'_> {
     }
 
     /// The user's current privileges; `None` if unauthenticated. Logs the connection out if its
-    /// user was dropped, or may no longer connect between its addresses.
+    /// user was dropped, or if it no longer meets the user's `authenticationRestrictions`.
     pub(crate) fn grants(self) -> Result<Option<Arc<Grants>>, Failure> {
         let Some(login) = self.identity.login() else {
             return Ok(None);
@@ -142,8 +142,9 @@ impl Subject<'_> {
         Ok(Some(grants))
     }
 
-    /// An unauthenticated client on the loopback interface may set up the replica set and create
-    /// its first user.
+    /// Whether MongoDB's localhost exception applies: until the first user exists, an
+    /// unauthenticated client on the loopback interface may set up the replica set and create that
+    /// user.
     fn is_localhost_exception(self, needs: &Needs, request: &Request<'_>) -> bool {
         matches!(needs, Needs::ParsedOrFirstUser | Needs::ClusterOrNoUsers(_))
             && request.database == DATABASE
@@ -163,13 +164,14 @@ impl Subject<'_> {
         !self.security.is_enforced || self.identity.login().as_deref() == owner
     }
 
-    /// The internal id of a session, which is distinct per user even if they choose the same id. It
-    /// is the same on every member, so that a write can be retried on another.
+    /// Maps the client's session id `given` to an internal id, which differs between users even if
+    /// they choose the same id. The mapping is the same on every member, so that a write can be
+    /// retried on another member.
     pub(crate) fn own_session(self, given: &[u8]) -> Option<[u8; 16]> {
         session_of(&*self.identity.login()?, given)
     }
 
-    /// Audits `failure` if it denies an authenticated user.
+    /// Writes `failure` to the audit log if it is an authorization error of an authenticated user.
     pub(crate) fn audit_denial(self, command: &str, request: &Request<'_>, failure: &Failure) {
         if failure.code == Code::Unauthorized && self.identity.login().is_some() {
             let mut namespace = String::new();
@@ -204,7 +206,7 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    /// For a cursor that this request opens; `None` without `--auth`.
+    /// The ownership record for a cursor that this request opens; `None` without `--auth`.
     pub(crate) fn record(
         subject: Subject<'_>,
         request: &Request<'_>,
@@ -227,7 +229,8 @@ impl Ownership {
         recorded?.downcast_ref::<Ownership>()?.owner.as_deref()
     }
 
-    /// Denies another batch to any other user, and to one who has lost a privilege that it needs.
+    /// Authorizes a `getMore`. Fails unless the client is the user who opened the cursor, and still
+    /// has the privileges that opening it required.
     pub(crate) fn check(
         recorded: Option<&Principal>,
         subject: Subject<'_>,
@@ -253,7 +256,7 @@ impl Ownership {
 
 /// The databases and collections that a client may list.
 pub(crate) struct Visible {
-    /// `None` without `--auth`.
+    /// The client's privileges; `None` without `--auth`, when everything is visible.
     grants: Option<Arc<Grants>>,
 }
 
@@ -279,7 +282,7 @@ impl Visible {
     }
 }
 
-/// Code 13, with MongoDB's message.
+/// The `Unauthorized` error (code 13), with MongoDB's message.
 pub(crate) fn unauthorized(command: &str, request: &Request<'_>) -> Failure {
     Failure::new(
         Code::Unauthorized,
@@ -294,7 +297,7 @@ pub(crate) fn unauthorized(command: &str, request: &Request<'_>) -> Failure {
     )
 }
 
-/// The internal id of this user's session `given`.
+/// Derives the internal session id from the client's session id `given` and the user's name.
 pub(crate) fn session_of(login: &Login, given: &[u8]) -> Option<[u8; 16]> {
     let digest = Sha256::new()
         .chain_update(given)

@@ -16,13 +16,15 @@ use requests::accounts::scram::Exchange;
 #[derive(Debug)]
 pub(crate) struct Identity {
     pub peer: SocketAddr,
-    /// `None` for a Unix domain socket.
+    /// The client and server IP addresses, for `authenticationRestrictions`; `None` for a Unix
+    /// domain socket.
     pub(super) endpoints: Option<Endpoints>,
     login: Mutex<Option<Arc<Login>>>,
-    /// It is counted among the unauthenticated connections.
+    /// Whether the connection counts against the limits on unauthenticated connections.
     pub(super) is_stranger: AtomicBool,
     pub(super) login_state: Mutex<LoginState>,
-    /// The user's privileges, with the log index of the last change of users and roles.
+    /// The user's cached privileges. The number validates the cache: it is the log index of the
+    /// last change of users and roles when the privileges were resolved.
     pub(super) grants: Mutex<Option<(u64, Arc<Grants>)>>,
     pub(super) user_roles: Mutex<Option<UserRoles>>,
 }
@@ -30,7 +32,8 @@ pub(crate) struct Identity {
 /// The cached value of `$$USER_ROLES`.
 #[derive(Debug)]
 pub(super) struct UserRoles {
-    /// The user's id, with the log index of the last change of users and roles.
+    /// The cache key: the user's id, and the log index of the last change of users and roles.
+    /// `None` if the connection is unauthenticated.
     pub version: Option<([u8; 16], u64)>,
     pub roles: Arc<bson::RawArrayBuf>,
 }
@@ -68,7 +71,8 @@ pub(super) enum Stage {
 }
 
 impl Identity {
-    /// `local` is the IP address that the client connected to, if it used one.
+    /// `local` is the server IP address that the client connected to; `None` for a Unix domain
+    /// socket.
     pub(crate) fn new(peer: SocketAddr, local: Option<IpAddr>, is_stranger: bool) -> Self {
         let client = peer.ip();
         Identity {

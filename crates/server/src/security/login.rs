@@ -18,9 +18,10 @@ use crate::failure::{Code, Failure};
 use crate::request::check_database;
 use requests::accounts::scram::{self, Exchange, ScramError};
 
-/// Failed logins from one address before delays begin.
+/// The number of failed logins from one address that are answered without a delay.
 const FAILURES_FREE: u32 = 3;
-/// The delay of the next failure; it doubles with each further one.
+/// The delay of the first failed login beyond `FAILURES_FREE`. It doubles with each further
+/// failure.
 const PENALTY: Duration = Duration::from_millis(100);
 const PENALTY_MAX: Duration = Duration::from_secs(5);
 /// An address's failure count is reset after this long without a failure.
@@ -28,9 +29,10 @@ const FORGIVEN_AFTER: Duration = Duration::from_secs(300);
 /// The number of tracked addresses at which expired ones are purged.
 const ADDRESSES_MAX: usize = 10_000;
 
-/// Unauthenticated connections from one address may use this fraction of the connection limit, and
-/// those from all addresses half of it, so that clients without credentials cannot lock others out.
-/// Drivers monitor each member with two connections that never authenticate.
+/// Unauthenticated connections from one address may use the connection limit divided by this
+/// number, and those from all addresses half of the limit, so that clients without credentials
+/// cannot lock others out. The share must allow for drivers, which monitor each member with two
+/// connections that never authenticate.
 const OF_ONE_STRANGER: usize = 10;
 const STRANGERS_MIN: usize = 64;
 
@@ -43,12 +45,12 @@ pub(crate) struct Step {
 
 /// The authentication state that all connections share.
 pub(crate) struct Logins {
-    /// Derives mock salts for unknown users.
+    /// The key from which mock SCRAM salts are derived for unknown users.
     secret: [u8; 32],
     /// Serializes changes of users and roles.
     pub changing: tokio::sync::Mutex<()>,
     failures: Mutex<HashMap<IpAddr, (u32, Instant)>>,
-    /// Unauthenticated connections per address.
+    /// The number of unauthenticated connections from each address.
     strangers: Mutex<HashMap<IpAddr, usize>>,
 }
 
@@ -115,15 +117,16 @@ impl Logins {
     }
 }
 
-/// How long a login waits for this member to catch up. A long log may have to be applied, but
-/// drivers allow a connection only 10 s.
+/// How long a login waits for this member to catch up with the leader. Applying a long log takes
+/// time, but drivers give up on a new connection after 10 s.
 const LATEST_USERS_PATIENCE: Duration = Duration::from_secs(8);
-/// The shorter timeout while no leader is known.
+/// Replaces `LATEST_USERS_PATIENCE` while no leader is known.
 const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Waits until this member's users are as current as the leader's. Otherwise a member that has just
 /// started or been elected could reject a valid user, and a password change would not take effect
-/// everywhere at once. The wait does not depend on the user, so it reveals nothing about one.
+/// everywhere at once. The wait is the same for every user name, so its duration reveals nothing
+/// about a user.
 pub(crate) async fn know_latest_users(database: &Database) {
     let patience = match database.view().primary {
         Some(_) => LATEST_USERS_PATIENCE,
@@ -135,14 +138,14 @@ pub(crate) async fn know_latest_users(database: &Database) {
     let _ = tokio::time::timeout_at(give_up, confirmed).await;
 }
 
-/// Code 18, with the same message for every cause.
+/// The `AuthenticationFailed` error (code 18), whose message does not reveal the cause.
 fn refused() -> Failure {
     Failure::new(Code::AuthenticationFailed, "Authentication failed.")
 }
 
-/// Whether the user in a client-first message exists but has no credentials for `mechanism`. The
-/// handshake then lists the user's mechanisms and must not start this one speculatively, because
-/// drivers would continue it.
+/// Whether the user in a SCRAM client-first message exists but has no credentials for `mechanism`.
+/// In that case the handshake lists the user's mechanisms and must not start speculative
+/// authentication, because drivers would continue it with the wrong mechanism.
 pub(crate) fn needs_another_mechanism(
     subject: Subject<'_>,
     database: &str,
@@ -219,7 +222,8 @@ pub(crate) fn start(
     let Some(mechanism) = enabled.find(|it| it.name() == mechanism) else {
         return Err(not_enabled(mechanism));
     };
-    // A handshake names the database in a field of its own.
+    // Speculative authentication passes the database in `db`, which unlike `$db` is not validated
+    // yet.
     check_database(database)?;
     let malformed = |_| {
         Failure::new(
@@ -293,7 +297,7 @@ pub(crate) async fn sasl_continue(
             return Err(refusal(subject));
         }
     };
-    // Before the server's proof is sent, which would confirm the password.
+    // Check the restrictions before sending the server's proof, which would confirm the password.
     check_restrictions(subject, &user).await?;
     let login = Arc::new(Login { name, id: user.id });
     match pending.skips_empty {
@@ -314,7 +318,8 @@ pub(crate) async fn sasl_continue(
     })
 }
 
-/// To the client, an unmet restriction looks like a wrong password.
+/// Enforces the user's `authenticationRestrictions`. To the client, an unmet restriction looks like
+/// a wrong password.
 async fn check_restrictions(subject: Subject<'_>, user: &User) -> Result<(), Failure> {
     let database = &subject.security.database;
     if user.may_connect(&database.local_snapshot(), subject.identity.endpoints)? {
@@ -355,7 +360,8 @@ pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
         .note(subject.identity, &Event::login(&name, None));
 }
 
-/// Audits a failed authentication, and waits out the address's penalty.
+/// Audits a failed authentication, then delays the reply if the client's address has failed
+/// repeatedly.
 pub(crate) async fn fail(subject: Subject<'_>, name: &UserName, why: &str) {
     subject.security.audit.note(
         subject.identity,

@@ -6,8 +6,8 @@
 //! command states its [`Needs`] in its registry entry. Every command and cursor batch is checked against
 //! the user's current roles, so revocation is immediate. Without `--auth` nothing is checked.
 //!
-//! Cursors record their owner. Session ids are scoped to the user instead ([`session_of`]), which
-//! also isolates transactions and retryable writes.
+//! Cursors record their owner. Sessions do not: their ids are scoped to the user instead
+//! ([`session_of`]), which also isolates each user's transactions and retryable writes.
 
 pub(crate) mod audit;
 mod authorization;

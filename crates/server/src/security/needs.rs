@@ -7,22 +7,22 @@ use super::actions::Actions;
 use super::{DATABASE, Need, USERS};
 use crate::request::Request;
 
-/// What a command requires of its client.
+/// The authentication and privileges that a command requires of its client.
 pub(crate) enum Needs {
-    /// Not even authentication.
+    /// The command is allowed without authentication.
     Nothing,
-    /// Authentication. The command itself checks ownership of the objects that it finds.
+    /// Only authentication. The command itself checks ownership of the objects that it accesses.
     Login,
     /// Actions on the collection that the command names.
     Collection(Actions),
     /// Actions on the command's database.
     Database(Actions),
     Cluster(Actions),
-    /// Like `Cluster`, but a local client needs no authentication until there is a user.
+    /// Like `Cluster`, but a local client needs no authentication until the first user exists.
     ClusterOrNoUsers(Actions),
     /// Actions on several resources.
     Several(fn() -> Need),
-    /// Authentication, then what the command derives from its parsed arguments.
+    /// Authentication, and then the privileges that the command derives from its parsed arguments.
     Parsed,
     /// Like `Parsed`, but a local client may create the cluster's first user unauthenticated.
     ParsedOrFirstUser,
@@ -34,7 +34,8 @@ impl Needs {
     }
 }
 
-/// Actions on the collection that a request names, or on its database if it names none.
+/// Requires `actions` on the collection that the request names, or on its database if it names no
+/// collection.
 pub(crate) fn on_collection(request: &Request<'_>, actions: Actions) -> Need {
     match request.collection() {
         Ok(name) => Need::collection(&Namespace::new(request.database, name), actions),
@@ -42,7 +43,7 @@ pub(crate) fn on_collection(request: &Request<'_>, actions: Actions) -> Need {
     }
 }
 
-/// A backup contains every database, and the credentials.
+/// The privileges for taking a backup, which contains every database and the users' credentials.
 pub(crate) fn backup() -> Need {
     Need::all([
         Need::cluster(actions!("appendOplogNote")),

@@ -9,10 +9,12 @@ use tokio::sync::MutexGuard;
 use super::{DATABASE, Security, restrictions};
 use crate::failure::Failure;
 
-/// Below this level a member may run a version that ignores `authenticationRestrictions`.
+/// The feature level from which every member enforces `authenticationRestrictions`. Below it, a
+/// member may run a version that ignores them.
 const FEATURE_LEVEL_RESTRICTIONS: u32 = 9;
 
-/// Holds the lock on users and roles until it is dropped, with a snapshot taken under that lock.
+/// A change of users or roles in progress. Holds the lock on users and roles until it is dropped,
+/// and a snapshot that was taken under that lock.
 pub(crate) struct Change<'a> {
     context: &'a OperationContext<'a>,
     pub snapshot: Snapshot,
@@ -36,7 +38,8 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Fails unless every member would enforce this user or role.
+    /// Fails if the user or role in `document` has `authenticationRestrictions` that some member
+    /// might ignore.
     pub(crate) fn check_enforceable(&self, document: &RawDocument) -> Result<(), Failure> {
         let (needed, present) = (FEATURE_LEVEL_RESTRICTIONS, self.feature_level());
         if present < needed && document.get(restrictions::FIELD)?.is_some() {

@@ -12,7 +12,7 @@ const COLLECTIONS_MAX: usize = 20;
 
 type ByNamespace = BTreeMap<String, Totals>;
 
-/// The totals at two earlier times.
+/// The two most recent samples of the per-collection totals, each with the time it was taken.
 #[derive(Debug, Default)]
 pub(super) struct Collections {
     older: Option<(Instant, ByNamespace)>,

@@ -11,7 +11,7 @@ use super::timings::{Counts, Timings};
 pub(super) const SECONDS_MAX: i64 = 900;
 /// Maximum number of members tracked: the cluster size limit, plus some replaced members.
 pub(super) const MEMBERS_MAX: usize = node::MEMBERS_MAX + 8;
-/// Seconds that a member's clock may step back before its history is reset.
+/// If a member's clock steps back by more than this many seconds, its history is reset.
 const SETBACK_MAX: i64 = 5;
 
 /// One member's activity during one second.
@@ -74,7 +74,7 @@ impl History {
         self.members.entry(member).or_default().note(sample);
     }
 
-    /// The second of the member's newest sample; 0 if it has none.
+    /// The Unix timestamp of the member's newest sample; 0 if it has no samples.
     pub(super) fn last(&self, member: u64) -> i64 {
         self.members.get(&member).map_or(0, Seconds::last)
     }

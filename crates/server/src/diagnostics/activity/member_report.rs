@@ -21,14 +21,15 @@ use crate::program_log::Happening;
 const ROWS_MAX: usize = 20;
 /// Maximum number of search indexes in a report.
 const SEARCH_INDEXES_MAX: usize = 50;
-/// Shorter commands would finish before the report is displayed.
+/// The minimum running time of a reported command. Shorter commands would finish before the report
+/// is displayed.
 const RUNNING_MIN: Duration = Duration::from_millis(100);
 
 /// A request for a member's report.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Question {
-    /// Requests the samples after this second, by the responder's clock.
+    /// Only samples newer than this Unix timestamp, by the responder's clock, are returned.
     pub after: i64,
     /// Requests the full report rather than only samples. Set when a client requests the overview.
     pub in_full: bool,
@@ -61,10 +62,10 @@ pub(super) struct MemberReport {
 pub(super) struct OpenTransaction {
     pub member: u64,
     pub open_ms: u64,
-    /// Documents that it has written.
+    /// The number of documents that the transaction has written.
     pub documents: u64,
     pub bytes: u64,
-    /// True while one of its commands runs; false while it waits for its client.
+    /// True while the transaction runs a command; false while it waits for its client.
     pub active: bool,
     pub client: Option<String>,
     pub app_name: Option<String>,
@@ -127,7 +128,7 @@ pub(super) struct SearchIndex {
     pub kind: String,
     /// `pending`, `building`, `ready` or `failed`.
     pub state: String,
-    /// The cause of its failure.
+    /// The cause of the failure, if `state` is `failed`.
     pub error: Option<String>,
     pub documents: u64,
     pub memory_bytes: u64,
@@ -159,7 +160,7 @@ pub(super) struct Event {
     pub part: String,
     pub sentence: String,
     pub details: Document,
-    /// The members that reported it.
+    /// The ids of the members that reported the event.
     pub members: Vec<u64>,
 }
 
@@ -234,7 +235,7 @@ fn running(diagnostics: &Diagnostics, member: u64) -> Vec<RunningCommand> {
         .into_iter()
         .filter_map(|report| {
             let command = report.command?;
-            // Awaitable cursors are expected to block.
+            // Omit commands that await new data on a tailable cursor: they are expected to block.
             let is_listed = !command.waits && !command.class.is_polled();
             (is_listed && command.running >= RUNNING_MIN).then(|| RunningCommand {
                 member,

@@ -5,8 +5,9 @@
 //! the peers' samples, polled every five seconds and for each overview ─────────┴─ overview
 //! ```
 //!
-//! With no client attached, a member reads a few hundred counters per second and sends each peer
-//! one small request every five seconds, so that the last minutes of a failed member are available.
+//! Even while no dashboard is open, a member reads a few hundred counters per second and sends each
+//! peer one small request every five seconds. That way the last minutes of a member's activity are
+//! still available after it fails.
 
 mod collections;
 mod history;
@@ -34,7 +35,7 @@ use super::latencies::Kind;
 pub(crate) use latest_slow::LatestSlow;
 pub(crate) use overview::document;
 
-/// The request kind on the peer transport.
+/// Identifies a request for an activity report on the peer transport.
 pub(super) const ACTIVITY: u8 = 3;
 /// Seconds between polls of the peers and of the per-collection totals.
 const LOOK_PERIOD: i64 = 5;
@@ -49,7 +50,8 @@ pub(crate) struct Activity {
     collections: Mutex<Collections>,
     /// Each peer's clock offset in seconds; positive if it is ahead.
     clocks: Mutex<BTreeMap<u64, i64>>,
-    /// The slow commands and events that each member last reported, for when it is unreachable.
+    /// The slow commands and events that each member last reported, which are shown while that
+    /// member is unreachable.
     remembered: Mutex<BTreeMap<u64, MemberReport>>,
     overview: tokio::sync::Mutex<Option<(Instant, Arc<Overview>)>>,
 }

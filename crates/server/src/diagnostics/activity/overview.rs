@@ -1,7 +1,7 @@
 //! The cluster overview: the status and activity reports of all members, merged on one member.
 //!
-//! HTTP and wire protocol clients get the same document. Members are polled for it at most once per
-//! half second, regardless of the number of clients.
+//! HTTP and wire protocol clients get the same document. The overview is cached, so the members are
+//! polled for it at most twice per second, regardless of the number of clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -142,7 +142,7 @@ pub(super) async fn ask_all(
     }
     let mut reports = BTreeMap::new();
     for (id, task) in asked {
-        // The panic of a failed task has already been logged.
+        // An error means that the task panicked, which has already been logged.
         if let Ok(Some(report)) = task.await {
             reports.insert(id, report);
         }
@@ -164,7 +164,8 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
         .ask_peer(peer, ACTIVITY, &question, ANSWER_TIMEOUT)
         .ok()?;
     let mut report: MemberReport = bson::deserialize_from_slice(&answer).ok()?;
-    // Rounded to whole seconds, so that network latency does not shift the samples.
+    // How far the peer's clock is ahead, rounded to whole seconds so that network latency does not
+    // shift the samples.
     let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
     diagnostics.activity.clocks.lock().insert(id, ahead);
     report.set_back(ahead);
@@ -251,7 +252,8 @@ fn bring_together(
     }
 }
 
-/// Adds the cached slow commands and events of unreachable members, to help diagnose their failure.
+/// Caches the slow commands and events in `reports`, then fills in the cached ones for members that
+/// did not respond, to help diagnose their failure.
 fn remember(
     remembered: &mut BTreeMap<u64, MemberReport>,
     reports: &mut BTreeMap<u64, MemberReport>,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Covers up to 2^27 µs, over two minutes; the last bucket also counts longer times.
+/// The number of buckets. They cover up to 2^27 µs (over two minutes), and the last bucket also
+/// counts longer times.
 const CLASSES: usize = 104;
 
 /// Cumulative bucket counts since process start.
@@ -56,7 +57,7 @@ impl Counts {
 
     pub(super) fn add(&mut self, timings: &Timings) {
         for (class, count) in &timings.0 {
-            // Another version may have more buckets.
+            // A peer that runs another release may have more buckets.
             let class = usize::from(*class).min(CLASSES - 1);
             self.0[class] += count;
         }

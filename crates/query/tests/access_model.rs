@@ -1,6 +1,7 @@
-//! Property: unions, seeks over gaps, sorts and skips of entries, multikey orders, and the bounds of
-//! `$expr` and `$elemMatch` give what a scan of the collection gives. Collections have many
-//! documents with few values, so that runs of equal keys are long enough to seek over.
+//! Property: index plans return the same rows as a collection scan. Covers index unions, seeks over
+//! gaps, sorting and skipping on index entries, sort orders from multikey indexes, and index bounds
+//! from `$expr` and `$elemMatch`. Collections have many documents but few distinct values, so that
+//! runs of equal keys are long enough to seek over.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw, rows};
@@ -28,7 +29,7 @@ fn scalar() -> BoxedStrategy<Bson> {
     .boxed()
 }
 
-/// `None` leaves the field out.
+/// Generates the value of a field; `None` means that the field is missing.
 fn field(has_arrays: bool) -> BoxedStrategy<Option<Bson>> {
     let array = prop::collection::vec(scalar(), 0..4).prop_map(Bson::Array);
     let value = match has_arrays {
@@ -45,7 +46,8 @@ fn object<const N: usize>(fields: [(&str, Option<Bson>); N]) -> Document {
     given.collect()
 }
 
-/// A document in which only `arrays` can hold an array; "m" stands for both "m[]" and "m.x".
+/// Generates a document that can hold an array only at the path `arrays`. `"m[]"` makes `m` an
+/// array, `"m.x"` allows an array in `m.x`, and `"m"` does both.
 fn document(arrays: &'static str) -> impl Strategy<Value = Document> {
     let member = (field(arrays == "m" || arrays == "m.x"), field(false));
     let member = member.prop_map(|(x, y)| Bson::from(object([("x", x), ("y", y)])));
@@ -187,7 +189,7 @@ fn database(
     for (number, (key, options)) in indexes.iter().enumerate() {
         let mut spec = doc! { "key": key, "name": number.to_string() };
         spec.extend(options.clone());
-        // The same pattern twice is refused.
+        // A duplicate key pattern is rejected; the case then runs without that index.
         let _ = database.create_index(raw(&spec));
     }
     database

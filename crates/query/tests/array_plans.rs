@@ -1,4 +1,4 @@
-//! The keys and documents that queries examine through indexes that hold arrays.
+//! The number of keys and documents that queries examine when they use multikey indexes.
 #![allow(clippy::unwrap_used)]
 
 use bson::{Document, doc};
@@ -35,7 +35,7 @@ fn with_index(key: Document, feature_level: u32) -> Database {
     database
 }
 
-/// Rows, keys and documents.
+/// Explains a find, and returns the numbers of rows returned, keys examined and documents examined.
 fn work(database: &Database, find: FindRequest) -> [i32; 3] {
     let request = ExplainRequest {
         explained: ExplainedCommand::Find(find),

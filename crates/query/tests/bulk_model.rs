@@ -1,5 +1,5 @@
-//! Property: a write of many statements does what the same statements do one by one, whatever goes
-//! together into one command.
+//! Property: a bulk write has the same effect as running its statements one by one, however the
+//! planner batches them into commands.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw, rows};
@@ -120,7 +120,8 @@ enum Index {
 struct Case {
     index: Index,
     has_collation: bool,
-    /// The collection generates `n` as a number, and `s` as the time of the last update.
+    /// The collection has two generated fields: the number `n`, and `s`, the time of the last
+    /// update.
     has_generated_fields: bool,
     ordered: bool,
     is_retryable: bool,
@@ -261,7 +262,8 @@ impl Case {
     }
 }
 
-/// Generated `_id`s depend on how often a statement was planned.
+/// Normalizes outcomes for comparison. Generated `_id`s are masked, because they depend on how
+/// often a statement was planned, and duplicate key errors are reduced to the index name.
 fn without_generated(outcomes: Vec<StatementOutcome>) -> Vec<StatementOutcome> {
     let plain = |outcome| match outcome {
         StatementOutcome::Updated {
@@ -309,7 +311,8 @@ fn upsert_three() -> BulkStatement {
     BulkStatement::Update(statement, Default::default())
 }
 
-/// The statements on two documents, with and without a collation and an index.
+/// Cases that run `statements` on two documents: ordered and unordered, with and without a
+/// collation, and with and without an index.
 fn variants(statements: &[BulkStatement]) -> impl Iterator<Item = Case> {
     (0..8).map(|bits| Case {
         index: [Index::None, Index::Plain][bits & 1],
@@ -392,7 +395,7 @@ proptest! {
         prop_assert_eq!(without_generated(outcome.statements.clone()), without_generated(expected));
         prop_assert_eq!(contents(&whole), contents(&apart));
         if case.is_retryable {
-            // Statements that failed are run again.
+            // A retry runs failed statements again, so its result must match only if none failed.
             let failed = outcome.errors().count() > 0;
             let again = whole.write(case.together()).unwrap();
             if !failed {

@@ -1,5 +1,6 @@
-//! A sorted write takes the document that is first when it is applied, whatever was written after
-//! it was planned.
+//! A *claim* is a write with a sort, such as a `findAndModify` that takes the next job from a
+//! queue. It must change the document that sorts first when the write is applied, whatever was
+//! written after it was planned.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -63,7 +64,7 @@ fn taken(outcome: WriteOutcome) -> Option<i32> {
     outcome.value.map(|job| job.get_i32("_id").unwrap())
 }
 
-/// One field of the documents that are not done, in this order.
+/// The values of `field` in the documents that have no `done` field, in the order of `sort`.
 fn column(database: &Database, field: &str, sort: Document) -> Vec<i32> {
     let request = FindRequest {
         sort: Some(raw(&sort)),
@@ -73,7 +74,7 @@ fn column(database: &Database, field: &str, sort: Document) -> Vec<i32> {
     found.iter().map(|it| it.get_i32(field).unwrap()).collect()
 }
 
-/// `None` if the write is finished.
+/// Plans the write's next command; `None` if the write is finished.
 fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteCommand> {
     loop {
         match database.next_step(planner).unwrap() {
@@ -84,7 +85,8 @@ fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteComm
     }
 }
 
-/// Runs `between` after the write's first command is planned. Also returns its number of commands.
+/// Runs a write, and calls `between` after its first command is planned but before it is applied.
+/// Returns the outcome and the number of commands that the write proposed.
 fn overtaken(
     database: &mut Database,
     planner: WritePlanner,
@@ -100,10 +102,13 @@ fn overtaken(
     (outcome.unwrap(), commands)
 }
 
-/// At level 8 apply ranks the write journal; at level 9 the leader ranks its watch.
+/// The feature levels to test, which find concurrently written documents in different ways. At
+/// level 8, apply reads the collection's write journal, a ring buffer of recently written keys. At
+/// level 9, the leader reads its in-memory list of recent proposals (`Watch`).
 const LEVELS: [u32; 2] = [8, 9];
 
-/// Jobs `{_id: i, n: i}` in a collection whose write journal, if it has one, is recording.
+/// A job queue of documents `{_id: i, n: i}`. One claim has already run, so that the collection's
+/// write journal, if the feature level uses one, is recording.
 fn queue(feature_level: u32, jobs: i32) -> Database {
     let mut database = Database::new();
     database.feature_level = feature_level;
@@ -309,7 +314,7 @@ fn natural_order_is_insertion_order_beside_updates() {
 
 #[test]
 fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
-    // Enough for the planner to keep the result of its search.
+    // The queue is long enough for the planner to keep its search result between commands.
     let mut database = queue(8, 600);
     let mut transaction = Transaction::strict(database.reader().snapshot());
     let mut planner = claim(remove_first(doc! { "n": 1 }));
@@ -317,7 +322,7 @@ fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
         planner.snapshot(transaction.view());
         let step = database.next_step(&mut planner).unwrap();
         assert!(matches!(step, Step::Propose(_)), "{step:?}");
-        // What the planner is told when the statement has waited for a lock.
+        // The planner gets this empty reply when the statement has waited for a lock.
         let restarted = Reply::Write(WriteReply::default());
         planner.applied(restarted).unwrap();
     };
@@ -340,7 +345,7 @@ fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// Claims are planned, and applied any number of steps later.
+    /// Each claim is applied a random number of steps after it was planned.
     #[test]
     fn every_interleaving_takes_the_first_match(
         level in prop::sample::select(&LEVELS[..]),
@@ -367,7 +372,8 @@ proptest! {
                     database.watch = watch;
                     command.terms.claims.as_mut().unwrap().may_pick_unnamed &= kind > 5;
                     if kind == 4 {
-                        // As when a transaction has locked one of the candidates.
+                        // Split the command, as happens when a transaction has locked one of the
+                        // candidates.
                         command.split();
                     }
                     planner.applied(database.apply(Command::Write(command))).unwrap();

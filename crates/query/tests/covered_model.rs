@@ -1,6 +1,6 @@
-//! Property: a find or a pipeline that entries of an index can answer gives what the documents
-//! give, with the types they have there, null apart from missing; and with all values exact in the
-//! entries it reads no documents.
+//! Property: a find or a pipeline that an index covers returns the same rows as a collection scan.
+//! The rows keep their BSON types and distinguish null from missing. If every value can be decoded
+//! exactly from the index entries, the query reads no documents.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw, rows};
@@ -13,7 +13,7 @@ use query::{
 };
 use state_machine::{Reader, Snapshot};
 
-/// Values that an entry tells exactly.
+/// Values that can be decoded exactly from an index entry.
 fn exact() -> impl Strategy<Value = Bson> {
     prop_oneof![
         4 => prop_oneof![Just("a"), Just("ab"), Just("b"), Just(""), Just("a\u{0}b")].prop_map(Bson::from),
@@ -23,7 +23,7 @@ fn exact() -> impl Strategy<Value = Bson> {
     ]
 }
 
-/// Values some of which an entry leaves in doubt.
+/// Also includes values that an index entry does not identify exactly, such as numbers and null.
 fn doubtful() -> impl Strategy<Value = Bson> {
     prop_oneof![
         4 => exact(),
@@ -108,7 +108,7 @@ fn query() -> impl Strategy<Value = Query> {
 
 fn case(values: impl Strategy<Value = Bson>) -> impl Strategy<Value = Case> {
     let field = (prop_oneof![Just("b"), Just("a"), Just("c")], values);
-    // Fields in any order: rows are compared by name.
+    // The fields may be in any order, because rows are compared by field name.
     let document = prop::collection::vec(field, 0..4).prop_map(|fields| {
         let fields = fields.into_iter();
         fields
@@ -142,7 +142,7 @@ fn database(case: &Case, is_clustered: bool) -> Database {
         database.apply(state_machine::Command::CreateCollection { namespace, options });
     }
     for (id, fields) in case.documents.iter().enumerate() {
-        // `_id`s that an entry tells exactly, and some that it does not.
+        // String `_id`s can be decoded exactly from an index entry; numeric ones cannot.
         let id = match id % 5 {
             0 => Bson::Int32(id as i32),
             _ => Bson::String(format!("id {id}")),
@@ -159,13 +159,13 @@ fn database(case: &Case, is_clustered: bool) -> Database {
     for (number, (key, options)) in case.indexes.iter().enumerate() {
         let mut spec = doc! { "key": key.clone(), "name": format!("index_{number}") };
         spec.extend(options.clone());
-        // Duplicates, or the same pattern twice: refused, and not there.
+        // Duplicate keys or a duplicate key pattern fail; the case then runs without that index.
         let _ = database.create_index(raw(&spec));
     }
     database
 }
 
-/// A row as text, its fields in the order of their names.
+/// Formats a row with its fields sorted by name.
 fn text(row: &Document) -> String {
     let mut fields: Vec<String> = row
         .iter()
@@ -202,7 +202,7 @@ fn pipeline(query: &Query, hint: Option<Hint>, last: &Document) -> AggregateRequ
     }
 }
 
-/// The scan of the collection, which no index has a part in.
+/// The hint that forces a collection scan.
 fn natural() -> Option<Hint> {
     Some(Hint::Natural(ScanDirection::Forward))
 }
@@ -261,8 +261,8 @@ fn check(snapshot: &Snapshot, query: &Query) -> Result<(), TestCaseError> {
             .unwrap();
             prop_assert_eq!(sorted(&found), sorted(&expected), "{:?} {}", hint, stage);
         }
-        // Which of several equal values a group shows depends on the order of the documents: their
-        // number does not.
+        // Which of several equal values a group returns depends on the order of the documents, so
+        // compare only the counts and the normalized `_id`.
         let count = |request| -> Vec<(String, i32)> {
             let rows = rows(query::aggregate(snapshot, request)).unwrap();
             rows.iter()
@@ -282,7 +282,7 @@ fn check(snapshot: &Snapshot, query: &Query) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Numbers that compare as equal are one; a missing value is as null.
+/// Formats a value so that equal numbers of different types, and also null and missing, look alike.
 fn comparable(value: Option<&Bson>) -> String {
     match value {
         None | Some(Bson::Null) => "null".to_owned(),
@@ -293,7 +293,7 @@ fn comparable(value: Option<&Bson>) -> String {
     }
 }
 
-/// Whether the rows are made of entries, and how many documents were read all the same.
+/// Returns whether the plan is covered by an index, and how many documents it still had to fetch.
 fn covered(reader: &Reader, query: &Query) -> (bool, i64) {
     let explained = query::explain(
         &reader.snapshot(),
@@ -387,7 +387,8 @@ fn exact_values_are_read_off_the_entries() {
         "the index does not tell what matches"
     );
 
-    // Null or missing, and a number: their documents are read, and no other.
+    // The index entries for null, missing and a number are ambiguous, so exactly these three
+    // documents are fetched.
     for fields in [
         doc! { "a": "3", "b": null },
         doc! { "a": "3" },
@@ -412,7 +413,7 @@ fn exact_values_are_read_off_the_entries() {
     assert_eq!(last, nulls.iter().collect::<Vec<_>>());
     assert!(found.contains(&doc! { "a": "3", "b": 7 }));
 
-    // With the first array nothing can be told any more.
+    // The first array makes the index multikey, so it can no longer cover the query.
     let insert = InsertRequest {
         documents: vec![raw(&doc! { "a": ["2", "3"] })],
     };

@@ -1,4 +1,4 @@
-//! Cursors: what they show while writes go on, and how they stop.
+//! Cursors: their results during concurrent writes, and their interruption.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -80,7 +80,7 @@ fn errors_of_the_request_come_at_once() {
     }
 }
 
-/// Stops after it was asked this often.
+/// An interrupt that reports an expired time limit once it has been checked `questions` times.
 fn after(questions: u32) -> Interrupt {
     let asked = AtomicU32::new(0);
     Interrupt::new(move || {

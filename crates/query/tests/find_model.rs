@@ -1,5 +1,5 @@
-//! Property: whatever indexes there are, a find gives what filtering and sorting all documents
-//! gives.
+//! Property: with any set of indexes, a find returns the same rows as filtering and sorting all
+//! documents.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,7 +92,8 @@ fn focused_fields(focus: Focus) -> BoxedStrategy<Document> {
     }
 }
 
-/// Which paths a case is about: few, so that filter, sort, index and arrays meet on the same ones.
+/// The set of paths that a case uses. A small set makes it likely that the filter, the sort, the
+/// indexes and the arrays involve the same paths.
 #[derive(Debug, Clone, Copy)]
 enum Focus {
     Anything,
@@ -116,7 +117,7 @@ fn direction() -> impl Strategy<Value = i32> {
     prop_oneof![Just(1), Just(-1)]
 }
 
-/// Numbers only, so that conditions and values meet often.
+/// A condition on small numbers only, so that it often matches the stored values.
 fn close_condition() -> impl Strategy<Value = Bson> {
     let comparison = prop_oneof![Just("$gt"), Just("$gte"), Just("$lt"), Just("$lte")];
     let list = prop::collection::vec(0..10i32, 1..4);
@@ -176,7 +177,7 @@ fn filter(focus: Focus) -> impl Strategy<Value = Document> {
     ]
 }
 
-/// What a partial index may be limited to.
+/// Generates a `partialFilterExpression`.
 fn partial_filter(focus: Focus) -> impl Strategy<Value = Document> {
     let comparison = prop_oneof![Just("$gt"), Just("$gte"), Just("$lt"), Just("$lte")];
     let condition = prop_oneof![
@@ -204,24 +205,25 @@ fn pattern(focus: Focus) -> impl Strategy<Value = Document> {
 #[derive(Debug, Clone)]
 struct Case {
     documents: Vec<Document>,
-    /// Key pattern and options.
+    /// The key pattern and the options of each index.
     indexes: Vec<(Document, Document)>,
     finds: Vec<(Document, Option<Document>, u64, Option<u64>)>,
-    /// Whether the finds compare without regard to case.
+    /// Whether the finds use a case-insensitive collation.
     collated: bool,
-    /// If not empty, it stands before every `_id`, and before the values (see [`long_case`]).
+    /// If not empty, a long prefix for every `_id` and for the field values (see [`long_case`]).
     prefix: String,
-    /// Whether the collection, and so its `_id_`, ignores case.
+    /// Whether the collection's default collation, and so its `_id_` index, is case-insensitive.
     has_default_collation: bool,
 }
 
-/// The case with strings and small integers turned into strings that share a long prefix. With the
-/// shorter prefixes, some keys end just before the stored length and others just behind it.
+/// A case whose strings and small integers are turned into strings that share a long prefix. The
+/// prefix lengths put some keys just below, and others just above, the size at which index keys are
+/// shortened (`KEY_BYTES_MAX`).
 fn long_case() -> impl Strategy<Value = Case> {
     let bytes = prop_oneof![Just(1_020), 2_036..2_048usize, Just(2_100)];
     (case(), bytes, any::<bool>(), prop::bool::weighted(0.1)).prop_map(
         |(mut case, bytes, is_unique, has_default_collation)| {
-            // Collating long strings is slow, so few cases do.
+            // Collating long strings is slow, so most cases use no collation.
             if !has_default_collation {
                 case.collated = false;
                 for (_, options) in &mut case.indexes {
@@ -288,7 +290,7 @@ fn case_about(focus: Focus) -> impl Strategy<Value = Case> {
             2 => partial_filter(focus).prop_map(|filter| doc! { "partialFilterExpression": filter }),
         ],
     );
-    // Of some, one field is hashed.
+    // Some indexes get one hashed field.
     let index = (index, prop::option::weighted(0.15, 0..3usize)).prop_map(
         |((mut key, options), hashed): ((Document, Document), Option<usize>)| {
             let fields = key.len();
@@ -300,7 +302,7 @@ fn case_about(focus: Focus) -> impl Strategy<Value = Case> {
             (key, options)
         },
     );
-    // A few are about any path instead.
+    // A few indexes are wildcard indexes instead.
     let wildcard = prop_oneof![
         Just(doc! { "$**": 1 }),
         Just(doc! { "$**": -1 }),
@@ -364,9 +366,9 @@ fn database(case: &Case) -> (Database, Vec<Document>) {
             options: raw(&doc! { "collation": { "locale": "en", "strength": 2 } }),
         });
     }
-    // Half of the indexes before the documents, the others are built over them.
+    // Create half of the indexes before inserting the documents, and build the rest afterwards.
     let (before, after) = case.indexes.split_at(case.indexes.len() / 2);
-    // The same pattern twice, or parallel arrays: refused, and not there.
+    // A duplicate key pattern or parallel arrays fail; the case then runs without that index.
     let create = |database: &mut Database, number: usize, (key, options): &(Document, Document)| {
         let name = format!("index_{number}");
         let mut spec = doc! { "key": key.clone(), "name": name };
@@ -403,7 +405,7 @@ fn database(case: &Case) -> (Database, Vec<Document>) {
     (database, stored)
 }
 
-/// What requests know.
+/// The evaluation context of a request, with a case-insensitive collation if `collated`.
 fn context(collated: bool) -> Context {
     let english = doc! { "locale": "en", "strength": 2 };
     let collation = collated.then(|| Collation::parse(&raw(&english)).unwrap());
@@ -429,7 +431,8 @@ fn find_request(
     }
 }
 
-/// Parallel arrays have no place in an order; whether a plan comes across them differs.
+/// Whether every document has a sort key. Sorting on parallel arrays is an error, and whether a
+/// query reaches such a document depends on its plan.
 fn is_sortable(stored: &[Document], sort: &Option<Document>) -> bool {
     let sort = sort_spec(sort, false);
     stored
@@ -437,7 +440,8 @@ fn is_sortable(stored: &[Document], sort: &Option<Document>) -> bool {
         .all(|document| sort.key(&raw(document)).is_ok())
 }
 
-/// Rows may differ from the model's only among equals of the sort.
+/// Compares `found` with the model's result. The two may differ only among rows that tie in the
+/// sort.
 fn check(
     stored: &[Document],
     find: &(Document, Option<Document>, u64, Option<u64>),
@@ -479,7 +483,7 @@ fn check(
     Ok(())
 }
 
-/// An index may be read for its values: they are those that the documents have.
+/// Checks that `distinct` returns the documents' values, even if it reads them from an index.
 fn check_distinct(
     snapshot: &Snapshot,
     stored: &[Document],
@@ -539,12 +543,12 @@ fn check_case(case: &Case) -> Result<(), TestCaseError> {
         .filter(|index| !index.sparse && index.partial.is_none())
         .map(|it| (it.name.clone(), matches!(it.kind, IndexKind::Wildcard(_))))
         .collect();
-    // The second time with what is remembered of the first.
+    // Run each find twice, so that the second run can use the plan cache.
     for find in case.finds.iter().chain(&case.finds) {
         let request = find_request(find, case.collated);
         let found = match rows(query::find(&snapshot, request.clone())) {
             Ok(found) => found,
-            // Not a filter or sort that MongoDB takes: refused before anything is read.
+            // MongoDB also rejects this filter or sort, before it reads anything.
             Err(QueryError::Command(_)) => continue,
             Err(other) => panic!("{other}"),
         };
@@ -558,7 +562,7 @@ fn check_case(case: &Case) -> Result<(), TestCaseError> {
                 ..request.clone()
             };
             match rows(query::find(&snapshot, hinted)) {
-                // Not every filter has a plan with such an index.
+                // A wildcard index cannot serve every filter, so the hint may be rejected.
                 Err(QueryError::Command(_)) if *is_wildcard => {}
                 found => check(&stored, find, &found.unwrap(), case.collated)?,
             }

@@ -1,4 +1,4 @@
-//! How much a statement that changes one document examines, and that it takes the first match.
+//! Tests that a single-document write changes the first match, and how many documents it examines.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Pipelines over several collections: all of them as of one state.
+//! Pipelines that read several collections, all from the same snapshot.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw, rows};
@@ -80,7 +80,7 @@ fn lookup_joins_equal_values_and_members() {
     let lookup =
         doc! {"$lookup": {"from": "other", "localField": "k", "foreignField": "k", "as": "o"}};
     let rows = run(&database(), &[lookup]).unwrap();
-    // A missing local field is null, and equal to null and missing foreign ones.
+    // A missing local field counts as null, and matches both null and missing foreign fields.
     assert_eq!(ids(&rows, "o"), [vec!["x"], vec!["x", "y"], vec!["z"]]);
 }
 
@@ -108,7 +108,7 @@ fn lookup_reads_local_values_by_position_and_joins_none_as_null() {
         let stages = [
             doc! {"$documents": [{"l": value}]},
             doc! {"$lookup": lookup},
-            // The target replaces the array on its path.
+            // Writing the result to `l.o` replaces an array in `l` with a document.
             doc! {"$replaceWith": "$l"},
         ];
         ids(&run(&database(), &stages).unwrap(), "o").concat()

@@ -1,5 +1,6 @@
-//! Property: a geospatial index finds what a scan of all documents finds, and `$near` returns it in
-//! order of distance, also around the poles, the antimeridian and a corner of the cell grid.
+//! Property: a geospatial index finds the same documents as a collection scan, and `$near` returns
+//! them in order of distance. This also holds around the poles, the antimeridian and a corner of
+//! the cell grid.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, delete, namespace, raw, rows};
@@ -20,10 +21,10 @@ const CENTERS: &[(f64, f64)] = &[
     (45.0, 35.264),
 ];
 
-/// Offsets from the center, in units of the spread.
+/// Three offsets from the center of an `Area`, as fractions of its `spread`.
 type Offsets = [(f64, f64); 3];
 
-/// Where the documents and queries of a case lie.
+/// The region that contains the documents and queries of a case.
 #[derive(Debug, Clone, Copy)]
 struct Area {
     center: (f64, f64),
@@ -76,7 +77,7 @@ impl Area {
 }
 
 fn offsets() -> impl Strategy<Value = Offsets> {
-    // Round ones give equal points, and points on the edges of cells.
+    // Whole-number offsets produce duplicate points, and points on the edges of cells.
     let offset = || prop_oneof![3 => -1.0..1.0, 1 => (-1..=1).prop_map(f64::from)];
     prop::array::uniform3((offset(), offset()))
 }
@@ -96,7 +97,7 @@ fn database(mut spec: Document, documents: impl Iterator<Item = Document>) -> Da
     spec.insert("name", "geo");
     database.create_index(raw(&spec)).unwrap();
     let mut options = WriteOptions::new(namespace());
-    // Degenerate shapes are rejected.
+    // Degenerate shapes are rejected; an unordered insert continues with the other documents.
     options.ordered = false;
     let documents = documents.map(|document| raw(&document)).collect();
     let insert = WritePlanner::insert(options, InsertRequest { documents });
@@ -203,7 +204,8 @@ fn a_strict_transaction_has_read_its_region() {
     };
     assert!(has_met(bson!([10.01, 10])));
     assert!(!has_met(bson!([-120, 10])));
-    // The index held only points, so the search skipped the larger cells that this has.
+    // The index held only points, so the search skipped the larger cells in which this polygon
+    // would be indexed. The polygon must still conflict with the transaction's read.
     let ring = bson!([[0, 0], [30, 0], [30, 30], [0, 30], [0, 0]]);
     assert!(has_met(bson!({ "type": "Polygon", "coordinates": [ring] })));
 }

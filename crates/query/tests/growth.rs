@@ -1,7 +1,7 @@
-//! What one entry costs to apply grows no faster than what it touches: every update operator and
-//! every kind of index, on documents of one size and of ten times that. Steps, allocated bytes and
-//! change history are measured from planning to the engine. This is an executable of its own because it
-//! replaces the allocator.
+//! The cost of applying a log entry grows at most linearly with the data that it touches. Every
+//! update operator and every kind of index is run on a document of one size and of ten times that
+//! size. Steps, allocated bytes and the size of the change history are measured from planning down
+//! to the storage engine. This test is a separate executable because it replaces the allocator.
 
 #[path = "growth/limits.rs"]
 mod limits;
@@ -41,7 +41,7 @@ fn update(before: Document, update: Document) -> Case {
     }
 }
 
-/// Adds one member to an array of `size` under an index.
+/// A case that pushes one element onto an indexed array of `size` elements.
 fn indexed(key: Document, options: Document, member: fn(i32) -> Bson, size: i32) -> Case {
     let pushed = doc! { "$push": { "a": member(size) } };
     Case {
@@ -54,7 +54,7 @@ fn array(size: i32, member: fn(i32) -> Bson) -> Vec<Bson> {
     (0..size).map(member).collect()
 }
 
-/// In an order that is none.
+/// Maps consecutive indexes to numbers in a scrambled order.
 fn number(index: i32) -> Bson {
     Bson::Int64(i64::from(index) * 7_919 % 1_000_003)
 }
@@ -72,7 +72,7 @@ fn fields(size: i32, value: impl Fn(i32) -> Bson) -> Document {
     (0..size).map(|index| (name(index), value(index))).collect()
 }
 
-/// A modifier on each of `size` fields.
+/// A case that applies the update `operator` to each of `size` fields.
 fn on_fields(operator: &str, argument: impl Into<Bson>, size: i32) -> Case {
     let argument = argument.into();
     let changes = fields(size, |_| argument.clone());
@@ -375,7 +375,7 @@ const CASES: &[(&str, Make)] = &[
     }),
 ];
 
-/// Applies the update under the index, after the document came.
+/// Creates the case's collection and index, and inserts its document unless the case is an upsert.
 fn prepare(case: &Case) -> Database {
     let mut database = Database::new();
     let created = database.apply(Command::CreateCollection {
@@ -433,7 +433,8 @@ fn run(case: &Case, database: &mut Database) {
     );
 }
 
-/// Sorting may add its logarithm, and buffers grow by doubling.
+/// The allowed ratio is above ten, because sorting adds a logarithmic factor and buffers grow by
+/// doubling.
 #[test]
 fn ten_times_the_size_is_about_ten_times_the_work() {
     const RATIO_MAX: u64 = 16;
@@ -463,8 +464,8 @@ fn ten_times_the_size_is_about_ten_times_the_work() {
     assert!(steep.is_empty(), "{steep:?}");
 }
 
-/// Seconds at both sizes, for people: `cargo test -p query --test growth -- --ignored
-/// --nocapture`.
+/// Prints the time that each case takes at both sizes. Run it with
+/// `cargo test -p query --test growth -- --ignored --nocapture`.
 #[test]
 #[ignore = "prints how long each takes; proves nothing"]
 #[allow(clippy::disallowed_methods, reason = "applies nothing: it measures")]

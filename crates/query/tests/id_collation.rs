@@ -76,7 +76,7 @@ fn statements_find_an_id_in_any_spelling() {
     );
 }
 
-/// The leader locks documents by the `_id`s that a command names.
+/// This matters because the leader locks documents by the `_id`s that a command names.
 #[test]
 fn the_command_that_writes_names_the_stored_id() {
     let mut database = database();

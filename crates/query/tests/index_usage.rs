@@ -21,7 +21,7 @@ fn uses_of(database: &Database, name: &str) -> u64 {
     IndexUsage::of(collection.index(name).unwrap()).operations()
 }
 
-/// Uses of `_id_`, `a` and `b`.
+/// The use counts of the indexes `_id_`, `a` and `b`.
 fn uses(database: &Database) -> [u64; 3] {
     ["_id_", "a", "b"].map(|name| uses_of(database, name))
 }
@@ -141,7 +141,8 @@ fn a_change_of_the_catalog_keeps_the_count_and_the_date() {
         find(doc! {"a": 3}),
     ))
     .unwrap();
-    // Makes the index multikey: a new entry in a new catalog.
+    // This insert makes the index multikey, which replaces its catalog entry. The count must
+    // survive.
     let documents = vec![raw(&doc! {"_id": 100, "a": [1, 2]})];
     let planner = WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
     database.write(planner).unwrap();
@@ -157,8 +158,8 @@ fn a_change_of_the_catalog_keeps_the_count_and_the_date() {
     assert_eq!(since("c"), 9);
 }
 
-/// What a member learns of a collection goes with it; scans are counted whatever becomes of its
-/// indexes.
+/// A member's count of collection scans survives changes to the collection's indexes, and is reset
+/// when the collection is dropped.
 #[test]
 fn scans_of_the_collection_are_counted_apart() {
     let mut database = indexed();

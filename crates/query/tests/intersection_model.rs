@@ -1,5 +1,5 @@
-//! Property: where two indexes are read side by side, the rows are those of a scan of the
-//! collection; and it happens.
+//! Property: an index intersection returns the same rows as a collection scan. The test also checks
+//! that the planner does choose intersections.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -13,13 +13,14 @@ use query::{
     self, FindRequest, Hint, Interrupt, InterruptReason, Owner, PlanSummary, ScanDirection,
 };
 
-/// Documents in a row, and every how many of them `a` and `b` are 1.
+/// A run of consecutive documents. `a` is 1 in every `a_every`-th document, and `b` in every
+/// `b_every`-th.
 #[derive(Debug, Clone)]
 struct Block {
     documents: u32,
     a_every: u32,
     b_every: u32,
-    /// How far behind `a` the first `b` is: some never meet.
+    /// The offset of `b`'s pattern from `a`'s. With some offsets, no document has both set to 1.
     b_shift: u32,
     arrays: bool,
 }

@@ -1,5 +1,5 @@
-//! Plans that read index entries without testing the documents, on keys that are stored shortened.
-//! `find_model` covers filters, sorts, counts and `distinct`.
+//! Plans that rely on index entries without testing the documents, run on keys so long that the
+//! index stores them shortened. `find_model` covers filters, sorts, counts and `distinct`.
 #![allow(clippy::unwrap_used)]
 
 use std::ops::Bound;
@@ -144,7 +144,8 @@ impl ReadableState for CountingState {
 
 #[test]
 fn a_document_is_not_read_again_for_each_of_its_long_keys() {
-    // With a common prefix all keys form one run; otherwise each has its own.
+    // With a long common prefix, all shortened keys tie and form one run. Otherwise each key is a
+    // run of its own.
     let one_run = |n: i32| format!("{}{n:04}", "x".repeat(2_500));
     let many_runs = |n: i32| format!("{n:04}{}", "x".repeat(2_500));
     for text in [one_run, many_runs] {
@@ -172,7 +173,7 @@ fn a_document_is_not_read_again_for_each_of_its_long_keys() {
             };
             let found = rows(query::find(&state, request)).unwrap();
             assert_eq!(found, expected.map(|id| doc! { "_id": id }));
-            // Twice for its keys and once for the result, at most.
+            // Each of the two documents is read at most twice for its keys and once for the result.
             let reads = reads();
             assert!((2..=6).contains(&reads), "{reads}");
         }

@@ -1,5 +1,5 @@
-//! Reads and updates with very many values or branches. What they cost grows with the size:
-//! compared each with each, these would take hours.
+//! Reads and updates with very many values or `$or` branches. Their cost must grow about linearly:
+//! with a quadratic algorithm, these tests would take hours.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, pipeline, raw, rows};
@@ -30,7 +30,7 @@ fn database() -> Database {
 fn twenty_thousand_values_are_found_in_one_go() {
     let mut database = database();
     let snapshot = database.reader().snapshot();
-    // Half of them are there.
+    // Half of these values exist in the collection.
     let values: Vec<i32> = (0..SIZE).map(|value| value * 2).collect();
     let half = SIZE as usize / 2;
     let in_k = || doc! {"k": {"$in": &values}};

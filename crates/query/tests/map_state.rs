@@ -1,5 +1,5 @@
-//! A map in memory, read like a member's snapshot: who keeps a state makes no difference to
-//! queries.
+//! Runs queries on an in-memory map instead of a member's snapshot, to show that they work on any
+//! implementation of `ReadableState`.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
@@ -18,7 +18,8 @@ use state_machine::{
     keyspace,
 };
 
-/// Keys and values, and a catalog that somebody else has made.
+/// A `ReadableState` backed by a map of keys and values, with a catalog copied from a real
+/// database.
 #[derive(Clone)]
 struct MapState {
     catalog: Arc<Catalog>,
@@ -27,7 +28,7 @@ struct MapState {
 }
 
 impl MapState {
-    /// The documents under their keys, and the entries that the collection's indexes have of them.
+    /// Stores the documents under their record keys, together with their index entries.
     fn new(catalog: &Arc<Catalog>, documents: &[Document]) -> MapState {
         let collection = catalog.collection(&namespace()).unwrap();
         let mut entries = BTreeMap::new();
@@ -88,11 +89,11 @@ impl ReadableState for MapState {
     }
 }
 
-/// The same state on a disk that has lost some of its keys.
+/// A `MapState` in which reading certain keys fails, as on a corrupt disk.
 #[derive(Clone)]
 struct DamagedState {
     whole: MapState,
-    /// What the keys begin with that cannot be read.
+    /// The prefix of the keys that cannot be read.
     lost: Vec<u8>,
 }
 
@@ -140,14 +141,14 @@ impl ReadableState for DamagedState {
     }
 }
 
-/// Forty documents, as [`Database::with_forty`] has them.
+/// The same forty documents that [`Database::with_forty`] inserts.
 fn forty() -> Vec<Document> {
     (0..40)
         .map(|id| doc! {"_id": id, "a": id % 10, "b": id % 4})
         .collect()
 }
 
-/// An empty collection with an index on `a`.
+/// The catalog of an empty collection with an index on `a`.
 fn catalog() -> Arc<Catalog> {
     let mut database = Database::new();
     let spec = raw(&doc! {"key": {"a": 1}, "name": "a"});
@@ -186,7 +187,7 @@ fn distinct(key: &str, filter: Document) -> DistinctRequest {
     }
 }
 
-/// Every kind of read, by an index and without one.
+/// Runs every kind of read, with and without an index, and returns the results.
 fn answers(state: &dyn ReadableState) -> Vec<Bson> {
     let mut answers = Vec::new();
     for request in [
@@ -282,8 +283,8 @@ fn writes_are_planned_over_a_map() {
     assert_eq!(candidates[..], [RawBson::Int32(13), RawBson::Int32(33)]);
 }
 
-/// A fault is this machine's and ends the member: it may not pass for an error of the request,
-/// whatever it comes through.
+/// A storage fault is local to one member and stops its process. It must never be reported as an
+/// error of the request, whichever stage it passes through.
 #[test]
 fn a_key_that_cannot_be_read_is_a_fault() {
     let mut database = Database::new();

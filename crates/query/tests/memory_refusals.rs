@@ -1,5 +1,5 @@
-//! Parsing a pattern can fail for lack of memory. Where a text is parsed a second time and the error
-//! is dropped, such a refusal must not change the result.
+//! Parsing a regular expression can fail for lack of memory. Some code parses a text a second time
+//! and ignores the error; a memory failure there must not change the result.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use query_language::resources::{MemoryPool, OperationMemory, Overdraft, Permit};
 
 use crate::support::{Database, namespace, raw};
 
-/// Too large to be compiled from a full pool without waiting.
+/// A pattern so large that compiling it has to wait for memory if the pool is exhausted.
 const LARGE_PATTERN: &str = "^[ab]{1,20000}$";
 
 struct Refusing(Arc<MemoryPool>);

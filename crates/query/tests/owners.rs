@@ -1,4 +1,5 @@
-//! What the owner of a read hears of it.
+//! The reports that a read sends to its `Owner`, the caller on whose behalf it runs: the plan, the
+//! data source, and the keys and documents examined.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -54,7 +55,7 @@ fn indexed() -> Database {
     Database::with_forty(&[("a", doc! {"a": 1}), ("b", doc! {"b": -1, "c": 1})])
 }
 
-/// What is heard of a find that is read to its end.
+/// Runs a find to completion. Returns the reported plan, keys examined and documents examined.
 fn of_find(database: &Database, filter: Document) -> (String, u64, u64) {
     let heard = Arc::new(Heard::default());
     let request = FindRequest {
@@ -135,7 +136,8 @@ fn counts_and_distinct_values_are_told_too() {
     assert!(keys >= 10, "{keys}");
 }
 
-/// A cursor ends with what it reads from, and with nothing else.
+/// A cursor is invalidated when it loses the collection or an index that it reads, and by no other
+/// catalog change.
 #[test]
 fn a_read_loses_its_collection_or_an_index_that_it_scans() {
     let drop_index = |name: &str| Command::DropIndexes {

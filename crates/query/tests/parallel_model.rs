@@ -1,4 +1,5 @@
-//! A scan with workers gives the rows, errors and counts of a serial one, whatever the workers do.
+//! A parallel scan returns the same rows, errors and counts as a serial scan, however its workers
+//! are scheduled.
 #![allow(clippy::unwrap_used)]
 
 use std::ops::Bound;
@@ -26,9 +27,10 @@ use crate::support::{Database, delete, namespace, pipeline, raw};
 pub enum Mode {
     /// No core is idle.
     Busy,
-    /// A worker fills the window and exits before `spawn` returns, so its work is reproducible.
+    /// A worker scans as far ahead as allowed and exits before `spawn` returns, so its work is
+    /// reproducible.
     Inline,
-    /// The same on another thread, whose steps are not the query's.
+    /// Like `Inline`, but on another thread, so the worker's steps do not count as the query's.
     Joined,
     Threads,
 }
@@ -65,7 +67,7 @@ impl Workers for TestWorkers {
     }
 
     fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool {
-        // Without a timeout, a lost notification makes the test hang.
+        // Wait without a timeout, so that a lost notification makes the test hang.
         if self.mode == Mode::Threads {
             taken.wait(guard);
         }
@@ -150,7 +152,8 @@ impl Client {
         })
     }
 
-    /// The results, exact to the byte, up to the first error. `after_row` gets the count of rows.
+    /// Runs the query, and returns its rows as bytes, up to the first error. `after_row` is called
+    /// after each row with the number of rows so far.
     fn run(
         self: &Arc<Self>,
         state: &dyn ReadableState,
@@ -221,7 +224,8 @@ impl Client {
                 return only(query::distinct(state, request).map(|it| it.as_bytes().to_vec()));
             }
         };
-        // A pipeline that only counts runs, and can fail, before it has a cursor.
+        // A pipeline that only counts is executed before its cursor is returned, so it can fail
+        // here.
         let cursor = match cursor {
             Ok(cursor) => cursor,
             Err(error) => return vec![Err(error.to_string())],
@@ -300,7 +304,7 @@ fn database(keys: Keys, documents: &[Document]) -> Database {
 }
 
 fn document() -> impl Strategy<Value = Document> {
-    // Sums of these depend on the order of addition.
+    // Floating-point sums of these values depend on the order of addition.
     let x = prop::sample::select(vec![1e17f64, -1e17, 0.1, 3.7, 1e-9, 1e33, -1e33]);
     let list = prop::collection::vec(0..6i32, 0..4);
     (0..5i32, any::<bool>(), x, list).prop_map(|(a, is_double, x, list)| {
@@ -314,7 +318,7 @@ fn document() -> impl Strategy<Value = Document> {
     })
 }
 
-/// Fails from one document on, with a message that names the document.
+/// An expression that fails on certain documents, with a message that names the document.
 fn failing() -> impl Strategy<Value = Document> {
     (0..400i32).prop_map(|n| {
         let error = doc! { "$toInt": { "$concat": ["at ", { "$toString": "$n" }] } };

@@ -1,5 +1,4 @@
-//! What is remembered of plans: when it is used, when it is given up, and that it never grows
-//! without end.
+//! The plan cache: when a cached plan is used, when it is evicted, and that the cache is bounded.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -38,7 +37,8 @@ impl Owner for Heard {
 const BY_A: &str = "IXSCAN { a: 1 }";
 const BY_B: &str = "IXSCAN { b: 1 }";
 
-/// Value `n` of `a` or `b` stands in `n` documents, up to 90.
+/// A collection with skewed values: each value `n` (up to 90) occurs `n` times in `a`, and `n`
+/// times in `b`.
 fn skewed() -> Database {
     let mut database = Database::new();
     let mut documents = Vec::new();
@@ -61,7 +61,7 @@ fn skewed() -> Database {
     database
 }
 
-/// The plan of a find and the keys it looked at.
+/// Runs a find, and returns its plan summary and the number of keys examined.
 fn find(database: &Database, filter: &Document) -> (String, u64) {
     let heard = Arc::new(Heard::default());
     let request = FindRequest {
@@ -77,7 +77,7 @@ fn both(a: i32, b: i32) -> Document {
     doc! { "a": a, "b": b }
 }
 
-/// Index and works of each entry.
+/// The index name and the `works` value of each plan cache entry.
 fn remembered(database: &Database) -> Vec<(String, i64)> {
     let snapshot = database.reader().snapshot();
     let plans = query::cached_plans(&snapshot, &namespace())
@@ -193,7 +193,7 @@ fn a_change_of_the_indexes_begins_anew() {
         indexes: IndexSelection::Names(vec!["c".to_owned()]),
     });
     assert_eq!(remembered(&database), []);
-    // The first array in `a` makes it another kind of index.
+    // The first array in `a` makes the index multikey, which invalidates the cached plans.
     find(&database, &both(2, 40));
     let insert = InsertRequest {
         documents: vec![raw(&doc! { "_id": "new", "a": [1, 2] })],

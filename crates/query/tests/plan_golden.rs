@@ -1,6 +1,6 @@
-//! Golden scripts: what plans and commands come out of finds and writes. Lines that start with `> `
-//! are given; the lines after each are what came of it. `CSTORE_ACCEPT=1` accepts what comes now;
-//! review it as a diff.
+//! Golden scripts for the plans and commands that finds and writes produce. A line that starts with
+//! `> ` is an input, and the lines after it are its expected output. Set `CSTORE_ACCEPT=1` to
+//! update the outputs, and review the diff.
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Write as _;
@@ -64,7 +64,6 @@ fn run(script: &str) -> String {
             output.push('\n');
         }
     }
-    // Blank lines are kept where they stood in front of a command.
     output
 }
 
@@ -182,7 +181,8 @@ fn document(value: Bson) -> Document {
     value.as_document().expect("an object").clone()
 }
 
-/// A filter, then any of `sort {…}`, `skip n`, `limit n`, `projection {…}`, `hint …`.
+/// Parses a find: a filter, then any of `sort {…}`, `skip n`, `limit n`, `projection {…}`,
+/// `hint …`.
 fn find_request(text: &str) -> FindRequest {
     let (filter, mut rest) = parse_json(text);
     let mut request = FindRequest::new(namespace(), raw(&document(filter)));
@@ -222,7 +222,7 @@ fn find(database: &Database, text: &str) -> Result<String, QueryError> {
     Ok(format!("{tree}{}", list(&found)))
 }
 
-/// What each plan of a find does when it is tried.
+/// Formats the execution statistics of each candidate plan's trial run.
 fn trials(database: &Database, text: &str) -> Result<String, QueryError> {
     let explained = query::explain(
         &database.reader().snapshot(),
@@ -273,7 +273,7 @@ fn aggregate(database: &Database, text: &str) -> Result<String, QueryError> {
     Ok(format!("{tree}{}", list(&found)))
 }
 
-/// Few documents as they are, many as a number.
+/// Prints up to eight documents in full, and only the count if there are more.
 fn list(found: &[Document]) -> String {
     if found.len() > 8 {
         return format!("{} documents\n", found.len());
@@ -356,7 +356,7 @@ fn tree(stage: &Document, depth: usize, text: &mut String) {
     }
 }
 
-/// A filter, an update, then any of `multi`, `upsert`, `sort {…}`.
+/// Parses an update: a filter, the update itself, then any of `multi`, `upsert`, `sort {…}`.
 fn update(text: &str) -> WritePlanner {
     let (filter, rest) = parse_json(text);
     let (update, mut rest) = parse_json(rest);
@@ -383,14 +383,14 @@ fn update(text: &str) -> WritePlanner {
     WritePlanner::update(options(), vec![statement])
 }
 
-/// A filter, then perhaps `multi`.
+/// Parses a delete: a filter, optionally followed by `multi`.
 fn delete(text: &str) -> WritePlanner {
     let (filter, rest) = parse_json(text);
     let statement = crate::support::delete(&document(filter), rest == "multi");
     WritePlanner::delete(options(), vec![statement])
 }
 
-/// The fields of a `findAndModify` command.
+/// Parses the fields of a `findAndModify` command from a JSON document.
 fn find_and_modify(text: &str) -> WritePlanner {
     let command = document(parse_json(text).0);
     let field = |name: &str| -> Option<RawDocumentBuf> { command.get_document(name).ok().map(raw) };

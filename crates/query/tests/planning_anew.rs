@@ -1,6 +1,6 @@
-//! An answer without results: nothing of the command was done, and all of it is planned again on a
-//! newer snapshot. So begins a transaction anew that met somebody else's writes before its client
-//! had seen anything.
+//! Replanning after an empty reply. Such a reply means that no part of the command was executed, so
+//! the planner plans all of it again on a newer snapshot. This is how a transaction restarts when
+//! it conflicts with another write before its client has seen any result.
 #![allow(clippy::unwrap_used)]
 
 use std::ops::Bound;
@@ -47,8 +47,8 @@ fn updated(matched: u64, modified: u64) -> StatementOutcome {
     }
 }
 
-/// Runs a write of which the commands at these places come back undone, after somebody else was
-/// faster.
+/// Runs a write. The commands at the positions in `undone` are not applied: `meanwhile` runs
+/// instead, as a competing write, and the planner gets an empty reply.
 fn write_after(
     database: &mut Database,
     planner: WritePlanner,
@@ -80,7 +80,7 @@ fn every_statement_is_searched_for_again() {
     ];
     let planner = WritePlanner::bulk(options(), statements);
     let outcomes = write_after(&mut database, planner, &[0, 1], |database| {
-        // The documents that were found change places.
+        // Shift the values of `a`, so that the filters now match different documents.
         let rotate = update(doc! { "_id": { "$gt": 0 } }, doc! { "$inc": { "a": 1 } });
         let rotate = UpdateStatement {
             multi: true,
@@ -109,7 +109,7 @@ fn every_statement_is_searched_for_again() {
     );
 }
 
-/// Such a statement keeps its search from command to command: it has to begin another.
+/// A multi-document statement keeps its scan open between commands, so it has to start a new scan.
 #[test]
 fn a_statement_that_goes_through_many_documents_begins_again() {
     let mut database = with_documents((0..2_500).map(|id| doc! { "_id": id, "a": 0 }));
@@ -127,8 +127,8 @@ fn a_statement_that_goes_through_many_documents_begins_again() {
     assert_eq!(outcomes, [updated(2_600, 2_600)]);
 }
 
-/// What its first commands have matched without changing it, is matched again and not counted
-/// twice.
+/// Documents that earlier commands matched without changing are matched again after the restart,
+/// but must not be counted twice.
 #[test]
 fn it_may_begin_again_in_the_middle() {
     let mut database = with_documents((0..2_500).map(|id| doc! { "_id": id, "a": id / 1_000 }));
@@ -143,7 +143,7 @@ fn it_may_begin_again_in_the_middle() {
     assert_eq!(outcomes, [updated(2_501, 1_501)]);
 }
 
-/// A snapshot that tells who reads it.
+/// Wraps a snapshot in an `Arc`, whose reference count shows whether the planner still holds it.
 struct Watched(Arc<Snapshot>);
 
 impl ReadableState for Watched {
@@ -172,7 +172,8 @@ impl ReadableState for Watched {
     }
 }
 
-/// A transaction would else have to copy what it has written, for every statement.
+/// If the planner kept the snapshot, a transaction would have to copy its writes for every
+/// statement.
 #[test]
 fn a_planner_that_has_proposed_reads_its_snapshot_no_more() {
     let mut database = with_documents((0..3).map(|id| doc! { "_id": id, "a": id }));

@@ -1,5 +1,5 @@
-//! Finds that are said to be point reads look at one document at most, and those by a unique key or
-//! `_id` are said to be.
+//! `is_point_read` is true for finds by `_id` or by a unique key, and any find for which it is true
+//! examines at most one document.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw};

@@ -15,7 +15,8 @@ use query_language::Context;
 use query_language::aggregation::foreign_reads;
 use state_machine::{Command, CommandError, Namespace, Reply};
 
-/// Finds the documents that match `filter`, with their field `by` as the score.
+/// A mock search engine. It finds the documents that match `filter`, and scores each by the field
+/// that `by` names.
 #[derive(Default)]
 struct Engine {
     requests: Mutex<Vec<(Namespace, SearchRequest)>>,
@@ -300,8 +301,8 @@ fn fusion_by_hand_agrees_with_rank_fusion() {
     assert_eq!(run(&database, &by_hand), found);
 }
 
-/// Each pair of stages runs with and without a later reader of the metadata, on documents whose
-/// first field imitates it.
+/// Each pair of stages runs with and without a later stage that reads the row metadata. The input
+/// documents have a first field that imitates the encoding of that metadata.
 #[test]
 fn carrying_metadata_changes_no_document_and_no_field_imitates_it() {
     let mut database = Database::with_forty(&[]);

@@ -1,5 +1,6 @@
-//! Property: on a time series in column blocks, the accesses that skip blocks, read only the ends of
-//! each series or aggregate on columns give exactly what the stages give on all measurements.
+//! Property: on a time series stored in column blocks, optimized plans return exactly the same
+//! result as running the stages on all measurements. The optimizations skip blocks, read only the
+//! first or last measurement of each series, or aggregate directly on columns.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -59,7 +60,7 @@ fn pick<T: Clone>(random: &mut Random, choices: &[T]) -> T {
     choices[random.index(choices.len())].clone()
 }
 
-/// Around the date from which `$dateTrunc` counts.
+/// The time of a step. The times lie around 2000-01-01, the reference date of `$dateTrunc`'s bins.
 fn at(step: i64) -> DateTime {
     DateTime::from_millis(946_684_800_000 + (step - 200) * STEP_MS)
 }
@@ -183,7 +184,7 @@ fn stages(random: &mut Random) -> Vec<Document> {
         8 => vec![doc! { "$project": { "w": 1, "r": "$m.r" } }],
         9 => vec![doc! { "$sort": { "v": -1 } }, doc! { "$limit": 5 }],
         1 => vec![doc! { "$count": "n" }],
-        // Ties are in no defined order where one series is read backward.
+        // Keep only `t`, because the order of ties is undefined when a series is read backward.
         2 => vec![
             sort,
             doc! { "$limit": random.between(1, 30) as i32 },
@@ -272,7 +273,7 @@ fn every_access_gives_what_the_stages_give_on_all_measurements() {
         }
         series.engine.flush_all().unwrap();
         check(&older, random);
-        // A late arrival and a deletion, which overlap blocks.
+        // A late measurement and a deletion, whose keys overlap the existing column blocks.
         series.insert([measurement(random, 1, steps.start + 9)]);
         let gone = delete(&doc! { "m.s": 3, "t": at(steps.start + 30) }, true);
         series
@@ -290,7 +291,8 @@ fn every_access_gives_what_the_stages_give_on_all_measurements() {
 fn expiry_deletes_the_start_of_each_series_with_its_index_entries() {
     let mut series = Series::new();
     let reading = |m: i32, step: i64| doc! { "t": at(step), "m": m, "v": step };
-    // One series is longer than an entry may delete, and most have nothing to delete.
+    // One series has more expired measurements than a single log entry may delete, and most series
+    // have none.
     series.insert((-5_000..10).map(|step| reading(0, step)));
     series.insert((1..600).map(|m| reading(m, if m % 290 == 0 { 0 } else { 1 })));
     series

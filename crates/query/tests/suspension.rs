@@ -27,12 +27,13 @@ impl Owner for Scans {
     }
 }
 
-/// Each open iterator or lookup holds a weak reference to `iterators`.
+/// A snapshot that counts its open iterators and lookups: each holds a weak reference to
+/// `iterators`.
 #[derive(Clone)]
 struct CountingState {
     snapshot: Snapshot,
     iterators: Arc<()>,
-    /// Keys that were read through lookups.
+    /// The number of keys that were read through lookups.
     looked_up: Arc<Mutex<usize>>,
 }
 
@@ -107,7 +108,8 @@ fn every_kind_of_scan_resumes_after_each_row() {
         .unwrap();
     let few = doc! {"$match": {"_id": {"$lt": 3}}};
     let limit = doc! {"$limit": 50};
-    // Each pipeline, and the iterators and lookups that its plan has open at once.
+    // Each case is a pipeline, and the number of iterators and lookups that its plan has open at
+    // once.
     for (stages, iterators) in [
         (vec![limit.clone()], 1),
         (vec![few.clone(), doc! {"$sort": {"_id": -1}}], 2),
@@ -163,7 +165,7 @@ fn an_index_scan_fetches_through_a_lookup_and_no_further_than_its_limit() {
     database
         .create_index(raw(&doc! {"key": {"a": 1}, "name": "a"}))
         .unwrap();
-    // The first two documents are read one by one.
+    // The first two documents are fetched by point reads, and only the rest through a lookup.
     for (limit, looked_up) in [(1, 0), (40, 38)] {
         let state = CountingState {
             snapshot: database.reader().snapshot(),

@@ -1,5 +1,5 @@
-//! Property: whatever was written when, a search finds through its index what looking at all
-//! documents finds, in the order of their scores.
+//! Property: after any sequence of writes, a text search through the index finds the same documents
+//! as a collection scan, in order of score.
 #![allow(clippy::unwrap_used)]
 
 use crate::support::{Database, namespace, raw, rows};

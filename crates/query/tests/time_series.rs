@@ -1,5 +1,6 @@
-//! Time series collections: scans that seek agree with the filter, and writes find every
-//! measurement exactly once although `_id` is not unique and updates move them.
+//! Time series collections. Scans that seek return the same measurements as the plain filter.
+//! Writes find every measurement exactly once, although `_id` is not unique and an update can move
+//! a measurement to another key.
 #![allow(clippy::unwrap_used)]
 
 use bson::{Bson, DateTime, Document, RawBson, bson, doc, rawdoc};
@@ -21,7 +22,8 @@ fn create() -> Command {
     }
 }
 
-/// One series for each meta value, with the times from `-length / 2` on. All have the same `_id`.
+/// Creates one series of `length` measurements for each meta value, with times starting at
+/// `-length / 2`. All measurements have the same `_id`.
 fn with_series(metas: &[Bson], length: i32) -> Database {
     let mut database = Database::new();
     database.apply(create());

@@ -1,5 +1,5 @@
-//! Updates as clients send them: what is refused before anything is written, and what
-//! `findAndModify` gives back.
+//! Client-visible rules of updates: which updates are rejected before anything is written, and what
+//! `findAndModify` returns.
 
 use crate::support::{Database, namespace, raw};
 use bson::{Document, RawBson, doc};

@@ -236,7 +236,7 @@ fn statements_see_the_effects_of_earlier_ones() {
         [updated(1, 1), updated(1, 1), updated(1, 1), updated(0, 0)]
     );
     assert_eq!(find(&database, doc! {}), [doc! {"_id": 1, "a": 3, "n": 1}]);
-    // What the third one matches is there only when the first one was applied.
+    // The third statement matches only after the first was applied, so it starts a new command.
     let sizes: Vec<usize> = database
         .commands
         .iter()
@@ -513,7 +513,7 @@ fn a_write_that_is_given_up_tells_what_was_not_reached() {
 #[test]
 fn a_retry_is_answered_from_the_session_although_its_index_was_dropped() {
     let mut database = Database::new();
-    // Forty long `_id`s do not fit in the session's record.
+    // In the second case, the forty long upserted `_id`s do not fit in the session record.
     for (txn_number, count) in [(1, 1), (2, 40)] {
         let write = |txn_number| {
             let statements = (0..count).map(|n| UpdateStatement {

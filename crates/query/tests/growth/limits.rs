@@ -16,11 +16,12 @@ use super::support::{Database, delete, namespace, raw, update_one};
 use super::{Case, array, execute, fields, number, prepare, run, update, word};
 
 const MIB: usize = 1 << 20;
-/// Counts the capacity of buffers, and both the old and the new one while a buffer doubles. Without
-/// limits, the large results below take gigabytes.
+/// The most memory that a failing write may allocate. The measurement counts the capacity of
+/// buffers, including both the old and the new buffer during a reallocation. Without limits, the
+/// large results below would take gigabytes.
 const PEAK_BYTES_MAX: u64 = 400 << 20;
 
-/// Binary, because strings are validated each time that they are read.
+/// A filler value of the given size. It is binary, because strings are validated on every read.
 fn blob(bytes: usize) -> Bson {
     Bson::Binary(bson::Binary {
         subtype: bson::spec::BinarySubtype::Generic,
@@ -35,7 +36,7 @@ fn pipeline(before: Document, set: Document) -> Case {
     }
 }
 
-/// A client that never gives up, and whose operation may not exceed its pool.
+/// A client that never cancels its operation, and whose operation may not exceed its memory pool.
 struct Client(Arc<MemoryPool>);
 
 impl Requester for Client {
@@ -60,7 +61,7 @@ fn for_client<T>(work: impl FnOnce() -> T) -> T {
     OperationMemory::new(client.clone()).during(|| interruption::during(client, work))
 }
 
-/// At this level apply evaluates statements, within the work limit.
+/// The last feature level at which apply evaluates statements itself, subject to the work limit.
 const METERED_LEVEL: u32 = 8;
 
 #[track_caller]
@@ -311,7 +312,7 @@ fn a_statement_on_many_large_documents_is_split_over_entries() {
         };
         let mut expected = vec![updated(COUNT as u64)];
         if !is_alone {
-            // Matches only after the first statement has finished.
+            // This filter matches only after the first statement has finished.
             let mark = raw(&doc! { "$set": { "last": true } });
             statements.push(update_one(&doc! { "_id": COUNT - 1, "n": 1 }, mark.into()));
             expected.push(updated(1));
@@ -319,7 +320,7 @@ fn a_statement_on_many_large_documents_is_split_over_entries() {
         let options = || WriteOptions::new(namespace());
         let outcome = database.write(WritePlanner::update(options(), statements));
         assert_eq!(outcome.expect("valid").statements, expected);
-        // The new value is in the event and in the post-image.
+        // The limit is doubled because the history has the new value in both event and post-image.
         assert!(
             database
                 .history_bytes
@@ -460,7 +461,8 @@ fn short_patterns_with_large_programs_exceed_the_work_limit_at_level_8() {
     assert_exceeds_work_limit(computed);
 }
 
-/// The system's math library and the pinned one differ in the last bit of some results.
+/// The system's math library and the pinned one differ in the last bit of some results, so the
+/// planner must use the same library as apply.
 #[test]
 fn the_planner_and_apply_match_the_same_documents_in_every_edition() {
     for feature_level in [6, 7] {
@@ -491,7 +493,7 @@ fn assert_deletes(database: &mut Database, filter: &Document, count: u64) {
     assert_eq!(outcome.statements, [StatementOutcome::Deleted { count }]);
 }
 
-/// The commit of a transaction that consists of one write.
+/// Runs one write in a new transaction, and returns the command that commits the transaction.
 fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
     let mut transaction = Transaction::new(database.reader().snapshot());
     let outcome = database.write_through(planner, |_, command| {
@@ -511,7 +513,7 @@ fn commit_of(database: &mut Database, planner: WritePlanner) -> Command {
     Command::CommitTransaction(commit.expect("the write succeeded"))
 }
 
-/// Its entries in an index on `a` exceed the limit for one document.
+/// A document whose entries in an index on `a` exceed the per-document limit.
 fn oversized() -> Document {
     doc! { "_id": "n".repeat(2_000), "a": array(34_000, number) }
 }

@@ -1,5 +1,5 @@
-//! Property: a `$group` that reads only the ends of its groups from an index gives what it gives
-//! when it reads every entry of that index.
+//! Property: a `$group` that reads only the first or last index entry of each group
+//! (`DISTINCT_SCAN`) returns the same result as one that reads every entry of the index.
 
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
@@ -33,7 +33,7 @@ fn documents() -> impl Strategy<Value = Vec<Document>> {
         bson!({ "x": 1 }),
     ];
     let value = prop_oneof![200 => common(), 1 => select(rare).prop_map(Some)];
-    // Repeated documents make runs that are too long to step over.
+    // Repeated documents create runs of equal keys that are long enough to make the scan seek.
     let repeated = (
         prop::collection::vec(value, 3),
         prop_oneof![8 => Just(1), 1 => Just(30)],
@@ -51,7 +51,7 @@ fn documents() -> impl Strategy<Value = Vec<Document>> {
 #[derive(Debug, Clone)]
 struct Query {
     filter: Document,
-    /// How many fields of the index are sorted by, and in which direction.
+    /// The number of leading index fields to sort by, and the sort direction.
     sort: (usize, i32),
     id: Bson,
     accumulators: Vec<Document>,
@@ -75,7 +75,7 @@ fn query() -> impl Strategy<Value = Query> {
         bson!({ "k": "$a" }),
         bson!({ "k": "$b", "l": "$a" }),
     ];
-    // Ties make the document of `$top` depend on the plan, but not its sort fields.
+    // On a tie, the document that `$top` picks depends on the plan, so output only its sort fields.
     let value = |name: &str| bson!({ "$ifNull": [name, null] });
     let accumulators = vec![
         doc! { "$first": "$_id" },
@@ -100,7 +100,7 @@ fn query() -> impl Strategy<Value = Query> {
         })
 }
 
-/// One representative for values that are equal.
+/// Normalizes a value, so that values that compare as equal become identical.
 fn canonical(value: &Bson, ignores_case: bool) -> Bson {
     let inner = |value| canonical(value, ignores_case);
     match value {
@@ -155,7 +155,8 @@ proptest! {
             let (found, work) = measure(&database, pipeline(&stages));
             stages.insert(stages.len() - 1, doc! { "$replaceWith": "$$ROOT" });
             let mut plain = pipeline(&stages);
-            // A hint would hide the wrong use of an index that lacks documents.
+            // Hint the index for the reference run only if it has no options. If a sparse or
+            // partial index were used wrongly, both runs would otherwise miss the same documents.
             if work.plans[0].starts_with("DISTINCT_SCAN") && options.is_empty() {
                 plain.hint = Some(Hint::Name("index".to_owned()));
             }

@@ -1,5 +1,5 @@
-//! Property: a join through a hash table, index probes and the cache of matches gives what one
-//! query for each document gives, in the same order.
+//! Property: a join that uses a hash table, index probes or cached matches returns the same rows,
+//! in the same order, as running one query for each input document.
 
 use bson::{Bson, Document, bson, doc};
 use proptest::prelude::*;
@@ -79,9 +79,9 @@ fn joins(from: &str, field: &str) -> Vec<Vec<Document>> {
     ]
 }
 
-/// Bytes, because NaN is not equal to itself.
+/// Runs `join` on `locals`. The rows are returned as bytes, because NaN is not equal to itself.
 fn joined(database: &Database, locals: &[Document], join: &[Document]) -> Vec<Vec<u8>> {
-    // `$documents` would evaluate the values as expressions.
+    // Without `$literal`, `$documents` would evaluate the values as expressions.
     let mut stages = vec![doc! { "$documents": { "$literal": locals } }];
     stages.extend_from_slice(join);
     let (rows, _) = measure(database, pipeline(&stages));
@@ -101,7 +101,7 @@ proptest! {
         (is_clustered, ignores_case) in any::<(bool, bool)>(),
     ) {
         let mut options = layout(is_clustered);
-        // A join on a view runs a query each time.
+        // A join on a view runs one query for each document, so it serves as the reference.
         let mut view = doc! { "viewOn": "things", "pipeline": [] };
         if ignores_case && !is_clustered {
             options.insert("collation", case_insensitive());
@@ -161,7 +161,7 @@ fn an_unindexed_join_reads_the_collection_twice() {
             "maxDepth": 3, "as": "j",
         } },
     ] {
-        // The third time is the input.
+        // The join scans the collection twice, and the pipeline scans it once as its input.
         assert_eq!(work_of(&chain(), join).documents, 3 * DOCUMENTS as u64);
     }
 }

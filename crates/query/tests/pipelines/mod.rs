@@ -1,5 +1,5 @@
-//! Pipelines that read less than their stages say: the results against the plain execution, and
-//! the work that is saved.
+//! Pipeline optimizations that avoid reading data. The tests compare the results with unoptimized
+//! execution, and check how much work is saved.
 #![allow(clippy::unwrap_used)]
 
 mod group_model;
@@ -16,7 +16,7 @@ use state_machine::{Command, Namespace, Reply};
 
 use crate::support::{Database, namespace, raw, rows};
 
-/// What an aggregation reported to its owner.
+/// The plans that an aggregation reported, and the numbers of keys and documents that it examined.
 #[derive(Debug, Default, Clone)]
 struct Work {
     plans: Vec<String>,

@@ -1,5 +1,5 @@
-//! A leading `$sample` returns distinct documents, each equally often, and scans only where random
-//! lookups would be unfair or slower.
+//! A leading `$sample` returns distinct documents with uniform probability, and scans only if
+//! random lookups would be biased or slower.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +34,7 @@ fn sample(database: &Database, seed: u64) -> (BTreeSet<i32>, Work) {
 #[test]
 fn a_sample_is_uniform_after_large_deletes() {
     for is_clustered in [false, true] {
-        // Without clustering, the `_id`s do not matter.
+        // An unclustered collection is sampled by record id, so skewed `_id`s must not matter.
         let id = |number: i32| {
             if is_clustered {
                 number - 500

@@ -1,5 +1,5 @@
-//! A state machine over the engine in memory, driven as a leader drives it: plan, apply, plan
-//! again.
+//! A test database: a state machine over the in-memory engine, driven the way a leader drives it. A
+//! write alternates between planning a command and applying it.
 #![allow(dead_code, clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -20,15 +20,17 @@ use storage_engine::{Engine, MemoryEngine};
 pub struct Database {
     machine: StateMachine,
     pending: PendingWrites,
-    /// Of the write that took the last snapshot.
+    /// The `Watch` of the write that took the last snapshot. It collects the proposals that this
+    /// snapshot may be missing.
     pub watch: Option<Arc<Watch>>,
     next_object_id: u64,
     next_increment: u32,
-    /// What was proposed, in order.
+    /// The write commands that were proposed, in order.
     pub commands: Vec<WriteCommand>,
     /// The size of the change record of each applied entry.
     pub history_bytes: Vec<usize>,
-    /// Decides the edition of the next entries.
+    /// The feature level at which the next entries are encoded. It selects the edition (the frozen
+    /// version of the query language) that applies to them.
     pub feature_level: u32,
 }
 
@@ -98,7 +100,8 @@ impl Database {
         reply
     }
 
-    /// Runs a write to its end; `interfere` may apply other commands before each of its own.
+    /// Runs a write to completion. `interfere` is called before each of the write's commands, with
+    /// that command's position, and may apply competing commands.
     pub fn write_with(
         &mut self,
         planner: WritePlanner,
@@ -112,13 +115,13 @@ impl Database {
         })
     }
 
-    /// Runs a write to its end, where `answer` says what becomes of its commands.
+    /// Runs a write to completion. `answer` handles each proposed command and returns its reply.
     pub fn write_through(
         &mut self,
         mut planner: WritePlanner,
         mut answer: impl FnMut(&mut Database, WriteCommand) -> Reply,
     ) -> Result<WriteOutcome, QueryError> {
-        // This write may interfere with another.
+        // This write may run inside another write's `interfere`, so save that write's watch.
         let outer_watch = self.watch.take();
         loop {
             match self.next_step(&mut planner)? {
@@ -135,7 +138,7 @@ impl Database {
         }
     }
 
-    /// What the planner asks for next.
+    /// Advances the planner and returns its next step.
     pub fn next_step(&mut self, planner: &mut WritePlanner) -> Result<Step, QueryError> {
         let (next_object_id, next_increment) = (&mut self.next_object_id, &mut self.next_increment);
         let mut generate_id = || {
@@ -181,7 +184,7 @@ impl Database {
         self.write_with(planner, |_, _| {})
     }
 
-    /// Creates an index and builds it to its end.
+    /// Creates an index and runs its build to completion.
     pub fn create_index(&mut self, spec: RawDocumentBuf) -> Result<(), CommandError> {
         let created = self.apply(Command::CreateIndexes {
             namespace: namespace(),
@@ -199,7 +202,7 @@ impl Database {
     }
 }
 
-/// An aggregation over the collection.
+/// An aggregation request on the test collection.
 pub fn pipeline(stages: &[Document]) -> AggregateRequest {
     AggregateRequest {
         namespace: namespace(),
@@ -227,7 +230,7 @@ pub fn update_one(filter: &Document, update: RawBson) -> UpdateStatement {
     }
 }
 
-/// A deletion of the first document that matches, or of all.
+/// A deletion of the first matching document, or of all matches if `multi` is set.
 pub fn delete(filter: &Document, multi: bool) -> DeleteStatement {
     DeleteStatement {
         filter: raw(filter),
@@ -247,7 +250,7 @@ pub fn raw(document: &Document) -> RawDocumentBuf {
     RawDocumentBuf::try_from(document).unwrap()
 }
 
-/// Parses one JSON value at the start of `text` and gives what follows it.
+/// Parses one JSON value at the start of `text`, and returns it with the remaining text.
 pub fn parse_json(text: &str) -> (Bson, &str) {
     let mut values = serde_json::Deserializer::from_str(text).into_iter();
     let value = values.next().expect("a JSON value").expect("valid JSON");

@@ -10,10 +10,10 @@ use splitmix::Random;
 use crate::support::parse_json;
 
 const TEXT: &str = include_str!("grammar.txt");
-/// A rule that is nested in itself this often takes its first alternative.
+/// At this recursion depth a rule always takes its first alternative, so that expansion terminates.
 const RECURSION_MAX: usize = 2;
 
-/// The alternatives of each rule, each as often as its weight says.
+/// The alternatives of each rule. An alternative with weight `n` is listed `n` times.
 static RULES: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
     let (mut rules, mut name) = (BTreeMap::<_, Vec<_>>::new(), "");
     for line in TEXT.lines().filter(|it| !it.starts_with('#')) {
@@ -30,26 +30,26 @@ static RULES: LazyLock<BTreeMap<&str, Vec<&str>>> = LazyLock::new(|| {
     rules
 });
 
-/// The JSON `template` with a random derivation in place of each placeholder.
+/// Parses the JSON `template`, after replacing each `<rule>` with a random expansion of that rule.
 pub fn derive(template: &str, random: &mut Random) -> Bson {
     let mut text = String::new();
     expand(template, random, &mut Vec::new(), &mut text);
     parse_json(&text).0
 }
 
-/// The same for a template of a document.
+/// Like `derive`, for a template that expands to a document.
 pub fn document(template: &str, random: &mut Random) -> Document {
     derive(template, random).as_document().unwrap().clone()
 }
 
-/// The same for a template of an array of stages.
+/// Like `derive`, for a template that expands to an array of stages.
 pub fn stages(template: &str, random: &mut Random) -> Vec<Document> {
     let stages = derive(template, random);
     let stages = stages.as_array().unwrap().iter();
     stages.map(|it| it.as_document().unwrap().clone()).collect()
 }
 
-/// The different alternatives of a rule.
+/// The distinct alternatives of a rule.
 pub fn alternatives(rule: &str) -> BTreeSet<&'static str> {
     RULES[rule].iter().copied().collect()
 }
@@ -103,7 +103,8 @@ fn the_grammar_has_every_stage_accumulator_and_operator_that_returns_documents()
     let rejected = ["$accumulator"];
     assert_eq!(lacking(Vocabulary::Accumulators, &accumulators), rejected);
     let rules: Vec<&str> = RULES.keys().copied().collect();
-    // They need an index or must come first; `geo_model` and `search_stages` check them.
+    // The grammar omits these stages, which need an index or must come first. `geo_model` and
+    // `search_stages` test them.
     let sources = [
         "$geoNear",
         "$rankFusion",

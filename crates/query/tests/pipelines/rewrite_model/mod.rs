@@ -1,6 +1,6 @@
-//! Property: a pipeline returns what its stages return when they run one at a time, as written
-//! ([`reference`]), whatever is moved, fused, pruned, cached or read from an index, and also if its
-//! first stages are a view.
+//! Property: an optimized pipeline returns the same rows as running its stages one at a time, as
+//! written ([`reference`]). This holds whatever the optimizer moves, fuses, prunes, caches or reads
+//! from an index, and also if the first stages are defined as a view.
 //!
 //! `REWRITE_SEED` is the first seed and `REWRITE_CASES` the number of seeds. Each seed makes one
 //! database and about 20 pipelines.
@@ -27,15 +27,15 @@ use super::{Meter, case_insensitive, create, database, layout, measure, numbered
 use crate::support::{Database, namespace, pipeline, raw, rows};
 
 const CASES_DEFAULT: u64 = 100;
-/// Pipelines of any shape for each seed.
+/// The number of fully random pipelines for each seed.
 const PIPELINES: usize = 16;
-/// Expressions that each seed puts into the pipelines of [`templates`].
+/// The number of expressions that each seed inserts into the pipelines of [`templates`].
 const EXPRESSIONS: usize = 3;
 
 /// The database of one seed, and the same data for the reference.
 struct Case {
     database: Database,
-    /// The collation of all collections and views, as an option.
+    /// The `collation` option of all collections and views; empty for the default collation.
     collation: Document,
     is_clustered: bool,
     indexes: Vec<Document>,
@@ -46,13 +46,14 @@ struct Case {
     views: usize,
 }
 
-/// How a pipeline is sent.
+/// How a pipeline is submitted to the query layer.
 #[derive(Debug, Clone, Copy)]
 enum Route {
     Direct,
-    /// So many stages are a view.
+    /// This many leading stages are defined as a view, and the rest run on that view.
     View(usize),
-    /// As `find`, `count` and `distinct` on a view of all stages but a final `$match`.
+    /// All stages but a final `$match` are defined as a view, which is then queried with `find`,
+    /// `count` and `distinct`.
     Commands,
 }
 
@@ -74,7 +75,8 @@ impl Case {
     fn new(random: &mut Random) -> Case {
         let (stored, others) = (documents(random), documents(random));
         let has_indexes = random.chance(1, 2);
-        // Which of two equal strings names a group would depend on the plan.
+        // Ignore case only without indexes. Otherwise the plan would decide which of two equal
+        // strings becomes a group's `_id`.
         let ignores_case = !has_indexes && random.chance(1, 4);
         let (mut collation, mut context) = (doc! {}, Context::at(0, 1));
         if ignores_case {
@@ -89,7 +91,7 @@ impl Case {
         for number in 0..if has_indexes { 4 } else { 0 } {
             let mut index = grammar::document("<index>", random);
             index.insert("name", format!("index{number}"));
-            // Parallel arrays, for example, cannot be indexed.
+            // Skip an index that cannot be created, for example because of parallel arrays.
             indexes.extend(database.create_index(raw(&index)).ok().map(|()| index));
         }
         let foreign = Foreign {
@@ -127,7 +129,7 @@ impl Case {
         create(&mut self.database, name, &options);
     }
 
-    /// A new view with `stages`, half of which are in a view below it.
+    /// Creates a view with `stages`. The first half of the stages goes into an underlying view.
     fn view(&mut self, stages: &[Document]) -> Namespace {
         let mut on = namespace().collection;
         for part in stages.chunks(stages.len().div_ceil(2).max(1)) {
@@ -139,15 +141,17 @@ impl Case {
         named(&on)
     }
 
-    /// A collection scan where the reference relies on its order.
+    /// A hint that forces a collection scan, if the reference relies on the order of the input.
     fn hint(&self) -> Option<Hint> {
         let natural = Hint::Natural(ScanDirection::Forward);
         self.input.is_ordered.then_some(natural)
     }
 
-    /// The number of rows, `None` if the result is not defined, or the difference.
+    /// Compares the pipeline's result with the reference's. Returns the number of rows if they
+    /// agree, `None` if the result is not defined, and a description of the difference as the
+    /// error.
     fn check(&mut self, stages: &[Document], route: Route) -> Result<Option<usize>, String> {
-        // The reference does not parse a join that gets no input.
+        // Skip invalid pipelines here: the reference misses the error in a join that gets no input.
         if Pipeline::parse(&pipeline(stages).pipeline, &self.context).is_err() {
             return Ok(None);
         }
@@ -164,7 +168,8 @@ impl Case {
         outcome
     }
 
-    /// The input with only the fields of an index, as a plan that it covers reads them.
+    /// The input as a plan covered by the index `key` reads it: only the indexed fields, in index
+    /// order.
     fn in_order_of(&self, key: &Document) -> Rows {
         let reorder = |stored: &RawDocumentBuf| {
             let stored = Document::try_from(stored.clone()).unwrap();
@@ -272,7 +277,8 @@ impl Case {
         Ok(rows(query::find(&state, find)))
     }
 
-    /// The rows as text, without what may differ between correct executions.
+    /// Formats the rows for comparison, normalizing the row order and the number types where
+    /// correct executions may differ in them.
     fn shown(&self, rows: &[RawDocumentBuf], is_ordered: bool) -> Vec<String> {
         let show = |row: &RawDocumentBuf| {
             let mut row = Bson::from(Document::try_from(row.clone()).unwrap());
@@ -288,7 +294,8 @@ impl Case {
         rows
     }
 
-    /// Panics with the fewest of the stages that still differ from the reference.
+    /// Shrinks a failing pipeline by removing the stages that the mismatch does not need, then
+    /// panics.
     fn report(&mut self, seed: u64, mut stages: Vec<Document>, route: Route) -> ! {
         for position in (0..stages.len()).rev() {
             let mut fewer = stages.clone();
@@ -311,7 +318,8 @@ impl Case {
     }
 }
 
-/// Which of two equal numbers names a group depends on the order of the input.
+/// Converts all integers to doubles, because the input order decides which of two equal numbers
+/// becomes a group's `_id`.
 fn numbers_to_doubles(value: &mut Bson) {
     match value {
         Bson::Int32(number) => *value = f64::from(*number).into(),
@@ -322,8 +330,9 @@ fn numbers_to_doubles(value: &mut Bson) {
     }
 }
 
-/// The pipelines of a seed. Consecutive seeds go through all expressions that build documents, each
-/// before a filter that could be moved and in a stage whose input could be pruned.
+/// The pipeline templates of a seed. Consecutive seeds cycle through all expressions that build
+/// documents. Each expression is placed once before a filter that the optimizer could move, and
+/// once in a stage whose input it could prune.
 fn templates(seed: u64) -> Vec<String> {
     let objects = grammar::alternatives("object")
         .into_iter()
@@ -377,7 +386,8 @@ fn a_pipeline_returns_what_its_stages_return_one_at_a_time() {
     }
 }
 
-/// An alternative that always fails would be skipped without notice.
+/// The model test skips pipelines that fail, so it would silently ignore an alternative that always
+/// fails.
 #[test]
 fn every_alternative_of_the_grammar_returns_rows_for_some_input() {
     let random = &mut Random::new(0);

@@ -1,7 +1,7 @@
-//! Runs a pipeline as it is written: without the planner, and one stage at a time on the complete
-//! output of the stage before. No stage is parsed with another, so none can be moved, fused, bounded
-//! by a limit or given fewer fields. Joins scan, and are parsed again for each document, which
-//! leaves them no cache.
+//! The reference implementation. It runs a pipeline as written: without the planner, and one stage
+//! at a time on the complete output of the previous stage. Each stage is parsed on its own, so none
+//! can be moved, fused, bounded by a limit or given fewer fields. Joins scan their collection, and
+//! are parsed again for each document so that they cannot cache matches.
 //!
 //! It also tracks whether the order of the rows is defined, because an index may provide any order.
 
@@ -16,18 +16,20 @@ use query_language::sort::SortSpec;
 use super::grammar;
 use crate::support::raw;
 
-/// Nested joins and `$unwind` multiply rows; such a case takes long and shows nothing new.
+/// Cases with more rows are skipped. Nested joins and `$unwind` multiply rows, and such a case is
+/// slow without testing anything new.
 const ROWS_MAX: usize = 300;
 
 /// The output of a stage.
 #[derive(Debug, Clone)]
 pub struct Rows {
     pub documents: Vec<RawDocumentBuf>,
-    /// Whether every correct execution returns them in this order.
+    /// Whether every correct execution returns the documents in this order.
     pub is_ordered: bool,
 }
 
-/// The collection `others`, and the stages of `others_view` on it.
+/// The join targets: the documents of the collection `others`, and the stages of its view
+/// `others_view`.
 #[derive(Debug, Clone)]
 pub struct Foreign {
     pub documents: Vec<RawDocumentBuf>,
@@ -61,8 +63,9 @@ impl Foreign {
     }
 }
 
-/// `None` if a stage fails, or its result depends on an order that is not defined. A rewrite may
-/// avoid an error by skipping the document that causes it, so errors are not compared.
+/// Runs `stages` on `rows`. Returns `None` if a stage fails, or if its result depends on an
+/// undefined order. Errors are not compared, because a rewrite may avoid an error by skipping the
+/// document that causes it.
 pub fn run(stages: &[Document], mut rows: Rows, context: &Context) -> Option<Rows> {
     let may_use_indexes = !rows.is_ordered;
     let mut has_graph = false;
@@ -106,7 +109,7 @@ pub fn run(stages: &[Document], mut rows: Rows, context: &Context) -> Option<Row
     Some(rows)
 }
 
-/// A sub-pipeline, whose rows end up in an array and so need a defined order.
+/// Runs a sub-pipeline. Its rows end up in an array, so they need a defined order.
 fn run_inner(
     stages: &[Document],
     documents: Vec<RawDocumentBuf>,

@@ -63,8 +63,8 @@ async fn null_and_undefined_are_as_if_absent() {
         let Some(fields) = &command.fields else {
             continue;
         };
-        // Only one backup can run at a time, and a leadership transfer needs another member.
-        // Repeating these commands is slow, and does not test their fields.
+        // Skip these commands: repeating them is slow and does not test their fields. Only one
+        // backup can run at a time, and a leadership transfer needs another member.
         if matches!(
             command.name,
             "cstoreBackup" | "cstoreTransferLeadership" | "replSetStepDown"

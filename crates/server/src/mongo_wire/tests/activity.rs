@@ -59,7 +59,7 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     assert_eq!(member.get_str("role").ok(), Some("leader"));
     assert_eq!(member.get_i64("connections").ok(), Some(1));
 
-    // Rates compare totals a few seconds apart, so the writes must continue.
+    // Rates are computed from totals sampled a few seconds apart, so keep writing while polling.
     let insert = doc! {"insert": "c", "documents": [{"later": true}], "$db": "shop"};
     let is_busy = |reply: &Document| {
         let busiest = reply.get_array("collections").expect("the busiest");
@@ -82,7 +82,7 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     server.stop().await;
 }
 
-/// The values in a slow command may appear only in the log.
+/// The values in a slow command may appear in the server log, but not in the activity report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slow_commands_are_told_without_values_and_only_with_the_token() {
     let settings = |settings: &mut crate::Settings| {

@@ -1,4 +1,4 @@
-//! Tailable cursors on capped collections, and conversion with concurrent writers.
+//! Tailable cursors on capped collections, and `convertToCapped` with concurrent writers.
 
 use bson::{Document, doc};
 
@@ -34,7 +34,7 @@ fn ids(reply: &Document) -> Result<Vec<i32>, i32> {
     Ok(batch.iter().filter_map(id).collect())
 }
 
-/// Opens a tailable cursor, and returns its `getMore`.
+/// Opens a tailable cursor, checks its first batch, and returns the `getMore` command for it.
 async fn tail(client: &mut TestClient, options: Document, expected: &[i32]) -> Document {
     let mut find = doc! { "find": "c", "tailable": true };
     find.extend(options);
@@ -88,7 +88,7 @@ async fn a_waiting_cursor_is_woken_by_an_insert_and_by_a_drop() {
     insert(client, 0..1).await;
     let next = tail(reader, doc! { "awaitData": true }, &[0]).await;
     assert_eq!(ids(&send(reader, waiting(&next, 1)).await), Ok(vec![]));
-    // Longer than the test client waits for a reply.
+    // The wait is far longer than the test may take, so only a wakeup can produce the reply.
     let next = waiting(&next, 3_600_000);
     reader.send_command(&next, 0).await;
     insert(client, 1..2).await;

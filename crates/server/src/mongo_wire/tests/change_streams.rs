@@ -187,7 +187,7 @@ async fn write_something(client: &mut TestClient, random: &mut u64, number: i32)
         _ => doc! { "drop": collection },
     };
     command.insert("$db", "test");
-    // There may be nothing to drop.
+    // Ignore the reply: a `drop` may find no collection.
     client.command(&command).await;
 }
 
@@ -256,7 +256,7 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn those_who_wait_hold_up_nobody() {
-    // They would exceed the memory budget if each reserved a full batch.
+    // This many watchers would exceed the memory budget if each reserved a full batch.
     const WATCHERS: usize = 100;
     let server = TestServer::start().await;
     let mut client = server.connect().await;
@@ -327,7 +327,7 @@ async fn a_stream_ends_after_the_event_that_says_so() {
         doc! { "insert": "c", "documents": [{ "_id": 2 }] },
     )
     .await;
-    // One by one, so that the last event fills its batch.
+    // Read one event per batch, so that the final `invalidate` event fills its batch.
     let mut next = more(&stream, FOREVER_MS);
     next.insert("batchSize", 1);
     let mut invalidation = None;
@@ -457,7 +457,7 @@ async fn a_time_of_day_begins_a_stream_too() {
         doc! { "insert": "c", "documents": [{ "_id": 2 }] },
     )
     .await;
-    // A start in the future also holds for a stream that resumes before it.
+    // A start time in the future still applies after the stream is resumed from an earlier token.
     let next = Batch::of(&run(&mut client, more(&later, 1)).await);
     let resumed = watch("c", doc! { "resumeAfter": &later.token }, 10);
     assert!(next.events.is_empty() && open(&mut client, resumed).await.events.is_empty());

@@ -1,4 +1,5 @@
-//! Negotiation of compressors, the compressor of a reply, and expansion before authentication.
+//! Compressor negotiation, the choice of a reply's compressor, and the limit on the decompression
+//! ratio before authentication.
 
 use bson::{Document, bson, doc};
 use tokio::io::AsyncReadExt;
@@ -50,7 +51,7 @@ async fn hello_lists_common_compressors_and_replies_follow_the_request() {
         let hello = doc! {"hello": 1, "compression": asked, "$db": "admin"};
         assert_eq!(client.command(&hello).await.remove("compression"), common);
     }
-    // Only zlib was negotiated last.
+    // A reply uses the request's compressor, although the last `hello` negotiated only zlib.
     for compressor in Compressor::ALL {
         let ping = doc! {"ping": 1, "$db": "admin"};
         let reply = compressed_command(&mut client, compressor, &ping).await;

@@ -72,7 +72,8 @@ async fn a_cursor_ends_with_what_it_reads() {
     let rename = || doc! { "renameCollection": "ends.c", "to": "ends.d", "$db": "admin" };
     let write = || doc! { "delete": "c", "deletes": [{ "q": {}, "limit": 0 }], "$db": "ends" };
 
-    // The query, the change, and the next batch's row count or part of its error message.
+    // Each case has the query, the change to the collection, and the expected outcome of the next
+    // batch: its row count, or a part of its error message.
     let cases: Vec<(Document, Document, Result<usize, &str>)> = vec![
         (all(), drop(), Err("collection dropped")),
         (

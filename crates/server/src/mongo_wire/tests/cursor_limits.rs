@@ -1,4 +1,5 @@
-//! Idle cursors are cheap, their memory is bounded, and a client at its limit affects no other.
+//! Idle cursors are cheap, their memory is bounded, and a client that reaches its cursor limit does
+//! not affect other clients.
 
 use bson::{Binary, Document, Uuid, doc};
 use query_language::resources::MemoryShare;

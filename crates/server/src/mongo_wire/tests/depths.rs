@@ -1,5 +1,6 @@
-//! Every nestable construct, as deep as a client can send it, because a stack overflow cannot be
-//! caught. Each must get a result or a MongoDB error, and the server must keep running.
+//! Sends every nestable construct at the greatest depth that a client can send, because a stack
+//! overflow cannot be caught. Each command must get a result or a MongoDB error, and the server
+//! must keep running.
 
 use bson::{Bson, Document, doc};
 
@@ -159,7 +160,8 @@ const NESTED: &[(&str, Build)] = &[
     ),
 ];
 
-/// Depth without a nested command: long paths, and stages that each add levels.
+/// Commands that are flat themselves but create deep nesting: long paths, and stages that each add
+/// levels.
 const LONG: &[(&str, Build)] = &[
     ("path of $set", |levels| {
         update(doc! { "$set": { "a.".repeat(levels) + "a": 1 } })
@@ -222,8 +224,8 @@ const LONG: &[(&str, Build)] = &[
     }),
 ];
 
-/// Resets the test documents. `one` has a single document, because nested lookups would otherwise
-/// take exponential time.
+/// Resets the test documents. The collection `one` has a single document, because nested lookups
+/// would otherwise take exponential time.
 async fn sow(client: &mut TestClient) {
     let first = doc! { "_id": 1, "a": document(97), "n": 1, "s": "a", "y": [array(96), 2] };
     let second = doc! { "_id": 2, "a": array(98), "y": [] };
@@ -249,7 +251,8 @@ async fn run() {
         for (kind, build) in kinds {
             sow(&mut client).await;
             for levels in depths {
-                // A stack overflow does not identify its case.
+                // A stack overflow aborts without naming the case, so tracing prints each case
+                // first.
                 if traces {
                     eprintln!("{kind}, {levels} levels");
                 }
@@ -272,7 +275,7 @@ async fn run() {
     server.stop().await;
 }
 
-/// Sub-pipelines whose stages, or whose levels of values, add up.
+/// Runs nested sub-pipelines, in which the stage counts or the nesting depths of values add up.
 async fn run_sub_pipelines() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;

@@ -1,6 +1,7 @@
-//! Golden dialogues: `tests/dialogues/*.txt`. The first lines state the claim (`#`). A line `> {…}`
-//! is a command in extended JSON (default database `test`), and the following `< {…}` is its reply
-//! without volatile fields. Set `CSTORE_ACCEPT=1` to update the replies, and review the diff.
+//! Golden dialogues: `tests/dialogues/*.txt`. The leading `#` lines state what a script tests. A
+//! line `> {…}` is a command in extended JSON (default database `test`), and the following `< {…}`
+//! is its reply without volatile fields. Set `CSTORE_ACCEPT=1` to update the replies, and review
+//! the diff.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -35,7 +36,7 @@ const VOLATILE: &[&str] = &[
     "estimatedBytesFreed",
 ];
 
-/// Whether the field is a measured time, rather than a filter on one or the name of its type.
+/// Whether the field holds a measured time, rather than a filter or a type name under the same key.
 fn is_time(key: &str, value: &Bson) -> bool {
     matches!(
         (key, value),
@@ -43,7 +44,8 @@ fn is_time(key: &str, value: &Bson) -> bool {
     )
 }
 
-/// Such an id contains a part of the collection's UUID.
+/// Whether the field is a search index id, which varies because it contains part of the
+/// collection's UUID.
 fn is_search_index_id(key: &str, value: &Bson) -> bool {
     key == "id" && value.as_str().is_some_and(|id| id.len() == 24)
 }
@@ -63,7 +65,7 @@ fn strip(value: Bson) -> Bson {
                 .collect(),
         ),
         Bson::Array(values) => Bson::Array(values.into_iter().map(strip).collect()),
-        // The id of an open cursor.
+        // A number this large is the id of an open cursor, which differs from run to run.
         Bson::Int64(id) if id > i64::from(u32::MAX) => Bson::String("open".to_owned()),
         other => other,
     }

@@ -1,4 +1,5 @@
-//! The leader evaluates writes: they have no work limit, can be stopped, and may use `$rand`.
+//! Because the leader evaluates writes before it proposes them, they have no work limit, can be
+//! interrupted, and may use `$rand`.
 
 use std::collections::BTreeSet;
 
@@ -152,7 +153,7 @@ async fn random_numbers_differ_between_writes_and_are_drawn_once_in_a_filter() {
         let reply = client
             .command(&update(filter, doc! {"$inc": {"n": 1}}, true))
             .await;
-        // Eight standard deviations.
+        // The tolerance of 200 is about eight standard deviations.
         let matched = reply.get_i32("n").expect("a count");
         assert!((matched - expected).abs() < 200, "{reply}");
     }

@@ -19,7 +19,7 @@ fn find(filter: Document) -> Document {
     doc! { "find": "c", "filter": filter }
 }
 
-/// `{operator: [{operator: [… {a: 1}]}]}`
+/// A filter nested `levels` deep: `{operator: [{operator: [… {a: 1}]}]}`.
 fn deep(operator: &str, levels: usize) -> Document {
     (0..levels).fold(doc! { "a": 1 }, |inner, _| doc! { operator: [inner] })
 }
@@ -139,7 +139,7 @@ async fn what_does_not_fit_in_memory_goes_to_disk_or_is_refused() {
         );
     }
     let sort = doc! { "$sort": { "n": 1 } };
-    // A field that no later stage reads would be dropped before the sort.
+    // A later stage must read `s`, or the optimizer would drop the field before the sort.
     let ids = doc! { "$project": { "size": { "$strLenBytes": "$s" } } };
     let group = doc! { "$group": { "_id": "$n", "s": { "$push": "$s" } } };
     let size = doc! { "$project": { "size": { "$strLenBytes": { "$first": "$s" } } } };

@@ -23,7 +23,7 @@ pub(super) async fn succeed(client: &mut TestClient, command: &Document) -> Docu
     reply
 }
 
-/// A client that may read and write in `shop`.
+/// Creates a user who may read and write in `shop`, and returns a client logged in as that user.
 async fn writer(server: &TestServer, root: &mut TestClient, name: &str) -> TestClient {
     let roles = bson::bson!([{"role": "readWrite", "db": "shop"}]);
     let create = doc! {"createUser": name, "pwd": name, "roles": roles, "$db": "admin"};

@@ -38,7 +38,7 @@ async fn filled() -> (TestServer, TestClient) {
     (server, client)
 }
 
-/// The `currentOp` row of the pipeline, once it has a plan.
+/// Waits until the `endless` pipeline has a plan, and returns its `currentOp` row.
 async fn found(client: &mut TestClient) -> Document {
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
     asked_until(client, &asked, |rows| match rows.first() {
@@ -152,7 +152,7 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
     let insert = doc! {"insert": "c", "documents": documents, "$db": "test"};
     client.command(&insert).await;
     let mut builder = server.connect().await;
-    // A build may end between two polls, so there is always another one.
+    // A build may finish between two polls, so rebuild the index in a loop.
     let building = async {
         loop {
             let index = doc! {"key": {"a": 1}, "name": "a"};
@@ -174,8 +174,8 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
     server.stop().await;
 }
 
-/// A command that needs a newer feature level must work before the first member announces its
-/// level.
+/// A command that needs a newer feature level must work even before the cluster's first member has
+/// announced its level.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_takes_every_command_from_its_first_moment_on() {
     let server = TestServer::found().await;
@@ -222,7 +222,7 @@ async fn a_killed_statement_takes_its_transaction_along() {
     let reply = killed(&mut client, &row, &mut busy).await;
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     assert!(!reply.contains_key("errorLabels"), "{reply}");
-    // Its locks are released, and its writes are discarded.
+    // The transaction's locks are released, and its writes are discarded.
     let reply = client.command(&insert).await;
     assert_eq!(reply.get_i32("n").ok(), Some(1), "{reply}");
     let commit = within(doc! {"commitTransaction": 1, "$db": "admin"}, 1, false);
@@ -330,7 +330,7 @@ async fn a_disconnect_interrupts_a_read_but_not_a_write() {
     reader.send_command(&endless(), 0).await;
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
     asked_until(&mut client, &asked, |rows| (rows.len() == 2).then_some(())).await;
-    // Unread bytes precede the end of the stream, as a TLS close alert does.
+    // The server must detect the disconnect even behind unread bytes, such as a TLS close alert.
     reader.send(b"bye").await;
     drop(reader);
     asked_until(&mut client, &asked, |rows| (rows.len() == 1).then_some(())).await;

@@ -62,7 +62,7 @@ async fn parallel_large_groups_take_turns() {
             [doc! { "n": 60 }]
         );
     }
-    // The pool, one group, and two values for each waiter.
+    // In MiB: the query pool, one group that exceeds it, and two values for each waiting query.
     assert!(peak_bytes <= (36 + 60 + 2 * 11) * MIB, "{peak_bytes}");
     server.stop().await;
 }
@@ -94,10 +94,10 @@ async fn many_large_patterns_are_cheap_or_interrupted() {
         let patterns: Vec<Regex> = (50..50 + count).map(regex).collect();
         doc! { "find": "c", "filter": { "s": { "$in": patterns } }, "$db": "test" }
     };
-    // Compiled in full, these would exceed the memory that one operation may use.
+    // If they were fully compiled, these patterns would exceed one operation's memory limit.
     let reply = client.command(&find(r"^\p{L}{1,100}", 200)).await;
     assert_eq!(first_batch(&reply).len(), 10);
-    // `\B` prevents the cheap compilation, so these would take many minutes.
+    // `\B` forces full compilation, so these patterns would take many minutes to compile.
     let mut slow = find(r"^\B\p{L}{1,100}", 5_000);
     slow.insert("maxTimeMS", 100);
     assert_eq!(client.command(&slow).await.get_i32("code").ok(), Some(50));

@@ -50,10 +50,11 @@ fn code_list<'a>(words: impl Iterator<Item = &'a str>) -> String {
     words.join(", ")
 }
 
-/// The table cells after the name, by metric name.
+/// The rows of a metrics table: maps each metric name to the remaining cells of its row.
 type Rows = BTreeMap<String, String>;
 
-/// The metrics in a response. Also checks that each sample follows the description of its metric.
+/// Parses the metrics in a `/metrics` response. Also checks that each sample follows the
+/// description of its metric.
 fn emitted(response: &str) -> Rows {
     let mut rows = Rows::new();
     for family in response.split("# HELP ").skip(1) {
@@ -62,7 +63,7 @@ fn emitted(response: &str) -> Rows {
         let (name, help) = first.expect("a name and its help");
         let prefix = format!("# TYPE {name} ");
         let kind = lines.next().and_then(|line| line.strip_prefix(&prefix));
-        // A sole member has no samples of the metrics about its peers.
+        // A one-member cluster emits no samples of the peer metrics, so add their label explicitly.
         let mut labels = Vec::from_iter(name.starts_with("cstore_peer_").then_some("peer"));
         for line in lines {
             let (sample, value) = line.rsplit_once(' ').expect("a value");
@@ -82,9 +83,10 @@ fn emitted(response: &str) -> Rows {
     rows
 }
 
-/// The metrics that `source` names and `emitted` lacks, because they need a setting. Reading the
-/// source finds new ones without a test server for each setting. Each must be written as
-/// `"NAME", "HELP"` and have no labels; by Prometheus's convention, counters end in `_total`.
+/// The metrics that appear in the Rust code `source` but not in `emitted`, because they depend on a
+/// setting. Scanning the code finds new metrics without a test server for each setting. Each such
+/// metric must be written as `"NAME", "HELP"` and have no labels. By Prometheus's convention, a
+/// name that ends in `_total` is a counter.
 fn conditional(source: &str, emitted: &Rows) -> Rows {
     let source = source.split_whitespace().collect::<Vec<_>>().join(" ");
     let mut rows = Rows::new();
@@ -105,7 +107,7 @@ fn conditional(source: &str, emitted: &Rows) -> Rows {
     rows
 }
 
-/// The page, from the responses of a server before and after it got a search index.
+/// Generates `docs/metrics.md` from a server's responses before and after it got a search index.
 fn metrics_page(plain: &str, with_search: &str) -> String {
     let (always, mut search) = (emitted(plain), emitted(with_search));
     let mut configured = Rows::new();

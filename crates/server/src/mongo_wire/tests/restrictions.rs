@@ -1,4 +1,4 @@
-//! Enforcement of `authenticationRestrictions`. Each outcome is the one of MongoDB 8.0.
+//! Enforcement of `authenticationRestrictions`. The expected outcomes are MongoDB 8.0's.
 
 use bson::{Bson, bson, doc};
 
@@ -24,7 +24,7 @@ async fn a_login_must_meet_the_lists_of_the_user_and_of_all_roles() {
     }
     let create = doc! {"createUser": "ann", "pwd": "p", "roles": [], "$db": "admin"};
     succeed(&mut root, &create).await;
-    // Successful logins in between reset the delay after failures.
+    // The cases are interleaved with successful logins, which reset the delay for failed logins.
     for (roles, list, expected) in [
         (vec![], &far, 18),
         (vec![], &bson!([{"serverAddress": ["10.0.0.1"]}]), 18),
@@ -89,7 +89,7 @@ async fn changing_restrictions_takes_its_own_privilege() {
     }
     let mut ann = server.connect().await;
     assert_eq!(code(&ann.log_in("ann", "p").await), 0);
-    // Released versions accept this.
+    // Released versions accept an empty list without the privilege, so it must stay allowed.
     let own =
         doc! {"updateUser": "ann", "pwd": "p", "authenticationRestrictions": [], "$db": "admin"};
     succeed(&mut ann, &own).await;

@@ -1,5 +1,5 @@
-//! Search index management where a dialogue does not suffice: ids, statuses, diagnostics, and other
-//! clients' work. See also `dialogues/search_indexes.txt`.
+//! Tests of search index management that a golden dialogue cannot express: ids, statuses,
+//! diagnostics, and concurrent clients. See also `dialogues/search_indexes.txt`.
 
 use std::time::Duration;
 

@@ -27,7 +27,8 @@ async fn until(condition: impl Fn() -> bool) {
         .expect("the condition holds");
 }
 
-/// Takes all but about `free` bytes of the transfer pool.
+/// Reserves all but about `free` bytes of the transfer pool, the memory for messages that are being
+/// sent or received.
 fn shrink_transfer_pool(server: &TestServer, free: usize) -> Reservation {
     let budget = &server.server.budget;
     let (mut spared, mut taken) = Default::default();
@@ -140,13 +141,13 @@ async fn slow_senders_are_spooled_and_can_finish() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_replies_are_spooled_and_can_be_read_later() {
     let server = TestServer::start().await;
-    // Larger than the socket buffers.
+    // The reply must be larger than the socket buffers.
     let large = document(1, 15 * MIB);
     round_trip(&server, &large).await;
     until(|| server.server.budget.taken() == 0).await;
     let _taken = shrink_transfer_pool(&server, 0);
     let limit = server.server.budget.taken();
-    // The other connections of a large pool are spooling too.
+    // Simulate the other connections of a large driver pool, which are also spooling to disk.
     let client = server.server.clients.get(ClientId {
         address: [127, 0, 0, 1].into(),
         user: None,
@@ -169,7 +170,7 @@ async fn a_compressed_message_is_charged_at_its_expanded_size() {
     let server = TestServer::start().await;
     let mut admin = server.connect().await;
     for (id, compressor) in (0..).zip(Compressor::ALL) {
-        // The lock keeps the insert running.
+        // The `fsync` lock blocks the insert, so its message stays in memory.
         admin
             .command(&doc! {"fsync": 1, "lock": true, "$db": "admin"})
             .await;

@@ -23,7 +23,7 @@ async fn run(client: &mut TestClient, command: Document) -> Document {
     client.command(&command).await
 }
 
-/// A server with a hundred documents and an index on `a`, which logs everything from here on.
+/// A server with a hundred documents and an index on `a`, which logs every later command as slow.
 async fn talkative() -> (TestServer, TestClient) {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
@@ -41,7 +41,7 @@ fn told(line: &Document) -> &Document {
     line.get_document("attr").expect("what is told")
 }
 
-/// Plan, keys, documents and rows.
+/// The plan summary, keys examined, documents examined and rows returned of a slow log line.
 fn counts(line: &Document) -> (&str, i64, i64, Option<i64>) {
     let told = told(line);
     let number = |name: &str| match told.get(name) {
@@ -191,7 +191,7 @@ async fn a_long_command_is_cut_and_a_failure_has_its_code() {
     server.stop().await;
 }
 
-/// A fail point delays two of its statements.
+/// A fail point delays two of the transaction's statements.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_was_open_for_long_is_told_when_it_ends() {
     let (server, mut client) = talkative().await;

@@ -131,7 +131,7 @@ async fn top_tells_apart_what_commands_did_with_a_collection() {
         doc! {"collStats": "c"},
         doc! {"insert": "c", "documents": [{}, {}]},
         doc! {"delete": "c", "deletes": [{"q": {}, "limit": 0}]},
-        // They name no collection of their database.
+        // These commands name no collection of their database, so `top` does not count them.
         doc! {"dataSize": "test.c"},
         doc! {"usersInfo": "somebody"},
     ] {
@@ -256,7 +256,7 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
     server.stop().await;
 }
 
-/// Catalog commands carry no planning time.
+/// Catalog commands carry no timestamp of their own, yet the event needs a current `wallTime`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_event_tells_the_time() {
     let server = TestServer::start().await;
@@ -308,7 +308,7 @@ async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended
             doc! {"killCursors": "c", "cursors": [cursor], "$db": "test"},
         )
         .await;
-        // Keep writing, because an idle member releases old versions by itself.
+        // Keep writing: an idle member releases old versions by itself, which would hide a failure.
         loop {
             run(&mut client, insert.clone()).await;
             tokio::time::sleep(Duration::from_millis(100)).await;

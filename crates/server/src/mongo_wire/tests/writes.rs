@@ -20,7 +20,7 @@ async fn run(client: &mut TestClient, mut command: Document) -> Document {
     client.command(&command).await
 }
 
-/// The code of the command, or else of its first statement that failed.
+/// The error code of the command, or else of its first failed statement; 0 on success.
 fn code(reply: &Document) -> i32 {
     if let Ok(code) = reply.get_i32("code") {
         return code;
@@ -33,7 +33,8 @@ fn code(reply: &Document) -> i32 {
     code.unwrap_or(0)
 }
 
-/// Every duplicate key error repeats its key three times.
+/// Every duplicate key error repeats its key three times, so the full errors would not fit in a
+/// reply.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_errors_fit_one_reply() {
     let server = TestServer::start().await;
@@ -163,7 +164,8 @@ async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connect
     server.stop().await;
 }
 
-/// The successor may have created the collection, or changed the membership.
+/// The deposed leader's state may be stale: its successor may have created the collection, or
+/// changed the membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
     let server = TestServer::start().await;
@@ -255,7 +257,7 @@ async fn a_write_concern_error_names_the_limit_that_expired() {
         commit.extend(session.clone().into_iter().chain(fields));
         commit
     };
-    // Once it is committed, a retry only waits for the write concern.
+    // Once the transaction is committed, a retried commit only waits for the write concern.
     assert_eq!(code(&run(&mut client, commit(doc! {})).await), 0);
     for (wtimeout, max_time, expected) in [(0, 50, 50), (60_000, 50, 50), (50, 60_000, 64)] {
         let concern = doc! {"w": 2, "wtimeout": wtimeout};

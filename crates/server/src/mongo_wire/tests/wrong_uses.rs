@@ -23,7 +23,7 @@ pub(super) fn command(json: &str) -> Document {
     command
 }
 
-/// The code and the message.
+/// The error code and message of a reply, or of its first write error.
 fn failure(reply: &Document) -> (i32, String) {
     let errors = reply.get_array("writeErrors").ok();
     let first = errors.and_then(|errors| errors.first()?.as_document());
@@ -83,7 +83,7 @@ async fn send_with_sequences(
     client.reply().await.expect("a reply")
 }
 
-/// Otherwise one of the duplicates would be ignored.
+/// If duplicates were accepted, one of them would be silently ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_stands_twice_in_a_message_is_refused() {
     let server = TestServer::start().await;

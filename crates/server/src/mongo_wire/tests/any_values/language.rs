@@ -6,7 +6,7 @@ use query_language::Vocabulary;
 
 use super::values::{Random, nested};
 
-/// Operators and stages whose argument has named parts.
+/// The operators and stages whose argument is a document, with the field names of that document.
 const NAMED: &[(&str, &[&str])] = &[
     ("$bucket", &["groupBy", "boundaries", "default", "output"]),
     (
@@ -142,7 +142,7 @@ const PATHS: &[&str] = &[
     "l.99999", "s",
 ];
 
-/// The generator.
+/// A random generator of filters, updates, expressions and pipelines.
 pub(super) struct Language<'r> {
     pub random: &'r mut Random,
     pub values: &'r [Bson],

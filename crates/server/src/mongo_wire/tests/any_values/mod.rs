@@ -1,9 +1,9 @@
 //! Any request must get a well-formed reply without an internal error, and the server must keep
 //! running. A failed command must leave the data unchanged.
 //!
-//! Registered commands are sent with values of every type in each field, and so are the arguments
-//! of every registered operator and stage. Each round is seeded by its number:
-//! `ANY_VALUES=<first>..<end>` selects other rounds, or the single round of a finding.
+//! Every registered command is sent with values of every type in each field, and so is every
+//! registered operator and stage. A *round* sends one random command, and its number is the seed.
+//! `ANY_VALUES=<first>..<end>` selects other rounds, for example to reproduce a failure.
 //! `ANY_VALUES_TRACE=1` prints each command before it is sent.
 
 mod language;
@@ -22,18 +22,18 @@ use crate::mongo_wire::commands::{COMMANDS, Command};
 
 /// The default rounds.
 const ROUNDS: std::ops::Range<u64> = 0..4_000;
-/// A slower reply is a finding. Commands get a tenth of this as their `maxTimeMS`.
+/// A slower reply fails the test. Commands get a tenth of this as their `maxTimeMS`.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// Commands that would disrupt the test.
 const LEFT_OUT: &[&str] = &[
-    // They give up leadership.
+    // These commands give up leadership.
     "replSetStepDown",
     "replSetFreeze",
     "cstoreTransferLeadership",
-    // It blocks other commands.
+    // This command can block other commands.
     "fsync",
-    // It fails other commands.
+    // This command can make other commands fail.
     "configureFailPoint",
 ];
 
@@ -107,7 +107,7 @@ fn usual(name: &str, language: &mut Language<'_>) -> Document {
     command
 }
 
-/// The command of a round.
+/// Generates the random command of a round.
 fn command(round: u64, values: &[Bson], commands: &[&Command]) -> Document {
     let mut random = Random::new(round);
     let mut language = Language {
@@ -142,7 +142,6 @@ fn command(round: u64, values: &[Bson], commands: &[&Command]) -> Document {
             _ if language.random.percent(30) => name,
             _ => language.random.one_of(OPTIONS),
         };
-        // Random database and collection names would only accumulate.
         let value = match language.random.percent(25) {
             true => language.likely(field, 0),
             false => language.anything(),
@@ -168,7 +167,7 @@ async fn sow(client: &mut TestClient) {
             doc! { "_id": id, "a": id, "b": "text", "l": [id, 5, "x"], "o": { "x": id }, "s": "axbxc", "d": date }
         })
         .collect();
-    // Existing documents are kept.
+    // The insert is unordered, so it skips the documents that still exist and restores the rest.
     let insert = doc! { "insert": "c", "documents": documents, "ordered": false, "$db": "test" };
     client.command(&insert).await;
 }

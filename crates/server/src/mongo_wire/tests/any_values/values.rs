@@ -16,7 +16,7 @@ impl Random {
         platform::splitmix64(&mut self.0)
     }
 
-    /// Below `end`.
+    /// A random number in `0..end`.
     pub(super) fn below(&mut self, end: usize) -> usize {
         (self.next() % end as u64) as usize
     }

@@ -1,4 +1,4 @@
-//! Names and login messages that outlive their command are bounded.
+//! The server limits the size of the names and login messages that it keeps after a command ends.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ async fn a_login_with_a_long_message_or_an_invalid_database_is_rejected() {
         (18, "a.b", &*long, "admin"),
         (18, &*long, "nonce", "admin"),
         (73, "a.b", "nonce", &*long),
-        // Both names would find the document `admin.a.b`.
+        // User `b` in database `admin.a` would have the same `_id` as user `a.b` in `admin`.
         (73, "b", "nonce", "admin.a"),
     ] {
         let mut start = first_message(user, nonce);

@@ -1,4 +1,4 @@
-//! Compares the decision for every role, command and option with MongoDB's.
+//! Compares the authorization decision for every role, command and option with MongoDB's.
 //!
 //! `record.py` writes the answers in `mongodb.txt`, whose lines are:
 //!
@@ -41,7 +41,7 @@ fn split(line: &str) -> (&str, Document) {
     (head, command(json))
 }
 
-/// Parses `user user {command}`, where `*` is every authenticated user.
+/// Parses a line `USER USER ... {command}`, where `*` stands for every authenticated user.
 fn difference(line: &'static str) -> (BTreeSet<&'static str>, Document) {
     match split(line) {
         ("*", command) => (users().skip(1).collect(), command),
@@ -91,7 +91,7 @@ fn every_command_has_a_case() {
     let names: BTreeSet<&str> = names.map(String::as_str).collect();
     let all = commands::all().map(|command| command.name);
     let missing: Vec<&str> = all.filter(|name| !names.contains(name)).collect();
-    // It would end the tester's login; `scenarios` covers it.
+    // `logout` would end the test user's login, so `scenarios` covers it instead.
     assert_eq!(missing, ["logout"]);
 }
 
@@ -126,7 +126,7 @@ async fn decisions_match_mongodb() {
     fixture.server.stop().await;
 }
 
-/// MongoDB answers 13 whatever the arguments are.
+/// MongoDB returns `Unauthorized` (13) to an unauthenticated client, even for malformed arguments.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_command_is_parsed_before_authentication() {
     let fixture = Fixture::start().await;

@@ -212,7 +212,7 @@ async fn a_role_without_a_database_can_be_revoked_but_not_granted() {
             format!(r#"{{{head}, "roles": [{{"role": "read", "db": ""}}], "$db": "admin"}}"#);
         fixture.expect(31, &json).await;
     }
-    // Earlier releases stored such grants.
+    // Earlier releases stored grants of roles with an empty `db`, so revoking them must work.
     let json = r#"{"insert": "tempusers", "$db": "admin",
             "documents": [{"user": "old", "db": "shop", "roles": [{"role": "read", "db": ""}]}]}"#;
     fixture.setup(json).await;

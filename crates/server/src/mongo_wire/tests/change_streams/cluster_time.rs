@@ -1,5 +1,5 @@
-//! Cluster times in replies, events, tokens and the oplog agree, and each maps back to its
-//! position.
+//! The cluster times in replies, change events, resume tokens and the oplog agree, and each maps
+//! back to its position in the log.
 
 use bson::Binary;
 use bson::spec::BinarySubtype;

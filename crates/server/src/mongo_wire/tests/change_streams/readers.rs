@@ -151,7 +151,7 @@ async fn idle_streams_are_not_woken_and_skip_unrelated_writes() {
     let renamed = *idle[0].touched.borrow();
     let all = &server.server.database.changes().subscriptions;
     assert_eq!(idle[0].skippable(all, start), renamed - 1);
-    // Subscribing waits for the scan in progress.
+    // Subscribing blocks until the current scan of the subscriptions has finished.
     drop(subscribe("other"));
     for stream in &idle[1..] {
         assert_eq!(stream.touched.has_changed().ok(), Some(false));
@@ -219,7 +219,8 @@ async fn a_large_event_waits_for_a_permit_and_is_not_skipped() {
         let resumed = open(&mut client, resume(&empty.token)).await;
         drop(held);
 
-        // The client has one permit, so each idle stream must have released it.
+        // The client has only one read permit, so these reads succeed only if each idle stream has
+        // released it.
         for stream in [first, empty, resumed] {
             let events = open(&mut client, more(&stream, FOREVER_MS)).await.events;
             assert_eq!(ids(&events), [9]);

@@ -1,4 +1,5 @@
-//! A missing image that is required ends a stream only if its filter may select the event.
+//! A missing pre-image or post-image that a change stream requires fails the stream only if the
+//! stream's filter may select the event.
 
 use super::*;
 
@@ -30,8 +31,8 @@ async fn only_events_that_the_filter_may_select_need_their_images() {
         { "$eq": ["$fullDocument.x", 1] }, { "$eq": ["$ns.coll", "a"] },
     ] } };
     let neither = doc! { "$nor": [{ "ns.coll": "b" }, { "fullDocument.x": 7 }] };
-    // The number of events or the error, with a post-image and with a pre-image required, as in
-    // MongoDB 8.0.
+    // The expected event count or error code, first with a required post-image and then with a
+    // required pre-image. The values are MongoDB 8.0's.
     for (stages, expected) in [
         (only(in_a.clone()), [Ok(1), Ok(1)]),
         (only(doc! { "documentKey._id": 1 }), [Ok(1), Ok(1)]),

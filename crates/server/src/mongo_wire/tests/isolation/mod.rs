@@ -47,7 +47,7 @@ impl Actor {
         }
     }
 
-    /// An actor outside transactions that has filled `c` with this many documents.
+    /// Inserts `count` documents into `c`, and returns the non-transactional actor that did so.
     async fn seeding(server: &TestServer, database: &str, count: i32) -> Actor {
         let mut actor = Actor::new(server, "-", database).await;
         let documents: Vec<_> = (1..=count).map(|id| doc! {"_id": id, "n": 0}).collect();
@@ -254,7 +254,8 @@ async fn versions_that_one_command_supersedes_count_towards_the_limit() {
     };
     let updates: Vec<_> = (0..11).map(replace).collect();
     let command = doc! {"update": "c", "updates": updates};
-    // The planner splits each command into three, which keep only their last versions.
+    // The planner splits each client command into three write commands, each of which keeps only
+    // its last version of the document.
     for _ in 0..3 {
         transaction.succeed(command.clone()).await;
     }

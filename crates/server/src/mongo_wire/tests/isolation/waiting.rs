@@ -15,7 +15,7 @@ async fn a_write_of_many_documents_never_needs_them_all_unlocked() {
     let ids: Vec<i32> = (1..=20).collect();
     let mark = doc! {"$inc": {"marks": 1}};
     let many = |filter: Document, upsert: bool| doc! {"update": "c", "updates": [{"q": filter, "u": &mark, "multi": true, "upsert": upsert}]};
-    // Each statement's constants have to stay with it.
+    // When the write is split, each statement must keep its own constants (`c`).
     let own = doc! {"$set": {"marks": {"$divide": ["$_id", "$$id"]}}};
     let each: Vec<_> = ids
         .iter()
@@ -98,14 +98,14 @@ async fn a_result_inside_the_first_command_fixes_the_snapshot() {
     server.stop().await;
 }
 
-/// The lock splits the write in halves, and the first half is too large for one log entry.
+/// The lock splits the write into halves, and the first half is too costly for one log entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_split_write_that_apply_suspends_updates_each_document_once() {
     let server = TestServer::start().await;
     let mut writer = Actor::seeding(&server, "test", 20).await;
     let mut reader = Actor::new(&server, "-", "test").await;
     let mut holder = locking(&server, "test", 20).await;
-    // Reads 256 MiB for each document, a quarter of an entry's steps.
+    // This expression reads 256 MiB for each document, a quarter of a log entry's step budget.
     let text = "x".repeat(1 << 20);
     let costly = doc! {"$map": {"input": {"$range": [0, 256]}, "in": {"$strLenBytes": text}}};
     let set = doc! {"$set": {"marks": {"$sum": ["$marks", 1]}, "sizes": costly}};
@@ -156,7 +156,8 @@ async fn current_date_advances_while_a_write_waits() {
     let stamp = doc! {"q": {}, "u": {"$currentDate": {"at": true}}, "multi": true};
     writer.send(doc! {"update": "c", "updates": [stamp]}).await;
     await_blocked_writer(&server).await;
-    // Beyond the millisecond that each part adds.
+    // The margin exceeds the millisecond by which each part of a split write advances the time
+    // anyway.
     let later = DateTime::from_millis(DateTime::now().timestamp_millis() + 5);
     until(async || DateTime::now() > later).await;
     holder.succeed(commit()).await;

@@ -1,19 +1,20 @@
-//! Text that a spreadsheet would evaluate when it opens a CSV file. Export puts an apostrophe
-//! before it and import removes that again. Text that already has apostrophes before a formula
+//! Escapes text that a spreadsheet would evaluate as a formula when it opens a CSV file. Export
+//! prepends an apostrophe and import removes it. Text that already has apostrophes before a formula
 //! gets one more, so that the two operations are exact inverses.
 
-/// The cell for `text`, if it has to differ from the text.
+/// Returns `text` with a leading apostrophe; `None` if it needs no escaping.
 pub(crate) fn escape(text: &str) -> Option<String> {
     is_formula(text.trim_start_matches('\'')).then(|| format!("'{text}"))
 }
 
-/// The text of a cell that [`escape`] produced.
+/// Reverses [`escape`]; `None` if the cell is not an escaped formula.
 pub(crate) fn unescape(cell: &str) -> Option<&str> {
     let text = cell.strip_prefix('\'')?;
     is_formula(text.trim_start_matches('\'')).then_some(text)
 }
 
-/// Signed numbers and phone numbers do not count: they cannot name a function or a cell.
+/// Whether a spreadsheet would evaluate `text`. Signed numbers and phone numbers do not count,
+/// because they cannot refer to a function or a cell.
 fn is_formula(text: &str) -> bool {
     let text = text.trim_start();
     let Some(rest) = text.strip_prefix(['+', '-']) else {

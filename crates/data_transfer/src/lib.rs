@@ -73,8 +73,8 @@ fn read_text(path: &Path) -> Result<String, TransferError> {
     std::fs::read_to_string(path).map_err(|error| TransferError::file(path, error))
 }
 
-/// Checks that this build supports Parquet, and that none of `flags`, which belong to other formats,
-/// was given.
+/// Checks that this build supports Parquet, and that no flag of another format was given. `flags`
+/// holds the name of each such flag, and whether it was given.
 fn check_parquet(flags: &[(&str, bool)]) -> Result<(), String> {
     if !cfg!(feature = "parquet") {
         let reason = "this build of cstore has no Parquet support (Cargo feature \"parquet\")";
@@ -86,7 +86,7 @@ fn check_parquet(flags: &[(&str, bool)]) -> Result<(), String> {
     }
 }
 
-/// One ASCII character, or `tab`.
+/// Parses the value of `--delimiter`: one ASCII character, or `tab`.
 fn delimiter(text: &str) -> Result<char, String> {
     match text {
         "tab" | "\\t" => Ok('\t'),

@@ -13,18 +13,18 @@ const REDRAW_EVERY: Duration = Duration::from_millis(100);
 pub enum Unit {
     /// Bytes.
     Bytes,
-    /// Items that the message names, such as entries, documents or members.
+    /// A count of items, such as entries, documents or members. The bar's message says which.
     Pieces,
     /// Elapsed time only.
     Time,
 }
 
-/// A progress bar on stderr, hidden if that is not a terminal. Clones share one bar.
+/// A progress bar on stderr, hidden if stderr is not a terminal. Clones share one bar.
 #[derive(Clone)]
 pub struct TransferProgress(ProgressBar);
 
 impl TransferProgress {
-    /// A bar of `total` bytes, which may be an estimate; a spinner if it is unknown.
+    /// A bar of `total` bytes, which may be an estimate; a spinner if the total is unknown.
     pub fn new(total: Option<u64>, quiet: bool) -> Self {
         Self::of(Unit::Bytes, total, quiet)
     }

@@ -19,7 +19,8 @@ pub(crate) struct Remote {
 }
 
 impl Remote {
-    /// `None` unless `path` is a URL. Checks the credentials' presence, but makes no request.
+    /// Returns the object that `path` names; `None` if it is not a URL. Checks that credentials are
+    /// present, but makes no request.
     pub fn of(
         path: Option<&Path>,
         credentials_file: Option<&Path>,
@@ -50,7 +51,8 @@ impl Remote {
         Ok(self.store.upload(&self.key)?)
     }
 
-    /// Copies the object to `out` and returns its size. The inner error is that of `out`.
+    /// Copies the object to `out` and returns its size. The inner error is a failure to write to
+    /// `out`.
     pub fn download(
         &self,
         out: &mut impl Write,

@@ -1,4 +1,4 @@
-//! Reads the search index definitions of another server, which may have no search at all.
+//! Reads the search index definitions of another server, which may not support search at all.
 
 use bson::{Document, RawDocument, RawDocumentBuf, doc, rawdoc};
 
@@ -11,14 +11,15 @@ pub fn list_command(collection: &str) -> RawDocumentBuf {
     rawdoc! { "aggregate": collection, "pipeline": [{ "$listSearchIndexes": {} }], "cursor": {} }
 }
 
-/// Turns the rows of [`list_command`] into elements of the `indexes` of `createSearchIndexes`.
+/// Converts the rows of [`list_command`] to the specifications that `createSearchIndexes` takes in
+/// `indexes`.
 pub fn models(rows: &[RawDocumentBuf]) -> Result<Vec<Document>, bson::error::Error> {
     // MongoDB keeps listing a dropped index until every search process has removed it.
     let is_dropped = |row: &RawDocument| matches!(row.get_str("status"), Ok("DELETING"));
     let rows = rows.iter().filter(|row| !is_dropped(row));
     rows.map(|row| {
         let definition = Document::try_from(row.get_document("latestDefinition")?)?;
-        // Older versions do not list the type.
+        // Older versions do not list the type, so infer it from the definition.
         let is_vector = definition.contains_key("fields");
         let implied = if is_vector { "vectorSearch" } else { "search" };
         let kind = row.get_str("type").unwrap_or(implied);

@@ -1,8 +1,9 @@
 //! Threads that send batches of writes, each on its own connection, fed by the reader through a
 //! bounded queue.
 //!
-//! A collection keeps its documents in the order in which they arrive, so the batches of one
-//! destination are sent one after another unless it allows more. Destinations proceed in parallel.
+//! A collection stores its documents in arrival order, so the batches of one `Destination` are sent
+//! one after another, unless its `in_flight_max` allows more. Different destinations proceed in
+//! parallel.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,7 +40,7 @@ pub(super) struct Destination {
     /// Whether the first rejected document stops the sending thread.
     stops: bool,
     totals: Mutex<Totals>,
-    /// How many of its batches may be in flight. Only 1 preserves their order.
+    /// The maximum number of batches in flight. Only a limit of 1 preserves their order.
     in_flight_max: usize,
     batches_queued: AtomicUsize,
     batches_finished: Mutex<usize>,
@@ -76,7 +77,7 @@ impl Destination {
 struct Batch {
     to: Arc<Destination>,
     statements: Vec<RawDocumentBuf>,
-    /// Its position among the batches of its destination.
+    /// The batch's position among the batches of its destination, from 0.
     number: usize,
 }
 
@@ -89,7 +90,8 @@ impl Batch {
         }
     }
 
-    /// Cannot deadlock: the queue is FIFO, so other threads already hold all earlier batches.
+    /// Blocks until the destination's in-flight limit admits this batch. This cannot deadlock: the
+    /// queue is FIFO, so other threads already hold all earlier batches.
     fn wait_for_turn(&self) {
         let to = &self.to;
         let is_early = |finished: &mut usize| self.number >= *finished + to.in_flight_max;
@@ -98,7 +100,7 @@ impl Batch {
     }
 }
 
-/// Releases the next batch, also if this one's thread has failed.
+/// Unblocks the destination's next batch, even if the thread that held this batch has failed.
 impl Drop for Batch {
     fn drop(&mut self) {
         *self.to.batches_finished.lock() += 1;
@@ -110,12 +112,12 @@ impl Drop for Batch {
 pub(super) struct Senders {
     queue: Option<SyncSender<Batch>>,
     threads: Vec<JoinHandle<Result<(), TransferError>>>,
-    /// The first error of a thread. The queue closes once all threads have exited.
+    /// The first error of any sending thread. The queue closes once all threads have exited.
     failure: Arc<Mutex<Option<TransferError>>>,
 }
 
 impl Senders {
-    /// Starts `count` threads, the first with a client that has found the primary.
+    /// Starts `count` threads. One reuses the client `first`, and the others open their own.
     pub fn start(access: &Access, first: Client, count: usize) -> Senders {
         let (queue, waiting) = sync_channel(WAITING_PER_CONNECTION * count);
         let waiting = Arc::new(Mutex::new(waiting));

@@ -14,15 +14,17 @@ pub struct Supported {
     pub options: Document,
     /// Specifications for `createIndexes`, without the `_id` index.
     pub indexes: Vec<Document>,
-    /// The same indexes as this server lists them: `default_language: "en"` becomes `"english"`.
+    /// The same indexes in the normalized form in which this server lists them. For example,
+    /// `default_language: "en"` becomes `"english"`.
     pub listed_indexes: Vec<Document>,
-    /// Elements of the `indexes` of `createSearchIndexes`.
+    /// Search index specifications, in the form that `createSearchIndexes` takes in `indexes`.
     pub search_indexes: Vec<Document>,
 }
 
 impl Supported {
-    /// Adds a reason to `unsupported` for each rejected option and index. Fails if the namespace
-    /// cannot be created at all, such as a view with an unsupported stage.
+    /// Returns the accepted part, and adds a reason to `unsupported` for each rejected option and
+    /// index. Fails if the namespace cannot be created at all, such as a view with an unsupported
+    /// stage.
     pub fn part_of(
         namespace: &Namespace,
         mut options: Document,
@@ -42,7 +44,8 @@ impl Supported {
             // Add the options one at a time to find those with an unsupported value.
             for (name, value) in std::mem::take(&mut options) {
                 options.insert(&name, value);
-                // `capped` is valid only together with the `size` that follows it.
+                // `capped` is valid only together with `size`, which follows it, so it is not
+                // checked alone.
                 if name != "capped"
                     && let Err(error) = create(&options)
                 {
@@ -55,14 +58,16 @@ impl Supported {
         let (mut accepted, mut listed_indexes) = (Vec::new(), Vec::new());
         for index in indexes {
             let mut index = index.clone();
-            // Old servers list the collection's name.
+            // Old servers include the namespace in an index specification.
             index.remove("ns");
             let name = index.get_str("name").unwrap_or_default().to_owned();
             if name == "_id_" || index.contains_key("clustered") {
                 continue;
             }
-            // The simple collation is not listed; without it the index would inherit the default.
-            // So does the index that `create` gives a time series, here but not in MongoDB.
+            // `listIndexes` omits the simple collation, so make it explicit. Otherwise the index
+            // would inherit the collection's default collation. The exception is the index that
+            // `create` adds to a time series: on this server, unlike in MongoDB, it does inherit
+            // the default.
             let is_simple = options.contains_key("collation")
                 && !index.contains_key("collation")
                 && collection.listed_index(&name).is_none();

@@ -16,9 +16,9 @@ const NAMESPACE_NOT_FOUND: i32 = 26;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Collection {
     pub database: String,
-    /// Its name in the dump.
+    /// The collection's name in the dump.
     pub name: String,
-    /// `None` for the collections that `--dumpDbUsersAndRoles` adds.
+    /// Options and indexes; `None` for the collections that `--dumpDbUsersAndRoles` adds.
     pub metadata: Option<Metadata>,
     pub source: Option<Source>,
 }
@@ -31,8 +31,8 @@ pub(super) struct Source {
     pub filter: Option<RawDocumentBuf>,
 }
 
-/// The collections and views that the flags select, sorted by name, and a warning for each whose
-/// search indexes could not be listed.
+/// Returns the collections and views that the flags select, sorted by name, and a warning for each
+/// collection whose search indexes could not be listed.
 pub(super) fn read(
     member: &mut Member,
     args: &DumpOptions,
@@ -76,7 +76,8 @@ pub(super) fn read(
     Ok((found, warnings))
 }
 
-/// A rejection is only a warning: the documents matter more, and need no privilege for search.
+/// Adds each collection's search indexes to its metadata. If the server refuses to list them, only
+/// a warning is returned: the documents matter more, and dumping them needs no search privilege.
 fn add_search_indexes(
     member: &mut Member,
     collections: &mut [Collection],
@@ -127,12 +128,13 @@ fn databases(member: &mut Member, only: Option<&str>) -> Result<Vec<String>, Tra
     let names = listed
         .iter()
         .filter_map(|row| row.as_document()?.get_str("name").ok());
-    // These hold the internal state of a member or a cluster.
+    // These databases hold the internal state of a member or a cluster.
     let names = names.filter(|name| !matches!(*name, "local" | "config"));
     Ok(names.map(str::to_owned).collect())
 }
 
-/// Whether a collection is internal to the server, and so is not dumped.
+/// Whether a collection is internal to the server, and so is not dumped. `is_named` means that the
+/// user selected its database explicitly.
 fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
     match database {
         ADMIN => name == "system.keys",
@@ -141,7 +143,7 @@ fn is_internal(database: &str, name: &str, is_named: bool) -> bool {
     }
 }
 
-/// The users, roles or auth schema version of one database.
+/// The dump entry for the users, roles or auth schema version of one database.
 fn access_of(database: &str, name: &str) -> Collection {
     Collection {
         database: database.to_owned(),
@@ -155,7 +157,8 @@ fn access_of(database: &str, name: &str) -> Collection {
     }
 }
 
-/// The options and indexes for a row of `listCollections`; `None` if it has been dropped since.
+/// Reads the options and indexes for a row of `listCollections`; `None` if the collection has been
+/// dropped since it was listed.
 fn metadata(
     member: &mut Member,
     database: &str,
@@ -166,7 +169,8 @@ fn metadata(
     let mut metadata = Metadata {
         collection: name.to_owned(),
         kind: match row.get_str("type").unwrap_or_default() {
-            // In a dump, that type stands for MongoDB's buckets; this one holds measurements.
+            // In a dump, the type `timeseries` means that the file holds MongoDB's buckets. This
+            // dump holds individual measurements instead.
             "timeseries" => "collection".to_owned(),
             kind => kind.to_owned(),
         },

@@ -13,8 +13,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that returns no batch within this time is treated as unreachable.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to the member. It closes its open cursors when it is dropped: they have no timeout,
-/// and each keeps the member from reclaiming old versions.
+/// A connection to the member. Dropping it kills its open cursors, because they have no timeout and
+/// would keep the member from reclaiming old MVCC versions.
 pub(super) struct Member {
     connection: Connection,
     open_cursors: Vec<Cursor>,
@@ -35,7 +35,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Calls `take` with each document, and returns their number.
+    /// Calls `take` with each document, and returns the number of documents.
     pub fn each(&self, mut take: impl FnMut(&bson::RawDocument)) -> Result<u64, TransferError> {
         let missing = |_| TransferError::Reply("the server".to_owned(), self.field);
         let cursor = self.reply.get_document("cursor").map_err(missing)?;

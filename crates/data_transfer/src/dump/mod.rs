@@ -29,7 +29,7 @@ const ATTEMPTS_MAX: usize = 20;
 
 /// The snapshot that is dumped.
 struct Moment {
-    /// `None` if there is no collection to read.
+    /// The snapshot's cluster time; `None` if there is no collection to read.
     time: Option<Timestamp>,
 }
 
@@ -40,9 +40,9 @@ pub struct Dumped {
     pub collections: usize,
     /// Documents written.
     pub documents: u64,
-    /// Their uncompressed size.
+    /// The uncompressed size of the documents.
     pub bytes: u64,
-    /// The member that was read.
+    /// The address of the member that was read.
     pub address: String,
     /// Whether the dump went to standard output.
     pub used_stdout: bool,
@@ -118,7 +118,7 @@ fn as_of_one_moment(
     ))
 }
 
-/// Pins the current snapshot until `member` is dropped.
+/// Pins the current snapshot by opening a cursor on it, which stays open until `member` is dropped.
 fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
     let Some(source) = collections.iter().find_map(|it| it.source.as_ref()) else {
         return Ok(Moment { time: None });
@@ -140,7 +140,7 @@ struct Dump<'a> {
     access: &'a Access,
     address: &'a str,
     collections: &'a [Collection],
-    /// Indexes into `collections`, largest first because those take longest.
+    /// Indexes into `collections`. The largest collections come first, because they take longest.
     order: Vec<usize>,
     time: Option<Timestamp>,
     output: Output,
@@ -184,7 +184,8 @@ impl<'a> Dump<'a> {
 
     /// Copies all collections, up to `jobs` of them in parallel.
     fn copy(&self, jobs: usize) -> Result<(), TransferError> {
-        // mongorestore looks for users, roles and their version only at the start of an archive.
+        // Users, roles and the auth schema version are written first, because mongorestore looks
+        // for them only at the start of an archive.
         let (first, rest): (Vec<usize>, Vec<usize>) = self.order.iter().partition(|place| {
             let name = &self.collections[**place].name;
             [USERS, ROLES, VERSION].contains(&name.strip_prefix(OF_DATABASE).unwrap_or(name))

@@ -19,10 +19,10 @@ use crate::dump_format::{
 };
 use crate::export;
 
-/// A gzip level that keeps up with the incoming documents.
+/// A gzip level that is fast enough to keep up with the incoming documents.
 const LEVEL: Compression = Compression::new(3);
 
-/// Accepts the documents of several collections concurrently.
+/// The destination of a dump. Several collections can be written to it concurrently.
 pub(super) enum Output {
     Folder(Folder),
     Archive(Box<Archive>),
@@ -93,7 +93,7 @@ impl Output {
     }
 }
 
-/// Compresses `bytes` as one gzip member. Members can be concatenated.
+/// Compresses `bytes` as one gzip member. Concatenated members form a valid gzip stream.
 fn packed(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), LEVEL);
     packer.write_all(bytes)?;
@@ -105,8 +105,8 @@ pub(super) struct Folder {
     temporary: TempDir,
     path: PathBuf,
     gzip: bool,
-    /// The documents file of each collection. Each is opened per batch, because their number may
-    /// exceed the open-files limit.
+    /// The path of each collection's `.bson` file. A file is reopened for every batch, because
+    /// keeping all of them open could exceed the open-files limit.
     files: Vec<PathBuf>,
 }
 
@@ -152,7 +152,7 @@ impl Folder {
             folder.whole(&within.join(PRELUDE), prelude.to_string().as_bytes())?;
         }
         if args.oplog {
-            // As with mongodump, the name has no `.gz` suffix even if it is compressed.
+            // As with mongodump, the oplog file has no `.gz` suffix even if it is compressed.
             let path = folder.temporary.path().join(format!("{OPLOG}{DOCUMENTS}"));
             folder.write(&path, &[])?;
         }
@@ -170,7 +170,8 @@ impl Folder {
         };
         if let Some(metadata) = &collection.metadata {
             let file = database.join(format!("{name}{METADATA}"));
-            // Without this, `Users` and `users` would share their files on a usual macOS volume.
+            // On a case-insensitive file system, the default on macOS, `Users` and `users` would
+            // overwrite each other's files.
             if self.file(&file).exists() {
                 return Err(TransferError::Failed(format!(
                     "{}.{} has the same file name as another collection, because this file \
@@ -252,7 +253,8 @@ impl Folder {
     }
 }
 
-/// Syncs files and directory entries: a dump that has lost a file would look complete.
+/// Recursively syncs files and directories. Otherwise a crash could lose a file, and the dump would
+/// still look complete.
 fn sync_tree(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         for entry in fs::read_dir(path)? {

@@ -11,19 +11,19 @@ use super::documents::{Damage, Documents};
 
 /// The magic number at the start of an archive.
 pub(crate) const MAGIC: u32 = 0x8199_e26d;
-/// Follows the header and each block of a collection.
+/// The marker that ends the archive header and each block of documents.
 const TERMINATOR: u32 = u32::MAX;
 const FORMAT_VERSION: &str = "0.1";
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
 
-/// The checksum of all documents of a collection, which its end marker stores.
+/// The checksum of all documents of a collection, stored in the collection's end marker.
 type Checksum = crc::Digest<'static, u64, Table<16>>;
 
 /// One collection's entry in the archive header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ArchiveEntry {
-    /// Empty for the oplog.
+    /// The database name; empty for the oplog.
     pub database: String,
     pub collection: String,
     /// The contents of the metadata file; empty for the oplog.
@@ -81,7 +81,7 @@ impl<R: Read> ArchiveReader<R> {
         }
         input.passed();
         let mut entries = Vec::new();
-        // The first document describes the tool and the server.
+        // The first document, which describes the tool and the server, is skipped.
         let mut is_first = true;
         loop {
             match input.length()? {
@@ -143,7 +143,7 @@ impl<R: Read> ArchiveReader<R> {
         }
     }
 
-    /// Processes a block header. Returns whether it is its collection's end marker.
+    /// Processes a block header. Returns whether the block is a collection's end marker.
     fn begin(&mut self, head: &RawDocument) -> Result<bool, Damage> {
         let entry = ArchiveEntry::parse(head);
         let entry = entry.map_err(|_| {

@@ -73,7 +73,7 @@ impl Pattern {
         self.matched(name).is_some()
     }
 
-    /// The database, if the pattern can match only one.
+    /// The database name, if the pattern can match only one database.
     pub fn database(&self) -> Option<&str> {
         self.texts[0].split_once('.').map(|(database, _)| database)
     }
@@ -82,9 +82,9 @@ impl Pattern {
 /// A filter on collections.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// An empty list includes all collections.
+    /// The patterns to include. An empty list includes all collections.
     pub included: Vec<Pattern>,
-    /// Takes precedence over `included`.
+    /// The patterns to exclude, which take precedence over `included`.
     pub excluded: Vec<Pattern>,
 }
 
@@ -101,7 +101,7 @@ impl Selection {
 pub(crate) struct Renaming(Vec<(Pattern, Pattern)>);
 
 impl Renaming {
-    /// Pairs each pattern of `from` with the one at the same position in `to`.
+    /// Pairs each pattern of `from` with the pattern at the same position in `to`.
     pub fn new(from: &[Pattern], to: &[Pattern]) -> Result<Renaming, String> {
         if from.len() != to.len() {
             return Err(format!(
@@ -125,7 +125,7 @@ impl Renaming {
         ))
     }
 
-    /// The new name according to the first matching pair.
+    /// The new name according to the first matching rule; `None` if no rule matches.
     pub fn of(&self, name: &str) -> Option<String> {
         self.0.iter().find_map(|(from, to)| {
             let parts = from.matched(name)?;

@@ -8,7 +8,7 @@ use bson::RawDocumentBuf;
 const DOCUMENT_BYTES_MAX: usize = (16 << 20) + (16 << 10);
 /// The size of an empty document.
 const DOCUMENT_BYTES_MIN: usize = 5;
-/// Stored documents nest up to 100 levels, and an oplog entry adds some.
+/// The nesting limit: the 100 levels of a stored document, plus room for an enclosing oplog entry.
 const NESTING_MAX: usize = 180;
 
 /// An unreadable, truncated or corrupt dump file.

@@ -15,12 +15,13 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'~')
     .remove(b' ');
-/// With the longest suffix, `.metadata.json.gz`, this makes 255 bytes.
+/// The longest escaped name. With the longest suffix, `.metadata.json.gz`, it fills the 255 bytes
+/// that a file name may have.
 const NAME_BYTES_MAX: usize = 238;
-/// The kept prefix of a longer name, which `%24` and a 27-character hash follow.
+/// The length to which a longer name is truncated, before `%24` and a 27-character hash are added.
 const CUT_BYTES: usize = 208;
 
-/// The file name without its extension.
+/// The file name for a collection, without an extension.
 pub(crate) fn escaped(collection: &str) -> String {
     let name = utf8_percent_encode(collection, ESCAPED).to_string();
     let name = name.replace(' ', "+");
@@ -31,7 +32,7 @@ pub(crate) fn escaped(collection: &str) -> String {
     format!("{}%24{hash}", &name[..CUT_BYTES])
 }
 
-/// The collection name, or the file name itself if it does not decode to UTF-8.
+/// Decodes a file name to a collection name. Returns it unchanged if the result is not valid UTF-8.
 pub(crate) fn unescaped(file_name: &str) -> Cow<'_, str> {
     let with_blanks = file_name.replace('+', " ");
     match percent_decode_str(&with_blanks).decode_utf8() {
@@ -40,7 +41,8 @@ pub(crate) fn unescaped(file_name: &str) -> Cow<'_, str> {
     }
 }
 
-/// The error for an invalid database name. A dump uses these names for directories.
+/// Returns an error message if a database name is invalid. The check matters because a dump uses
+/// database names as directory names.
 pub(crate) fn database_fault(database: &str) -> Option<String> {
     let checked = state_machine::catalog::validate_database_name(database);
     checked.err().map(|fault| fault.to_string())

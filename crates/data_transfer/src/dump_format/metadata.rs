@@ -5,15 +5,15 @@ use serde::Deserialize;
 
 use crate::import::Json;
 
-/// The options that only this server knows. They are stored outside `options`, where `mongorestore`
-/// ignores them.
+/// The field for the collection options that only this server supports. It is stored outside
+/// `options`, so that `mongorestore` ignores it.
 const OWN_OPTIONS: &str = state_machine::OWN_OPTIONS;
 
-/// The options of a time series, which are stored in the same way under [`OWN_TIME_SERIES`]:
-/// `mongorestore` would treat the measurements as buckets and reject them all.
+/// The options of a time series. They too are stored outside `options`, under [`OWN_TIME_SERIES`].
+/// Otherwise `mongorestore` would treat the measurements as buckets and reject them all.
 const TIME_SERIES_OPTIONS: [&str; 2] = ["expireAfterSeconds", "timeseries"];
 const OWN_TIME_SERIES: &str = "cstoreTimeSeries";
-/// `mongodump` has no field for search indexes, and `mongorestore` ignores this one.
+/// The field for search indexes. `mongodump` has no equivalent, and `mongorestore` ignores it.
 const OWN_SEARCH_INDEXES: &str = "cstoreSearchIndexes";
 
 /// Options and indexes of a collection.
@@ -24,9 +24,9 @@ pub(crate) struct Metadata {
     pub kind: String,
     pub options: Document,
     pub indexes: Vec<Document>,
-    /// Elements of the `indexes` of `createSearchIndexes`.
+    /// Search index specifications, in the form that `createSearchIndexes` takes in `indexes`.
     pub search_indexes: Vec<Document>,
-    /// Hexadecimal digits.
+    /// The collection's UUID in hexadecimal.
     pub uuid: Option<String>,
 }
 
@@ -35,8 +35,8 @@ impl Metadata {
         self.kind == "view" || self.options.contains_key("viewOn")
     }
 
-    /// Removes the version from collations, because a server with another version would reject
-    /// them.
+    /// Removes the `version` field from collations, because a server with another collation version
+    /// would reject them.
     pub fn forget_versions(&mut self) {
         let indexes = self.indexes.iter_mut();
         for described in indexes.chain([&mut self.options]) {

@@ -40,5 +40,5 @@ pub(super) const OPLOG: &str = "oplog";
 pub(super) const USERS: &str = "system.users";
 pub(super) const ROLES: &str = "system.roles";
 pub(super) const VERSION: &str = "system.version";
-/// The prefix of those collections in a single-database dump.
+/// The name prefix of the users, roles and version collections in a single-database dump.
 pub(super) const OF_DATABASE: &str = "$admin.";

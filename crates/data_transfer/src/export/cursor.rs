@@ -10,7 +10,7 @@ use crate::TransferError;
 /// A cursor on one member.
 pub(super) struct Source {
     member: Member,
-    /// The cursor id; 0 once it is exhausted.
+    /// The cursor id; 0 once the cursor is exhausted.
     cursor: i64,
 }
 
@@ -54,7 +54,8 @@ impl Source {
         self.batch(&reply, "firstBatch")
     }
 
-    /// The number of documents in a collection; `None` if `collStats` has none, as for a view.
+    /// The number of documents in a collection; `None` if `collStats` reports no count, as for a
+    /// view.
     pub fn count(&mut self, database: &str, collection: &str) -> Option<u64> {
         let command = rawdoc! { "collStats": collection };
         let reply = match &mut self.member {
@@ -73,7 +74,7 @@ impl Source {
         while self.cursor != 0 {
             let command = rawdoc! { "getMore": self.cursor, "collection": collection };
             let reply = match &mut self.member {
-                // Another primary would not know the cursor.
+                // Not retried after a failover, because a new primary would not know the cursor.
                 Member::Primary(client) => client.primary()?.run(database, command),
                 Member::Other(connection) => connection.run(database, with_preference(command)),
             };

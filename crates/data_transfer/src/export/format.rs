@@ -24,7 +24,7 @@ pub(super) enum Writer {
     },
 }
 
-/// Keeps spreadsheets from evaluating text.
+/// Escapes the cells that a spreadsheet would evaluate as formulas, and counts them.
 pub(super) struct Formulas {
     raw: bool,
     escaped: u64,
@@ -121,7 +121,7 @@ impl Writer {
         }
     }
 
-    /// The number of cells that got an apostrophe.
+    /// The number of cells that were escaped with a leading apostrophe.
     pub fn escaped_formulas(&self) -> u64 {
         match self {
             Writer::Table { formulas, .. } => formulas.escaped,
@@ -155,7 +155,8 @@ fn at<'a>(value: &'a Bson, path: &str) -> Option<&'a Bson> {
     }
 }
 
-/// Relaxed Extended JSON. The library's conversion would clamp dates after the year 9999.
+/// Converts a value to relaxed Extended JSON. The `bson` crate's own conversion would clamp dates
+/// after the year 9999.
 fn relaxed(value: Bson) -> Value {
     match value {
         Bson::Document(document) => {
@@ -171,18 +172,19 @@ fn relaxed(value: Bson) -> Value {
     }
 }
 
-/// A date in RFC 3339 format, which covers only the years 0 to 9999.
+/// Formats a date as RFC 3339; `None` outside the years 0 to 9999, which that format covers.
 fn calendar_text(time: DateTime) -> Option<String> {
     const KNOWN: std::ops::RangeInclusive<i64> = -62_167_219_200_000..=253_402_300_799_999;
     let known = KNOWN.contains(&time.timestamp_millis());
     known.then(|| time.try_to_rfc3339_string().ok()).flatten()
 }
 
-/// Formats a cell: strings verbatim, and values without a shorter form as Extended JSON.
+/// Formats a cell: strings and common scalars as plain text, and other values as Extended JSON.
 fn cell(value: &Bson, formulas: &mut Formulas) -> String {
     match value {
         Bson::String(text) | Bson::Symbol(text) => formulas.cell(text),
-        // Always has a point or an exponent, so that it is not imported as an integer.
+        // The `Debug` format always has a point or an exponent, so the value is not imported as an
+        // integer.
         Bson::Double(number) => format!("{number:?}"),
         Bson::Int32(number) => number.to_string(),
         Bson::Int64(number) => number.to_string(),
@@ -218,7 +220,7 @@ fn line(
             text.push_str(&cell);
         }
     }
-    // An all-empty line would be skipped on import.
+    // Import skips lines whose cells are all empty and unquoted, so quote the first cell.
     if text.chars().all(|character| character == delimiter) {
         text.insert_str(0, "\"\"");
     }

@@ -66,7 +66,7 @@ pub fn run(
         let reason = "Parquet is a binary format; use --out FILE or redirect standard output";
         return Err(TransferError::Failed(reason.to_owned()));
     }
-    // Documents and a bar on one terminal would be hard to read.
+    // Hide the progress bar if the documents go to the terminal, where the two would mix.
     let progress = TransferProgress::of(Unit::Pieces, total, args.quiet || is_terminal);
     progress.say("documents");
     let documents = Documents {
@@ -100,7 +100,8 @@ struct Documents<'a> {
 }
 
 impl Documents<'_> {
-    /// Passes each document and its number, from 1, to `take`, and returns their count.
+    /// Passes each document and its 1-based position to `take`, and returns the number of
+    /// documents.
     fn for_each(
         mut self,
         mut take: impl FnMut(&RawDocument, u64) -> Result<(), TransferError>,
@@ -139,7 +140,7 @@ fn check_format(
     Ok(())
 }
 
-/// Returns the number of documents, and notices.
+/// Writes JSON, CSV or TSV. Returns the number of documents, and notices for the user.
 fn write_text(
     documents: Documents<'_>,
     mut writer: Writer,
@@ -227,7 +228,7 @@ fn projection(fields: &[String], format: Format) -> Document {
     projection
 }
 
-/// Parses an Extended JSON object. `flag` names it in errors.
+/// Parses an Extended JSON object. `flag` is the command-line flag to name in error messages.
 pub(crate) fn object(text: &str, flag: &str) -> Result<RawDocumentBuf, TransferError> {
     match serde_json::from_str::<Json>(text) {
         Ok(Json(bson::Bson::Document(document))) => raw(&document, flag),

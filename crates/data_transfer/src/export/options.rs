@@ -113,7 +113,7 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// Whether the user must list the columns.
+    /// Whether the format is CSV or TSV, for which the user must list the columns.
     pub fn is_table(self) -> bool {
         matches!(self, Format::Csv | Format::Tsv)
     }

@@ -14,14 +14,14 @@ use crate::TransferError;
 /// The destination of an export.
 pub(crate) enum Output {
     Standard(BufWriter<Stdout>),
-    /// A pipe or a device, which has no contents to replace.
+    /// A pipe or a device, which is written directly instead of being replaced by a rename.
     Special(BufWriter<File>),
     File(BufWriter<NamedTempFile>, PathBuf),
     Object(BufWriter<Box<dyn Upload>>),
 }
 
 impl Output {
-    /// `None` or `-` selects standard output.
+    /// Opens the output at `path`. `None` or `-` selects standard output.
     pub fn create(path: Option<&Path>) -> Result<Output, TransferError> {
         let Some(path) = path.filter(|path| *path != Path::new("-")) else {
             return Ok(Output::Standard(BufWriter::new(io::stdout())));
@@ -41,7 +41,8 @@ impl Output {
         };
         let file = tempfile::Builder::new()
             .prefix(".export-")
-            // The default mode of a new file, which the umask restricts.
+            // Use the default mode of a new file, subject to the umask, not `tempfile`'s private
+            // mode.
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(directory)
             .map_err(failed)?;

@@ -1,5 +1,5 @@
-//! Parquet output. The query runs once: its documents wait in `TMPDIR` until the schema is known,
-//! so the cursor is not held open while the file is encoded and uploaded.
+//! Parquet output. The query runs once, and its documents are spooled to `TMPDIR` until the schema
+//! is known, so the cursor is not held open while the file is encoded and uploaded.
 
 use parquet_files::{Error, Writer};
 
@@ -7,7 +7,7 @@ use super::{Documents, Output};
 use crate::TransferError;
 use crate::progress::Unit;
 
-/// Returns the number of documents, and notices.
+/// Writes the Parquet file. Returns the number of documents, and notices for the user.
 pub(super) fn write(
     documents: Documents<'_>,
     output: &mut Output,

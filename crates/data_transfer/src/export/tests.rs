@@ -1,5 +1,5 @@
-//! Round-trip tests: canonical JSON preserves everything, and the other formats all but their
-//! documented losses.
+//! Round-trip tests: canonical JSON preserves every value, and the other formats lose only what is
+//! documented.
 
 use bson::oid::ObjectId;
 use bson::raw::CString;

@@ -1,4 +1,5 @@
-//! Turns the names of a table's columns into field paths, and checks that they fit in one document.
+//! Turns the column names of a CSV or TSV file into field paths, and checks that the paths do not
+//! conflict.
 
 use std::collections::BTreeSet;
 

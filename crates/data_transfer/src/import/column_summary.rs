@@ -1,7 +1,9 @@
-//! Decides how to read a table from the kinds of values in its columns.
+//! Chooses the decimal separator and the column types of a CSV or TSV file from the kinds of values
+//! in its columns.
 //!
-//! One code, such as `08001`, makes its whole column text: a query on a column that holds some
-//! codes as text and some as numbers finds only a part of them.
+//! A *code* is a digit string that would lose information as a number, such as the postal code
+//! `08001`. A single code makes its whole column text, because a query on a column that mixes
+//! strings and numbers would match only some of the rows.
 
 use super::inference::{Look, Notation};
 
@@ -11,20 +13,21 @@ const NUMBERS: &[Look] = &[
     Look::Ambiguous,
     Look::Scientific,
 ];
-/// Numbers only where the comma is the decimal separator.
+/// The kinds of value that are numbers only if the comma is the decimal separator.
 const COMMA_NUMBERS: &[Look] = &[Look::DecimalComma, Look::ThousandsAndComma, Look::Thousands];
-/// Evidence that commas separate thousands.
+/// The kinds of value which show that commas separate thousands.
 const COMMA_GROUPS: &[Look] = &[Look::CommaGroupsAndPoint, Look::CommaGroups];
 
-/// The first value of each kind in one column, as messages quote it.
+/// The first example of each kind of value in one column, formatted for use in messages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ColumnSummary(Vec<(Look, String)>);
 
-/// The evidence of a whole table about its decimal separator.
+/// The decimal separator that the values of the whole file suggest.
 #[derive(Clone, Copy)]
 pub(super) enum Separator {
     Point,
-    /// Semicolons separate the values, as they usually do beside decimal commas.
+    /// The values are inconclusive, but the delimiter is a semicolon, which usually accompanies
+    /// decimal commas.
     Unknown,
     /// Some values look like `2,5`, which could also be a list.
     ProbablyComma,
@@ -33,13 +36,13 @@ pub(super) enum Separator {
 
 /// How to read one column.
 pub(super) struct Decision {
-    /// Every value stays text.
+    /// Whether every value is imported as a string.
     pub is_text: bool,
     pub notice: Option<String>,
 }
 
 impl Separator {
-    /// Examines a table that was read without `--decimal-comma`.
+    /// Infers the separator from the columns of a file that was read without `--decimal-comma`.
     pub fn of<'a>(columns: impl Iterator<Item = &'a ColumnSummary> + Clone, delimiter: u8) -> Self {
         let others = [Look::Text, Look::Code, Look::CommaGroups];
         let numeric = columns.filter(|it| it.example(&others).is_none());
@@ -64,7 +67,7 @@ impl Separator {
 }
 
 impl ColumnSummary {
-    /// Notes one value that is not empty.
+    /// Records a non-empty value, if it is the first of its kind in the column.
     pub fn note(&mut self, look: Look, text: &str, line: u64) {
         if !self.has(look) {
             let text: String = text.chars().take(40).collect();
@@ -81,7 +84,7 @@ impl ColumnSummary {
         found.map(|(_, example)| example.as_str())
     }
 
-    /// Decides for the column called `name`.
+    /// Decides how to read the column called `name`.
     pub fn decide(&self, name: &str, separator: Separator) -> Decision {
         let notation = separator.notation();
         let may_be_code = self.has(Look::Scientific)
@@ -99,7 +102,8 @@ impl ColumnSummary {
         Decision { is_text, notice }
     }
 
-    /// Whether the column stays text because of a value like `1,250.50`, and the notice.
+    /// Handles values like `1,250.50`. Returns whether the whole column stays text, and a notice
+    /// for the user; `None` if there is nothing to report.
     fn comma_groups(&self, notation: Notation) -> Option<(bool, String)> {
         let example = self.example(COMMA_GROUPS)?;
         let misread = self.example(COMMA_NUMBERS);
@@ -120,7 +124,8 @@ impl ColumnSummary {
         }
     }
 
-    /// Whether the column stays text because of a value like `1.200`, and the notice.
+    /// Handles ambiguous values like `1.200`. Returns whether the whole column stays text, and a
+    /// notice for the user; `None` if there is nothing to report.
     fn ambiguity(&self, separator: Separator) -> Option<(bool, String)> {
         let example = self.example(&[Look::Ambiguous])?;
         let hint = "if the point separates thousands, use --decimal-comma";
@@ -141,7 +146,7 @@ impl ColumnSummary {
         }
     }
 
-    /// A notice if the values end up with different types.
+    /// Returns a notice if the column mixes types, or seems to have decimal commas that stay text.
     fn mixture(&self, notation: Notation) -> Option<String> {
         let (mut number, mut text) = (self.example(NUMBERS), self.example(&[Look::Text]));
         let comma = self.example(&[Look::DecimalComma, Look::ThousandsAndComma]);

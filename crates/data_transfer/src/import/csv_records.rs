@@ -1,15 +1,17 @@
 //! Splits CSV text into records and cells, following RFC 4180, with any line endings. Whitespace
-//! before a value is ignored, as in MongoDB's tools. An unterminated or misplaced quote is an error
-//! with its position. (CSV libraries accept both, and the rest of the file ends up in one cell.)
+//! before a value is ignored, as in MongoDB's tools. An unterminated or misplaced quote is reported
+//! with its position. (CSV libraries accept such quotes, and the rest of the file ends up in one
+//! cell.)
 
 use std::io::{self, BufRead};
 
 use super::SourceError;
 use super::position::Position;
 
-/// Twice the size of a document, for binary values in hexadecimal, and some room.
+/// The size limit of a record: twice that of a document, because hexadecimal doubles the size of
+/// binary values, plus a margin.
 const RECORD_BYTES_MAX: usize = 33 << 20;
-/// The most values in one line, and the most path components in all column names together.
+/// The maximum number of values in one line, and of path components in all column names together.
 pub(super) const COLUMNS_MAX: usize = 1_000_000;
 
 /// The delimiter and quoting rules of a file.
@@ -23,21 +25,21 @@ pub(super) struct Dialect {
 /// The treatment of quote characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Quotes {
-    /// It begins or ends a value, or is doubled within one.
+    /// A quote must begin or end a value, or be doubled within a quoted value.
     Strict,
-    /// The same at the start of a value, but an ordinary character in an unquoted value. For TSV.
+    /// Like `Strict`, but a quote inside an unquoted value is an ordinary character. Used for TSV.
     AtStart,
-    /// It is an ordinary character.
+    /// A quote is always an ordinary character.
     Ordinary,
 }
 
-/// The cells of one record. The buffer is reused for the next.
+/// The cells of one record. The buffers are reused for the next record.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     bytes: Vec<u8>,
     ends: Vec<usize>,
     any_quoted: bool,
-    /// The line it begins on.
+    /// The line on which the record begins.
     pub line: u64,
 }
 
@@ -71,7 +73,8 @@ pub(super) struct Records<'a, R> {
     input: &'a mut R,
     cutter: Cutter,
     at: Position,
-    /// The last record ended with a carriage return: a line feed right after belongs to it.
+    /// Whether the last record ended with a carriage return, so that a following line feed is
+    /// skipped.
     after_return: bool,
 }
 
@@ -152,7 +155,7 @@ enum State {
     Start,
     Plain,
     Quoted,
-    /// After a quote inside quotes: the end of the value, or the first of two.
+    /// After a quote in a quoted value: either the closing quote, or the first half of `""`.
     Quote,
     /// After the closing quote.
     Closed,

@@ -1,5 +1,6 @@
-//! Reads documents from CSV or TSV. The first pass detects the delimiter, checks the column names
-//! and examines every value; the second uses the types that the first one chose.
+//! Reads documents from CSV or TSV in two passes. The first pass detects the delimiter, checks the
+//! column names and examines every value to choose the column types. The second pass applies those
+//! types.
 
 use std::io::BufRead;
 
@@ -17,7 +18,7 @@ use crate::formula;
 /// A column of the table.
 #[derive(Clone, Debug)]
 struct Column {
-    /// Its path in the documents; empty where the header has no name.
+    /// The column's field path in the documents; empty if the header gives it no name.
     path: Vec<String>,
     kind: ColumnType,
     sight: ColumnSummary,
@@ -29,7 +30,7 @@ pub(super) struct CsvSource<'a> {
     tabs: bool,
     /// The names from `--fields` or `--field-file`.
     fields: Vec<String>,
-    /// The result of the first pass.
+    /// The columns as the first pass determined them; `None` until then.
     columns: Option<Vec<Column>>,
     notation: Notation,
     /// The first line with an escaped formula.
@@ -88,7 +89,8 @@ impl<'a> CsvSource<'a> {
         Ok(notices)
     }
 
-    /// Sets the notation and the types for the second pass, and returns notices for the user.
+    /// Sets the number notation and the column types for the second pass, and returns notices for
+    /// the user.
     fn decide(&mut self, columns: &mut [Column], delimiter: u8) -> Vec<String> {
         let mut notices = Vec::new();
         let separator = match self.args.decimal_comma {
@@ -298,14 +300,15 @@ fn skip_lines(input: &mut impl BufRead, count: u64) -> Result<Position, SourceEr
     }
 }
 
-/// Whether there is a tab in the first line that is not blank. Some programs call any table `.tsv`.
+/// Whether the first non-empty line contains a tab. The file extension is not enough, because some
+/// programs use `.tsv` for any delimiter.
 fn has_tab(start: &[u8]) -> bool {
     let mut lines = start.split(|byte| matches!(byte, b'\n' | b'\r'));
     let first = lines.find(|line| !line.is_empty());
     first.is_some_and(|line| line.contains(&b'\t'))
 }
 
-/// The next record that is not blank.
+/// Reads the next record that is not blank; false at the end.
 fn next(records: &mut Records<'_, impl BufRead>, record: &mut Record) -> Result<bool, SourceError> {
     while records.read(record)? {
         if !record.is_blank() {

@@ -115,8 +115,9 @@ pub(super) fn iso_8601(text: &str) -> Option<DateTime> {
     instant(local, parts.to_numeric_offset()?)
 }
 
-/// Uses civil time arithmetic, because the library's timestamps end a day before the year 9999
-/// does, and many tables use the last second of that year for "never".
+/// Converts a local time and its offset to a BSON date. Uses civil time arithmetic, because
+/// `jiff`'s timestamps end a day before the year 9999 does, and many data sets use the last second
+/// of that year to mean "never".
 fn instant(local: civil::DateTime, offset: Offset) -> Option<DateTime> {
     let epoch = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
     let elapsed = local.duration_since(epoch).as_millis();

@@ -7,12 +7,13 @@ use super::inference::Notation;
 use super::position::Position;
 
 const USUAL: &[u8] = b",;\t";
-/// Tried only if none of the usual delimiters occurs.
+/// Delimiters that are tried only if none of the usual ones occurs.
 const RARE: &[u8] = b"|";
 const RECORDS_LOOKED_AT: usize = 20;
-/// Enough to reach the table below a long preamble.
+/// The number of records that title detection examines; enough to get past a long preamble.
 const RECORDS_FOR_TITLES: usize = 200;
-/// A shorter `start` is the whole file: the first buffer holds at least 16 Ki characters.
+/// A sample (`start`) longer than this may end in the middle of a record. A shorter sample is the
+/// whole file, because the first buffer holds at least 16 Ki characters.
 const CUT_BYTES_MIN: usize = 8 << 10;
 
 /// Returns the delimiter that splits the first lines consistently. `start` is the beginning of the
@@ -57,9 +58,10 @@ pub(super) fn find(
     Ok(b',')
 }
 
-/// Rejects a file whose first line is not the header of the table below it: at `chosen`, most lines
-/// do not split like the first, and at some delimiter they split alike. `at` is where `start`
-/// begins, and `columns` is the number of fields if the user named them.
+/// Rejects a file whose first line is a title rather than the header of the table below it. That is
+/// the case if most lines have another cell count than the first line when split at `chosen`, and
+/// agree on a count when split at some delimiter. `at` is the position of `start` in the file, and
+/// `columns` is the number of fields if the user named them.
 pub(super) fn reject_title(
     start: &[u8],
     chosen: u8,
@@ -73,7 +75,8 @@ pub(super) fn reject_title(
     if width > 1 && majority(&as_chosen[as_chosen.len().min(1)..]) == Some(width) {
         return Ok(());
     }
-    // Lines may be shorter than the header.
+    // Rows may have fewer cells than the header, so a mismatch at `chosen` indicates a title only
+    // if the header has a single cell.
     let others = USUAL
         .iter()
         .chain(RARE)
@@ -87,7 +90,8 @@ pub(super) fn reject_title(
             .iter()
             .position(|line| line.cells > 1)
             .map(|top| &rest[top..]);
-        // Titles can be the majority in a short file, but then the table has at least two lines.
+        // In a short file, title lines can be the majority. In that case, look for a table of at
+        // least two lines with equal cell counts.
         let cells = majority(rest).filter(|cells| *cells > 1).or_else(|| {
             let table = table.filter(|table| table.len() > 1)?;
             let cells = table[0].cells;
@@ -114,7 +118,7 @@ pub(super) fn reject_title(
     Ok(())
 }
 
-/// One record, split at a candidate delimiter.
+/// The line number and cell count of one record, when split at a candidate delimiter.
 struct Shape {
     line: u64,
     cells: usize,
@@ -133,7 +137,8 @@ fn counts(start: &[u8], delimiter: u8) -> Vec<usize> {
     records.iter().map(|record| record.cells).collect()
 }
 
-/// Up to `limit` records, without blank ones and without one that may continue after `start`.
+/// The shapes of up to `limit` records. Skips blank records, and a last record that may be cut off
+/// at the end of `start`.
 fn shapes(start: &[u8], delimiter: u8, limit: usize) -> Vec<Shape> {
     let quotes = Quotes::AtStart;
     let mut input = start;

@@ -11,16 +11,18 @@ use document::validate::DOCUMENT_BYTES_MAX;
 use super::SourceError;
 use super::position::Position;
 
-/// The length and terminator of a document, array or string.
+/// The size of the length prefix and terminator of a BSON document, array or string.
 const FRAMING_BYTES: usize = 5;
-/// A string in a type wrapper may shrink by this much: a double can have over 300 digits.
+/// The number of bytes that are not counted for a string in an Extended JSON type wrapper. Its BSON
+/// value can be much shorter: an 8-byte double can be written with over 300 digits.
 const WRAPPED_TEXT_BYTES: usize = 400;
-/// Digits beyond this count as data, which bounds the parser's buffer for one number.
+/// Digits beyond this many count towards the document's size, which bounds the parser's buffer for
+/// one number.
 const NUMBER_DIGITS_MAX: usize = 1024;
-/// The parser rejects deeper nesting at once.
+/// The check stops beyond this depth, because the parser rejects such nesting anyway.
 const DEPTH_MAX: usize = 256;
 
-/// Reads the whole input.
+/// Scans the whole input, and fails on the first document that is certainly too large.
 pub(super) fn check(input: &mut impl BufRead) -> Result<(), SourceError> {
     let mut estimate = Estimate::default();
     let (mut at, mut first_line) = (Position::START, 1);
@@ -54,7 +56,8 @@ pub(super) fn check(input: &mut impl BufRead) -> Result<(), SourceError> {
 struct Container {
     is_array: bool,
     members: usize,
-    /// The current member may be part of a type wrapper, as in `{"$date": {"$numberLong": "1"}}`.
+    /// Whether the current member may be part of a type wrapper, as in
+    /// `{"$date": {"$numberLong": "1"}}`.
     in_wrapper: bool,
 }
 
@@ -76,14 +79,15 @@ struct Estimate {
     open: Vec<Container>,
     token: Token,
     token_bytes: usize,
-    /// The next string is a field name.
+    /// Whether the next string is a field name.
     expects_name: bool,
-    /// In quarters of a byte, because a base64 digit is three quarters of one.
+    /// The estimated size in quarters of a byte, because a base64 digit encodes three quarters.
     quarter_bytes: usize,
 }
 
 impl Estimate {
-    /// An outermost array is the list of documents.
+    /// Whether the scan is outside any document. A top-level array is the list of documents, and so
+    /// is not part of one.
     fn is_between_documents(&self) -> bool {
         self.token == Token::None && self.is_outside()
     }
@@ -169,7 +173,8 @@ impl Estimate {
         }
     }
 
-    /// Counts a value that takes at least `bytes`, and its name if that is an array index.
+    /// Adds a value of at least `bytes` to the estimate. In an array, also adds the element's BSON
+    /// key, which is its index.
     fn begin_value(&mut self, mut bytes: usize) {
         if self.is_outside() || self.in_wrapper() {
             return;
@@ -182,7 +187,7 @@ impl Estimate {
     }
 }
 
-/// The lower bound for the text of one document.
+/// The estimated minimum BSON size of one JSON document.
 #[cfg(test)]
 pub(crate) fn lower_bound(text: &str) -> usize {
     let mut estimate = Estimate::default();

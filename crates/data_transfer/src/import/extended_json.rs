@@ -137,7 +137,8 @@ fn typed(document: Document) -> Result<Bson, String> {
         ["$regularExpression"] => value("$regularExpression")
             .as_document()
             .and_then(|inner| regular_expression(inner.get("pattern")?, inner.get("options"))),
-        // A legacy regular expression or a query operator; both mean the same.
+        // Either a legacy regular expression or the `$regex` query operator. They match the same
+        // strings, so both become a BSON regular expression.
         ["$regex"] | ["$options", "$regex"] => match value("$regex") {
             Bson::String(_) => regular_expression(value("$regex"), document.get("$options")),
             _ => return Ok(Bson::Document(document)),
@@ -241,7 +242,7 @@ fn regular_expression(pattern: &Bson, options: Option<&Bson>) -> Option<Bson> {
     Some(Bson::RegularExpression(Regex { pattern, options }))
 }
 
-/// The library can construct a DBPointer only from its canonical Extended JSON.
+/// Builds a DBPointer. The `bson` crate can construct one only from canonical Extended JSON.
 fn pointer(inner: &Document) -> Option<Bson> {
     let (namespace, id) = (
         inner.get_str("$ref").ok()?,

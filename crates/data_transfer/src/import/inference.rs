@@ -1,7 +1,7 @@
-//! Infers the type of one value of a table.
+//! Infers the type of one cell of a CSV or TSV file.
 //!
-//! A value becomes a number only if that loses no information: `08001`, `+49 30` and a 20-digit
-//! card number are codes.
+//! A value becomes a number only if that loses no information. `08001`, `+49 30` and a 20-digit
+//! card number are codes rather than numbers, and stay text.
 
 use bson::Bson;
 
@@ -12,19 +12,20 @@ pub(super) enum Look {
     Integer,
     /// `2.5`, where the point cannot separate thousands.
     DecimalPoint,
-    /// `1.200`: 1.2, or 1200 where the comma is the decimal separator.
+    /// `1.200`: either 1.2, or 1200 if the comma is the decimal separator.
     Ambiguous,
-    /// `1.200.000`, which an IPv4 address can also look like.
+    /// `1.200.000`: a number with points between thousands, or possibly an IPv4 address.
     Thousands,
-    /// `1.234,75`, which has only one reading.
+    /// `1.234,75`: unambiguously a number with a decimal comma.
     ThousandsAndComma,
     /// `12e5`: a number, or a code that happens to have one letter.
     Scientific,
-    /// Digits that a number would lose.
+    /// `08001`, `+49`, or an integer beyond 64 bits: converting it to a number would lose
+    /// information.
     Code,
-    /// `2,5`: a number where the comma is the decimal separator.
+    /// `2,5`: a number if the comma is the decimal separator.
     DecimalComma,
-    /// `1,200,000`, which a list can also look like. Never read as a number.
+    /// `1,200,000`: a number with commas between thousands, or a list. Never read as a number.
     CommaGroups,
     /// `1,250.50`, where the comma cannot be the decimal separator. Never read as a number.
     CommaGroupsAndPoint,
@@ -73,7 +74,8 @@ fn comma_groups(text: &str) -> Option<Look> {
     (is_grouped && number(&text.replace(',', "")).is_some()).then_some(look)
 }
 
-/// A number with a decimal comma or points between thousands, rewritten with a decimal point only.
+/// Recognizes a number with a decimal comma or with points between thousands, and rewrites it in
+/// plain notation: `1.234,5` becomes `1234.5`.
 pub(super) fn comma_notation(text: &str) -> Option<(Look, String)> {
     let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let unsigned = text.strip_prefix('-').unwrap_or(text);

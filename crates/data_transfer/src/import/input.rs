@@ -21,7 +21,7 @@ pub(super) struct Input {
 }
 
 impl Input {
-    /// Opens the file or object that `args` name; none or `-` selects standard input.
+    /// Opens the file or object that `args` name. A missing path or `-` selects standard input.
     pub fn open(args: &ImportOptions) -> Result<Input, TransferError> {
         let path = args.file().filter(|path| *path != Path::new("-"));
         let name = name(path);
@@ -67,8 +67,8 @@ impl Input {
         Ok(Input { file, length })
     }
 
-    /// Whether the input starts with the magic number of Parquet. That of an encrypted file begins
-    /// ordinary words, so it must be at the end too.
+    /// Whether the input starts with Parquet's magic number. Text can also start with `PARE`, the
+    /// magic number of an encrypted file, so `PARE` must appear at the end too.
     pub fn looks_like_parquet(&self) -> bool {
         let has = |expected: &[u8; 4], offset| {
             let mut magic = [0; 4];

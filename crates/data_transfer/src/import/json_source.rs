@@ -60,7 +60,8 @@ fn read_array(input: impl Read, take: TakeJson<'_>) -> Result<(), SourceError> {
         .map_err(|error| malformed(&error))
 }
 
-/// Passes each array element on as soon as it is parsed. The first failure stops the parser.
+/// A visitor that passes each array element to `take` as soon as it is parsed. The first failure
+/// stops the parser.
 struct Elements<'a, 'b> {
     take: TakeJson<'a>,
     failure: &'b mut Option<SourceError>,
@@ -92,7 +93,8 @@ fn malformed(error: &serde_json::Error) -> SourceError {
         Some(reason) if error.is_io() => reason.to_owned(),
         Some(reason) if line > 0 => {
             let hint = match reason {
-                // Python's NaN, comments, and names without quotes end up here.
+                // Python's NaN and comments cause "expected value"; unquoted names cause "key must
+                // be a string".
                 "expected value" => {
                     ": an object, an array, text in double quotes, a number, true, false or \
                      null; --legacy accepts shell syntax such as ObjectId(\"...\")"
@@ -111,7 +113,8 @@ fn first_byte(input: &mut impl BufRead) -> Result<Option<u8>, SourceError> {
     Ok(input.fill_buf()?.trim_ascii_start().first().copied())
 }
 
-/// Scans the text alongside the parser, which silently converts integers beyond 64 bits to doubles.
+/// Scans the text alongside the parser to detect integers beyond 64 bits, which the parser silently
+/// converts to doubles.
 struct Watch {
     at: Position,
     in_string: bool,
@@ -166,7 +169,7 @@ impl Watch {
 /// Whether a number is an integer of more than 64 bits.
 fn is_beyond(number: &[u8]) -> bool {
     let digits = number.strip_prefix(b"-").unwrap_or(number);
-    // The smallest such integer has 19 digits.
+    // An integer that overflows `i64` has at least 19 digits.
     digits.len() >= 19
         && digits.iter().all(u8::is_ascii_digit)
         && std::str::from_utf8(number).is_ok_and(|text| text.parse::<i64>().is_err())

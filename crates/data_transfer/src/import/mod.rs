@@ -51,8 +51,8 @@ use options::{Format, ParseGrace};
 use shell_syntax::ShellSyntax;
 use statements::{Statement, Statements};
 
-/// A batch is sent when it reaches either bound; the server takes up to 100,000 documents and 48
-/// MB.
+/// A batch is sent when it reaches this size or `--batch-size` documents. The server accepts up to
+/// 100,000 documents and 48 MB.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 const NAMESPACE_NOT_FOUND: i32 = 26;
 
@@ -164,7 +164,7 @@ struct File<'a> {
     parser: Parser<'a>,
 }
 
-/// Only CSV and TSV keep state between passes.
+/// The parser for the input's format. Only CSV and TSV keep state between passes.
 enum Parser<'a> {
     Json,
     Table(Box<CsvSource<'a>>),
@@ -219,7 +219,7 @@ fn text_parser<'a>(
     let mut text = input.text(args.encoding, &TransferProgress::hidden())?;
     let start = text.fill_buf()?;
     if args.drop && start.trim_ascii().is_empty() {
-        // A failed export can leave an empty file.
+        // A failed export can leave an empty file, which must not wipe out the collection.
         let reason = "the input is empty; the collection was not dropped";
         return Err(SourceError::Input(reason.to_owned()));
     }
@@ -244,7 +244,8 @@ fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
         Some("csv") => Some(Format::Csv),
         Some("tsv" | "tab") => Some(Format::Tsv),
         Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
-        // Text may be named `*.parquet`, and a header line may start with the magic number.
+        // The extension `.parquet` is ignored, because a text file may have it. The magic number is
+        // ignored if a flag implies CSV, because a header line may start with it.
         _ => (input.looks_like_parquet() && !args.means_table()).then_some(Format::Parquet),
     }
 }
@@ -301,7 +302,8 @@ struct Batcher<'a> {
     destination: &'a Arc<Destination>,
     statements: &'a Statements,
     batch: Vec<RawDocumentBuf>,
-    /// The selector keys of the statements in the batch.
+    /// The encoded selectors of the statements in the batch. A repeated selector starts a new
+    /// batch.
     keys: BTreeSet<Vec<u8>>,
     bytes: usize,
     limit: usize,

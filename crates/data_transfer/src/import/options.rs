@@ -165,7 +165,7 @@ pub(crate) enum Mode {
 }
 
 impl ImportOptions {
-    /// The file, unless it is standard input.
+    /// The input path, from the positional argument or `--file`.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.file.as_deref().or(self.named_file.as_deref())
     }

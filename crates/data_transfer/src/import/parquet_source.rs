@@ -27,7 +27,8 @@ pub(super) fn read(
             SourceError::Input(reason) => SourceError::Input(format!("row {row}: {reason}")),
             sending => sending,
         })?;
-        // The bar counts bytes, but a row's values are spread over the file.
+        // The progress bar counts bytes, but a row has no single file offset, so estimate one from
+        // the share of rows read.
         let bytes = (input.length as f64 * (row as f64 / reader.rows() as f64)) as u64;
         if bytes > reported_bytes {
             progress.add(bytes - reported_bytes);

@@ -8,7 +8,7 @@ use document::key_encoding::id_key;
 use super::options::{ImportOptions, Mode};
 use crate::TransferError;
 
-/// The command that carries batches, and how documents become its statements.
+/// Converts documents to write statements, and builds the command that carries a batch of them.
 #[derive(Clone)]
 pub(super) struct Statements {
     mode: Mode,
@@ -22,8 +22,8 @@ pub(super) struct Statements {
 /// The statement for one document.
 pub(super) struct Statement {
     pub raw: RawDocumentBuf,
-    /// Its encoded selector. The statements of one command may run in parallel, so they never share
-    /// a key.
+    /// The encoded selector; `None` for an insert. The statements of one command may run in
+    /// parallel, so no two of them may have the same key.
     pub key: Option<Vec<u8>>,
 }
 
@@ -50,8 +50,8 @@ impl Statements {
         })
     }
 
-    /// Whether statements must be sent in order: the import is ordered, or two may match the same
-    /// document.
+    /// Whether statements must be sent in order, because the import is ordered or because two
+    /// statements may match the same document.
     pub fn is_sequential(&self) -> bool {
         self.ordered || self.mode != Mode::Insert
     }
@@ -64,7 +64,7 @@ impl Statements {
         }
     }
 
-    /// The command without its statements, and the name of their sequence.
+    /// The command without its statements, and the name of the `OP_MSG` document sequence for them.
     pub fn command(&self, collection: &str) -> (RawDocumentBuf, &'static str) {
         let (name, sequence) = match self.mode {
             Mode::Insert => (cstr!("insert"), "documents"),
@@ -98,7 +98,8 @@ impl Statements {
         }
         let (selector, document) = match any {
             true => (selector, document),
-            // Without selector fields, upsert by `_id`, so that a retry inserts it only once.
+            // A document without selector fields is upserted by `_id`, so that a retry does not
+            // insert it twice.
             false => {
                 let document = with_id(document);
                 (doc! { "_id": document.get("_id").cloned() }, document)

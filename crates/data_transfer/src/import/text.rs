@@ -55,7 +55,8 @@ pub(super) struct Text<R> {
 }
 
 impl<R: Read> Text<R> {
-    /// Uses the byte order mark, or else `encoding`, or else detects it from the first bytes.
+    /// Takes the encoding from the byte order mark, else from `encoding`, else from the first
+    /// bytes.
     pub fn new(mut source: R, encoding: Option<&'static Encoding>) -> io::Result<Text<R>> {
         let mut raw = Vec::with_capacity(BUFFER_BYTES);
         (&mut source)

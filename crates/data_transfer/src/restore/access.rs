@@ -9,8 +9,8 @@ use crate::TransferError;
 
 const ACCOUNTS_PER_BATCH: usize = 100;
 
-/// Merges the users and roles, and drops the temporary collections. `targets` are those that
-/// received documents, so a dump without users removes no existing user.
+/// Merges the restored users and roles, and drops the temporary collections. `targets` lists only
+/// the collections that received documents, so a dump without users removes no existing user.
 pub(super) fn take_over(
     client: &mut Client,
     targets: &[&Target],
@@ -43,7 +43,7 @@ pub fn add_accounts(
             let insert = rawdoc! { "insert": collection };
             let reply = client.write("admin", &insert, Some(("documents", batch)))?;
             if reply.get_array("writeErrors").is_ok() {
-                // The server's message could quote credentials.
+                // The server's message is omitted, because it could quote credentials.
                 return Err(TransferError::Failed(format!(
                     "the server rejected a user or role in admin.{collection}"
                 )));

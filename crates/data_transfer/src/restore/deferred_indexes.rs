@@ -2,8 +2,8 @@
 //! `prepareUnique`.
 //!
 //! Until the replay ends, documents are from different points in time: two may share a unique key,
-//! and one may look expired although its TTL was extended later. Meanwhile, the oplog's index
-//! operations are applied to this list.
+//! and one may look expired although its TTL was extended later. During the replay, the oplog's
+//! index operations therefore update the list of deferred indexes instead of the server.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ impl DeferredIndexes {
         let collection = key(database, &target);
         match name.as_str() {
             "createIndexes" | "commitIndexBuild" => {
-                // Either an `indexes` array, or one specification inline in the command.
+                // The command has either an `indexes` array, or one specification inline.
                 let indexes = match command.remove("indexes") {
                     Some(Bson::Array(listed)) => listed,
                     _ => vec![Bson::Document(command.into_iter().skip(1).collect())],

@@ -1,10 +1,10 @@
 //! Restores a dump into a running cluster.
 //!
-//! Before anything is changed, it checks that the server supports every collection and that the
-//! whole dump is readable, unless it is a stream. It then creates the collections with their
-//! indexes, which are deferred if an oplog is replayed. Documents are sent in batches over a few
-//! connections, several collections in parallel and each in dump order. Documents that the server
-//! rejects are counted, and the others are written.
+//! Before it changes anything, a restore checks that the server supports every collection and that
+//! the whole dump is readable (unless the dump is a stream). It then creates the collections with
+//! their indexes, which are deferred if an oplog is replayed. Documents are sent in batches over a
+//! few connections, several collections in parallel and each in dump order. Documents that the
+//! server rejects are counted, and the others are written.
 
 mod access;
 mod deferred_indexes;
@@ -223,13 +223,13 @@ fn restore(
     Ok(restored)
 }
 
-/// Whether an index is built after the documents. One with `prepareUnique` would reject the
-/// duplicates that it is allowed to keep.
+/// Whether an index is built after the documents are restored. An index with `prepareUnique` is
+/// always deferred: it may contain duplicates, but would reject them on insert.
 fn is_deferred(index: &bson::Document, dump: &RestoreOptions) -> bool {
     dump.oplog_replay || index.contains_key("prepareUnique")
 }
 
-/// Builds the indexes one at a time, and returns the errors of those that the server rejects.
+/// Builds the deferred indexes one at a time, and returns an error message for each rejected index.
 fn build(
     client: &mut Client,
     indexes: &DeferredIndexes,
@@ -257,8 +257,8 @@ fn build(
     Ok(refused)
 }
 
-/// Creates the search indexes, which the server builds in the background. Returns the errors of those
-/// that it rejects.
+/// Creates the search indexes, which the server builds in the background. Returns an error message
+/// for each rejected index.
 fn create_search_indexes(client: &mut Client, plan: &Plan) -> Result<Vec<String>, TransferError> {
     let mut refused = Vec::new();
     for target in &plan.targets {
@@ -343,17 +343,18 @@ fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     let mut command = rawdoc! {
         "insert": &*target.collection,
         "ordered": dump.stops(),
-        // Keep empty timestamps as they were stored.
+        // Keep `Timestamp(0, 0)` values, which an insert would replace with the current time.
         "bypassEmptyTsReplacement": true,
     };
     if dump.bypass_document_validation {
         command.append(cstr!("bypassDocumentValidation"), true);
     }
-    // A clustered collection is in `_id` order however its documents arrive.
+    // Parallel batches reorder documents. That is harmless in a clustered collection, which is
+    // stored in `_id` order.
     let in_flight_max = if target.options.get_document("clusteredIndex").is_ok() {
         dump.senders()
     } else if target.options.contains_key("capped") {
-        // The order decides which documents are evicted.
+        // Insertion order decides which documents a capped collection evicts.
         1
     } else {
         usize::from(dump.connections_per_collection)

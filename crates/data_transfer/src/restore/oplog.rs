@@ -27,7 +27,7 @@ const PASSED_OVER: [&str; 4] = [
     "dropIdent",
 ];
 
-/// Applies the entries of a file and returns their number.
+/// Applies the oplog entries in a file, and returns the number of entries.
 pub(super) fn replay(
     client: &mut Client,
     mut entries: File,
@@ -74,7 +74,7 @@ struct Replay<'a> {
     indexes: &'a mut DeferredIndexes,
     batch: RawArrayBuf,
     count: usize,
-    /// Operations of transactions that are not committed yet, by session and number.
+    /// The operations of uncommitted transactions, keyed by session id and transaction number.
     open: HashMap<Vec<u8>, Vec<RawDocumentBuf>>,
 }
 
@@ -136,7 +136,7 @@ impl Replay<'_> {
         let object = operation
             .get_document("o")
             .map_err(|_| malformed(operation))?;
-        // Omits `ui`, because collections have different UUIDs here.
+        // The collection UUID (`ui`) is omitted, because the restored collections have new UUIDs.
         let kind = text(operation, "op");
         let mut sent = rawdoc! { "op": kind, "ns": namespace };
         match kind {
@@ -149,8 +149,8 @@ impl Replay<'_> {
         if kind == "u" {
             let selector = operation.get_document("o2");
             sent.append(cstr!("o2"), selector.map_err(|_| malformed(operation))?);
-            // Upsert: the dump lacks a document that was deleted before the scan reached it. A
-            // later entry deletes it again.
+            // `b` makes the update an upsert, because the dump lacks a document that was deleted
+            // before the scan reached it. A later entry deletes the document again.
             sent.append(cstr!("b"), true);
         }
         self.batch.push(sent);
@@ -161,7 +161,8 @@ impl Replay<'_> {
         }
     }
 
-    /// The part of a catalog command that the server has to run.
+    /// Applies a catalog command to the deferred indexes, and returns the part that the server
+    /// still has to run, if any.
     fn command(
         &mut self,
         database: &str,
@@ -183,8 +184,8 @@ impl Replay<'_> {
         }
         self.count = 0;
         let operations = std::mem::take(&mut self.batch);
-        // An old update of a newer document may produce a state that never existed, until the later
-        // updates are applied.
+        // Validation is bypassed: replaying an old update on a newer document may produce a state
+        // that never existed, until the later updates are applied.
         let command = rawdoc! { "applyOps": operations, "bypassDocumentValidation": true };
         self.server.run("admin", &command)
     }
@@ -194,7 +195,7 @@ fn text<'d>(document: &'d RawDocument, field: &str) -> &'d str {
     document.get_str(field).unwrap_or_default()
 }
 
-/// The transaction's key: its session and number, if the entry has them.
+/// The key of the entry's transaction: its session id and transaction number, if it has both.
 fn transaction_of(entry: &RawDocument) -> Option<Vec<u8>> {
     let session = entry.get_document("lsid").ok()?;
     let number = client::integer(entry, "txnNumber")?;

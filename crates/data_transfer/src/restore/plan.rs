@@ -20,7 +20,7 @@ pub(super) const NEW_ROLES: &str = "temproles";
 /// A collection or view to create and fill.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Target {
-    /// The index of its entry in the dump.
+    /// The index of the collection's entry in `Source::entries`.
     pub place: usize,
     pub database: String,
     pub collection: String,
@@ -143,7 +143,8 @@ impl Plan {
     }
 }
 
-/// Maps users and roles to their temporary collections. `None` for other entries.
+/// Maps users and roles to their temporary collections. Returns `None` for any other entry, and
+/// `Some(None)` for an entry about accounts that is skipped.
 fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
     let name = match entry.collection.strip_prefix(OF_DATABASE) {
         Some(name) => name,
@@ -191,8 +192,8 @@ fn not_restored(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// Fills in the supported options and indexes, and adds the others to `unsupported`. Fails if the
-/// target cannot be created at all, such as a view with an unsupported stage.
+/// Fills in the target's supported options and indexes, and reports the rest in `unsupported`.
+/// Fails if the target cannot be created at all, such as a view with an unsupported stage.
 fn describe(
     target: &mut Target,
     metadata: Option<&Metadata>,

@@ -26,12 +26,12 @@ const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
 /// One collection or view of a dump.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Entry {
-    /// Empty for the oplog.
+    /// The database name; empty for the oplog.
     pub database: String,
     pub collection: String,
-    /// `None` if the dump has no metadata for it.
+    /// Options and indexes; `None` if the dump has no metadata for the collection.
     pub metadata: Option<Metadata>,
-    /// Its documents file, in a dump directory.
+    /// The collection's `.bson` file; `None` in an archive.
     file: Option<PathBuf>,
     pub has_documents: bool,
 }
@@ -45,7 +45,7 @@ impl Entry {
         self.metadata.as_ref().is_some_and(Metadata::is_view)
     }
 
-    /// Whether its documents are MongoDB's buckets of a time series.
+    /// Whether the entry holds a time series in MongoDB's bucket format.
     pub fn has_buckets(&self) -> bool {
         self.metadata
             .as_ref()
@@ -86,7 +86,7 @@ pub(super) struct Source {
     kind: Kind,
     /// The total on-disk size of the files with documents.
     pub bytes: u64,
-    /// The number of files of a directory that are interleaved; at least 1.
+    /// How many files of a dump directory are read in an interleaved fashion; at least 1.
     pub parallel_files: usize,
 }
 
@@ -97,7 +97,8 @@ enum Kind {
     Stream(Box<ArchiveReader<Box<dyn Read>>>),
 }
 
-/// Receives the index of an entry with each of its documents, and with `None` after the last.
+/// A callback that receives an entry's index with each of the entry's documents, and with `None`
+/// after the last document.
 pub(super) type Take<'a> =
     &'a mut dyn FnMut(usize, Option<RawDocumentBuf>) -> Result<(), TransferError>;
 
@@ -142,7 +143,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Whether it can be read only once.
+    /// Whether the dump can be read only once.
     pub fn is_stream(&self) -> bool {
         matches!(self.kind, Kind::Stream(_))
     }
@@ -269,7 +270,8 @@ fn unpacked(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     })
 }
 
-/// Opens standard input or a pipe. It must be an archive, the only format with a leading header.
+/// Opens standard input or a pipe. The input must be an archive, the only format that has all
+/// metadata in a leading header.
 fn stream(path: &Path) -> Result<Source, TransferError> {
     let input: Box<dyn Read> = match path == Path::new("-") {
         true => Box::new(io::stdin()),
@@ -383,7 +385,8 @@ fn listed(path: &Path) -> Result<Vec<(String, bool)>, TransferError> {
         let is_folder = entry.path().is_dir();
         names.push((entry.file_name().to_string_lossy().into_owned(), is_folder));
     }
-    // macOS keeps the attributes of `c.bson` in `._c.bson`; no collection's name starts with a dot.
+    // macOS stores the attributes of `c.bson` in `._c.bson`. Skipping such files is safe, because
+    // no collection name starts with a dot.
     names.retain(|(name, _)| !name.starts_with("._"));
     names.sort();
     Ok(names)
@@ -454,7 +457,7 @@ fn metadata_of(file: &Path, collection: &str) -> Result<Metadata, TransferError>
         .map_err(|reason| named(file, format!("the file is corrupt: {reason}")))
 }
 
-/// Opens one documents file, with the metadata file next to it.
+/// Opens a single `.bson` file, and the metadata file next to it if there is one.
 fn one_file(
     path: &Path,
     (database, collection): (Option<&str>, Option<&str>),

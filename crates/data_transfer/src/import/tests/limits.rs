@@ -4,7 +4,7 @@ use std::io::{BufReader, Read};
 
 use super::*;
 
-/// `start`, and then `filler` for ever.
+/// A reader that yields `start`, and then repeats `filler` forever.
 fn endless(start: &'static str, filler: &str) -> impl BufRead {
     struct Cycle(Vec<u8>, usize);
     impl Read for Cycle {

@@ -30,7 +30,7 @@ fn args(flags: &[&str]) -> ImportOptions {
     parse(flags).expect("sound flags")
 }
 
-/// Documents and warnings of a file with these bytes, or the error.
+/// The documents and warnings that an import produced, or its error message.
 type Outcome = Result<(Vec<Document>, Vec<String>), String>;
 
 /// Reads a file twice, as an import does.

@@ -1,10 +1,10 @@
-//! Decimal separators, title lines, index columns and shell syntax.
+//! Tests of decimal separators, title lines, index columns and shell syntax.
 
 use bson::{Bson, doc};
 
 use super::*;
 
-/// The values of column `n` and the notices.
+/// Imports CSV text, and returns the values of column `n` and the notices.
 fn column(text: &str, flags: &[&str]) -> (Vec<Bson>, String) {
     let (documents, notices) = import("x.csv", text.as_bytes(), flags).expect("readable");
     let values = documents.iter().filter_map(|it| it.get("n").cloned());
@@ -72,7 +72,7 @@ fn commas_between_thousands_are_never_decimal_separators() {
             let (values, notices) = column(&format!("a;n\nx;{cell}\ny;7\n"), flags);
             assert_eq!(values, [cell.into(), Bson::Int32(7)]);
             assert!(notices.contains("commas between thousands"), "{notices}");
-            // Beside such a value, `2,500` is not 2.5.
+            // If another value has commas between thousands, `2,500` must not be read as 2.5.
             let (values, notices) = column(&format!("a;n\nx;2,500\ny;{cell}\n"), flags);
             assert_eq!(values, ["2,500".into(), Bson::from(cell)]);
             assert!(notices.contains("as text"), "{notices}");

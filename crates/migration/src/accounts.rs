@@ -11,7 +11,8 @@ use crate::source::driver::{Failure, UNAUTHORIZED};
 use crate::target::pool::Pool;
 use crate::{Error, Result};
 
-/// Hosted services forbid reading the collections, with this code or `Unauthorized`.
+/// The error code with which Atlas denies a read of the users and roles collections. Hosted
+/// services may also return `Unauthorized`.
 const ATLAS_ERROR: i32 = 8000;
 const FEATURE_LEVEL_RESTRICTIONS: i64 = 9;
 
@@ -24,7 +25,8 @@ pub(crate) struct Accounts {
 }
 
 impl Accounts {
-    /// Without a target, assumes one at the latest feature level.
+    /// Reads the source's users and roles, and keeps those that the target supports. Without a
+    /// target, assumes the latest feature level.
     pub fn read(source: &Deployment<'_>, target: Option<&Pool>) -> Result<Accounts> {
         let mut accounts = Accounts::default();
         let users = accounts.load(source, "users")?;
@@ -55,7 +57,8 @@ impl Accounts {
         for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
             documents.retain(|it| self.check(kind, it, defined.as_ref(), can_restrict));
         }
-        // An account without its restricted role could log in from anywhere.
+        // Also skip every account that holds or inherits a skipped role with
+        // `authenticationRestrictions`. Without that role, the account could log in from anywhere.
         let kept: BTreeSet<String> = roles.iter().map(id).collect();
         let lost = with_heirs(&roles, &restricted - &kept);
         for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
@@ -71,7 +74,8 @@ impl Accounts {
         (self.users, self.roles) = (users, roles);
     }
 
-    /// Adds them to the target. Returns a note for each that exists there and is left as it is.
+    /// Adds the users and roles to the target. An account that already exists there is left
+    /// unchanged, and a note about it is returned.
     pub fn copy(&self, pool: &Pool) -> Result<Vec<String>> {
         let mut notes = Vec::new();
         for (kind, documents) in [("user", &self.users), ("role", &self.roles)] {
@@ -169,7 +173,8 @@ impl Accounts {
             self.unsupported
                 .push(format!("the built-in role {role} of the {kind} {name}"));
         }
-        // The name of an X.509 user is its certificate's subject.
+        // The name of an X.509 user is its certificate's subject, which contains `=`. Any other
+        // `$external` user needs an unsupported mechanism.
         let user = document.get_str("user").unwrap_or_default();
         if kind == "user" && name.starts_with("$external.") {
             if !user.contains('=') {
@@ -207,7 +212,7 @@ fn held_roles(document: &RawDocument) -> Vec<String> {
     roles.filter_map(|it| id(it.as_document()?)).collect()
 }
 
-/// Adds the roles that inherit from one of `names`, directly or not.
+/// Extends `names` with the roles that inherit from any of them, directly or indirectly.
 fn with_heirs(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet<String> {
     loop {
         let count = names.len();
@@ -222,7 +227,9 @@ fn with_heirs(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet
     }
 }
 
-/// If the login may not read the target's status, the copy reports a level that is too low.
+/// Whether the target's feature level supports `authenticationRestrictions`. Assumes that it does
+/// if the login may not read the target's status; copying the accounts then reports a level that is
+/// too low.
 fn stores_restrictions(target: &Pool) -> bool {
     let status = target.run("admin", &rawdoc! { "cstoreStatus": 1 }).ok();
     let level = status.and_then(|it| client::integer(&it, "feature_level"));

@@ -1,4 +1,5 @@
-//! Change events, reduced to the data that they invalidate, and positions in the stream.
+//! Change events, reduced to the document or collection that they invalidate, and positions in the
+//! change stream.
 
 use bson::raw::{RawBsonRef, cstr};
 use bson::{RawArrayBuf, RawDocument, RawDocumentBuf, Timestamp, rawdoc};
@@ -20,7 +21,8 @@ impl Time {
         Time(self.0.saturating_sub(1))
     }
 
-    /// The time in a resume token: the type byte 0x82 and 16 hexadecimal digits.
+    /// Extracts the time from a resume token, which starts with the type byte 0x82 and the time as
+    /// 16 hexadecimal digits.
     pub fn of_token(token: &RawDocument) -> Option<Time> {
         let digits = token.get_str("_data").ok()?.strip_prefix("82")?.get(..16)?;
         u64::from_str_radix(digits, 16).ok().map(Time)
@@ -45,9 +47,9 @@ impl From<Time> for Timestamp {
 /// Where a change stream starts.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Position {
-    /// With the first event at or after this time.
+    /// Start with the first event at or after this time.
     At(Time),
-    /// After this resume token.
+    /// Start after this resume token.
     After(RawDocumentBuf),
 }
 
@@ -56,7 +58,8 @@ pub(crate) enum Position {
 pub(crate) struct Id(Vec<u8>);
 
 impl Id {
-    /// `None` for a measurement without an `_id`, and for an `_id` with invalid UTF-8.
+    /// The document's `_id`; `None` if it is missing, as a time series measurement's may be, or has
+    /// invalid UTF-8.
     pub fn of(document: &RawDocument) -> Option<Id> {
         let mut key = RawDocumentBuf::new();
         key.append(cstr!("_id"), document.get("_id").ok()??);
@@ -74,12 +77,13 @@ impl Id {
         &self.0
     }
 
-    /// The filter for this document. No stored `_id` is a regular expression or an operator.
+    /// The filter that matches this `_id`. It needs no `$eq`, because a stored `_id` is never a
+    /// regular expression or an operator.
     pub fn equals(&self) -> RawDocumentBuf {
         RawDocumentBuf::from_bytes(self.0.clone()).expect("`of` wrote a document")
     }
 
-    /// The filter for these documents.
+    /// The filter that matches any of `ids`.
     pub fn filter<'a>(ids: impl IntoIterator<Item = &'a Id>) -> RawDocumentBuf {
         let values: RawArrayBuf = document::raw::array_of(ids.into_iter().map(Id::value));
         rawdoc! { "_id": { "$in": values } }
@@ -96,13 +100,13 @@ impl std::fmt::Display for Id {
     }
 }
 
-/// One event.
+/// One change stream event.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub token: RawDocumentBuf,
-    /// The events of a transaction share it.
+    /// The event's cluster time, which all events of a transaction share.
     pub time: Time,
-    /// The collection is empty for an event about a database.
+    /// The affected namespace. Its collection name is empty for an event about a database.
     pub namespace: Namespace,
     pub kind: Kind,
 }
@@ -110,10 +114,10 @@ pub(crate) struct Change {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Kind {
     Insert(Id),
-    /// Also a replacement.
+    /// An update or a replacement.
     Update(Id),
     Delete(Id),
-    /// Views and time series have no UUID.
+    /// A new collection or view. `uuid` is `None` for views and time series.
     Create {
         uuid: Option<Vec<u8>>,
     },
@@ -136,8 +140,9 @@ impl Change {
     }
 
     pub fn parse(event: &RawDocument) -> Result<Change> {
-        // The target cannot hold a document with a malformed `_id`, which the cut-over notices. An
-        // error here would recur on every resume, even after the document is deleted or excluded.
+        // A malformed `_id` is not an error here, because the error would recur on every resume,
+        // even after the document is deleted or excluded. The target cannot hold such a document,
+        // and the cut-over's comparison detects that it is missing.
         let id = event.get_document("documentKey").ok().and_then(Id::of);
         let namespace = |field: &str| {
             let names = event.get_document(field).ok();
@@ -174,7 +179,8 @@ impl Change {
         }
     }
 
-    /// Whether the event drops or renames collections.
+    /// Whether the event drops or renames collections. Such a *barrier* is applied in a batch of
+    /// its own.
     pub fn is_barrier(&self) -> bool {
         matches!(
             self.kind,

@@ -1,7 +1,7 @@
 //! The collections that the migration owns on the target: creates, copies, renames and drops them.
 //!
-//! A collection is marked invalid before any step that a crash could leave half done. The
-//! migration never drops data that has no record.
+//! Each owned collection has a `Record` on the target. The record is marked invalid before any step
+//! that a crash could leave half done. The migration never drops data that has no record.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +16,10 @@ use crate::progress::{Phase, Progress};
 use crate::refresh::{self, Stale};
 use crate::{Error, Result, parallel};
 
-/// How many documents a copy inserts, or checks when it resumes, at once.
+/// The number of documents that a copy inserts at once, or that a resumed copy looks up at once.
 const CHUNK_DOCUMENTS_MAX: usize = 5_000;
-/// A scan restarts when its cursor is lost, for example to a rename or a capped eviction.
+/// The limit on attempts to scan a collection. A scan restarts when its cursor is lost, for example
+/// after a rename or an eviction from a capped collection.
 pub(crate) const SCAN_ATTEMPTS_MAX: usize = 10;
 
 /// The dependencies shared by all steps of a migration.
@@ -37,9 +38,10 @@ pub(crate) struct Collections<'a> {
 
 struct Owned {
     record: Record,
-    /// No document was read under this name at a later time.
+    /// The latest source time at which documents may have been read under this name, apart from
+    /// snapshot reads at the change stream's position. `rename` checks it.
     read_until: Time,
-    /// Whether an earlier attempt may have copied a part.
+    /// Whether an earlier attempt may have copied part of the collection.
     is_resumed: bool,
 }
 
@@ -52,7 +54,8 @@ impl<'a> Collections<'a> {
             owned: BTreeMap::new(),
         };
         for (namespace, record) in context.target.records()? {
-            // Measurements have no unique `_id` by which a copy could resume.
+            // A partial copy of a time series cannot resume, because measurements have no unique
+            // `_id`.
             let is_unusable = record.state == CopyState::Invalid
                 || record.state == CopyState::Copying && record.identity.shape == Shape::TimeSeries;
             let owned = Owned {
@@ -80,7 +83,8 @@ impl<'a> Collections<'a> {
             .collect()
     }
 
-    /// Records a read that was not pinned to the stream's position.
+    /// Records that the collection was just read at a time that may be ahead of the change stream,
+    /// rather than from a snapshot at the stream's position.
     pub fn note_unpinned_read(&mut self, namespace: &Namespace) -> Result<()> {
         if let Some(owned) = self.owned.get_mut(namespace) {
             owned.read_until = self.context.source.now()?;
@@ -88,7 +92,8 @@ impl<'a> Collections<'a> {
         Ok(())
     }
 
-    /// Creates an empty collection. `Copied` means that the stream will deliver all its documents.
+    /// Creates an empty collection. Pass `Copied` as the state if the change stream will deliver
+    /// all its documents, so that no copy is needed.
     pub fn create(&mut self, definition: &Definition, state: CopyState) -> Result<()> {
         let (namespace, identity) = (&definition.namespace, &definition.identity);
         self.claim(namespace, identity)?;
@@ -111,8 +116,9 @@ impl<'a> Collections<'a> {
         Ok(())
     }
 
-    /// Follows a rename at `time`. A read after that time may have seen no collection or another
-    /// one under the old name; then the copy is discarded, and the new name is copied later.
+    /// Applies a rename that happened on the source at `time`. If the old name was read after that
+    /// time, the read may have found no collection or a different one. The copy is then discarded,
+    /// and the collection is copied later under its new name.
     pub fn rename(&mut self, from: &Namespace, to: &Namespace, time: Time) -> Result<()> {
         let is_intact = |it: &&Owned| it.read_until < time && it.record.state == CopyState::Copied;
         let can_move = from.database == to.database && self.context.source.is_selected(to);
@@ -139,7 +145,7 @@ impl<'a> Collections<'a> {
         let mut pending = Vec::new();
         for (namespace, owned) in &self.owned {
             if owned.record.state == CopyState::Copying {
-                // Counting measurements would read them all.
+                // Counting a time series would scan all its measurements.
                 let is_series = owned.record.identity.shape == Shape::TimeSeries;
                 let count = if is_series {
                     0
@@ -152,13 +158,13 @@ impl<'a> Collections<'a> {
         if pending.is_empty() {
             return Ok(Vec::new());
         }
-        // The largest first, because one collection uses one connection.
+        // Start the largest collections first, because each is copied over a single connection.
         pending.sort_by_key(|(count, ..)| std::cmp::Reverse(*count));
         progress.count(Phase::Copying, pending.iter().map(|it| it.0).sum());
         let has_failed = AtomicBool::new(false);
         let copied = parallel::map(&pending, threads, |&(_, namespace, owned)| {
             match self.copy(namespace, owned, &has_failed) {
-                // Only the first error is reported; the others stop because of it.
+                // Only the first error is reported; later errors result from the cancellation.
                 Err(error) if !has_failed.swap(true, Ordering::Relaxed) => return Err(error),
                 Err(_) => return Ok(None),
                 Ok(()) => {}
@@ -214,8 +220,8 @@ impl<'a> Collections<'a> {
         }
     }
 
-    /// Natural order has no position that survives a failover or a deletion, so a resumed copy
-    /// scans the `_id`s again and transfers the documents that the target lacks.
+    /// Copies those documents of `keys` that the target lacks. A resumed copy has to scan all
+    /// `_id`s again, because natural order has no position that survives a failover or a deletion.
     fn copy_missing(&self, namespace: &Namespace, keys: &[&RawDocument], time: Time) -> Result<()> {
         let Context {
             source,
@@ -239,7 +245,8 @@ impl<'a> Collections<'a> {
         })
     }
 
-    /// Frees a name on the target and marks it as the migration's.
+    /// Records that the migration owns a name on the target, and drops any collection of that name.
+    /// Fails if the name holds data that the migration did not write.
     fn claim(&mut self, namespace: &Namespace, identity: &Identity) -> Result<()> {
         if !self.owned.contains_key(namespace) && self.context.target.is_occupied(namespace)? {
             return Err(Error::Failed(format!(

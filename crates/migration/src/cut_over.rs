@@ -1,9 +1,10 @@
-//! The cut-over: drains the stream, compares every collection, enables what was deferred, and
-//! checks that the source stayed quiet. It repairs nothing that the stream should have delivered.
+//! The cut-over: drains the change stream, compares every collection, enables the deferred
+//! constraints (uniqueness, expiry and capped limits), and checks that the source received no
+//! writes meanwhile. It does not repair differences that the stream should have prevented.
 //!
-//! The source's TTL monitor keeps deleting after the application has stopped. So deleting an
-//! expired document is not a write, and a collection with expiry that differs is compared again
-//! without the documents that are about to expire.
+//! The source's TTL monitor keeps deleting after the application has stopped. So the deletion of an
+//! expired document does not count as a write, and if a collection with a TTL differs, it is
+//! compared again without the documents that are about to expire.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
@@ -25,19 +26,19 @@ use crate::source::Deployment;
 use crate::target::{self, Cluster};
 use crate::{MigrateOptions, Result, parallel};
 
-/// Covers clock differences between the servers and this process.
+/// A margin on expiry times, for clock skew between the servers and this process.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
 
 /// The result of a cut-over.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub struct Outcome {
-    /// Whether the application can move.
+    /// Whether the application can switch to the target.
     pub verdict: Verdict,
     /// The collections whose documents were compared.
     pub collections: Vec<Compared>,
     /// The reasons for any verdict but [`Verdict::Equal`].
     pub problems: Vec<String>,
-    /// What was skipped or not compared.
+    /// Notes on the data and features that were skipped or not compared.
     pub notes: Vec<String>,
 }
 
@@ -56,7 +57,7 @@ pub enum Verdict {
     SourceActive,
 }
 
-/// The documents of one collection on both sides.
+/// The document counts and hashes of one collection on the source and on the target.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[allow(missing_docs, reason = "the names describe the fields")]
@@ -78,16 +79,16 @@ pub(crate) struct CutOver<'a> {
 struct Comparison<'d> {
     definition: &'d Definition,
     compared: Compared,
-    /// Excludes the documents that are about to expire.
+    /// The filter that excluded soon-to-expire documents from the comparison, if one was needed.
     filter: Option<bson::RawDocumentBuf>,
     differences: Vec<String>,
-    /// Measurements of the source whose meta fields the target has in another order.
+    /// The number of source measurements whose meta fields are in a different order on the target.
     unsorted_metas: u64,
 }
 
 impl CutOver<'_> {
-    /// Unless the verdict is `Equal`, the follower must be started again, which defers the
-    /// constraints again.
+    /// Performs the cut-over. After any verdict but `Equal`, the caller must restart the follower,
+    /// which disables any constraints that the cut-over has enabled.
     pub fn run(&self, follower: &mut Follower<'_>) -> Result<Outcome> {
         let Context {
             source,
@@ -167,7 +168,7 @@ impl CutOver<'_> {
                 .map(|it| format!("{}: {it}", definition.namespace))
                 .collect::<Vec<_>>())
         })?;
-        // A successor that was elected meanwhile may have accepted writes.
+        // Check again, because a new primary may have been elected and accepted writes meanwhile.
         self.source.confirm_primary()?;
         let mut writes = self.catalog_changes(&definitions)?;
         writes.extend(self.writes_since(since, &definitions)?);
@@ -182,8 +183,8 @@ impl CutOver<'_> {
         Ok(outcome)
     }
 
-    /// Compares all collections. Those that the stream does not cover are copied again if they
-    /// differ.
+    /// Compares all collections. A differing collection whose writes the change stream does not
+    /// report is copied and compared again.
     fn compare_all<'d>(
         &self,
         follower: &mut Follower<'_>,
@@ -230,7 +231,8 @@ impl CutOver<'_> {
         let (mut source, mut target) = digests(None)?;
         let mut filter = None;
         if source != target {
-            // Covers this comparison and the next two scans.
+            // Exclude the documents that may expire before this comparison and the next two scans
+            // finish.
             filter =
                 definition.unexpired_at(unix_seconds(started.elapsed() * 4 + EXPIRY_MARGIN))?;
             if filter.is_some() {
@@ -271,7 +273,8 @@ impl CutOver<'_> {
         })
     }
 
-    /// Folds the documents of the source and of the target, in parallel.
+    /// Scans the collection on the source and on the target in parallel, and folds each side's
+    /// documents into an accumulator with `add`.
     fn scan_both<T: Send>(
         &self,
         namespace: &Namespace,
@@ -308,7 +311,7 @@ impl CutOver<'_> {
         Ok((of_source, of_target))
     }
 
-    /// Hashes the collections without events once more, to notice writes to them.
+    /// Detects writes to the collections that have no change events, by hashing them once more.
     fn unreported_writes(&self, comparisons: &[Comparison<'_>]) -> Result<Vec<String>> {
         let unfollowed: Vec<_> = comparisons
             .iter()
@@ -329,7 +332,8 @@ impl CutOver<'_> {
                 batch.iter().for_each(|it| digest.add(it));
                 Ok(())
             })?;
-            // Expiry alone may have changed it.
+            // TTL deletions alone may have changed the hash, so a new comparison has to confirm the
+            // write.
             let has_changed = digest.hex() != comparison.compared.source_hash
                 && (comparison.differences.len()
                     + self.compare(comparison.definition)?.differences.len()
@@ -339,8 +343,8 @@ impl CutOver<'_> {
         Ok(changed.into_iter().flatten().collect())
     }
 
-    /// Lists the source again. A standalone server, `admin` and MongoDB before 6.0 have no events
-    /// for new collections and indexes.
+    /// Detects catalog changes by listing the source again. A standalone server, the `admin`
+    /// database and MongoDB before 6.0 emit no events for new collections and indexes.
     fn catalog_changes(&self, before: &[Definition]) -> Result<Vec<String>> {
         let now = self.context.source.list(&Scope::All)?;
         let mut changed = BTreeSet::new();
@@ -356,7 +360,7 @@ impl CutOver<'_> {
         Ok(changed.into_iter().map(describe).collect())
     }
 
-    /// Counts the events after `since`, by collection.
+    /// Returns a message with the event count for each collection that has changed after `since`.
     fn writes_since(&self, since: Time, definitions: &[Definition]) -> Result<Vec<String>> {
         let source = self.context.source;
         let (until, mut stream) = (source.now()?, source.watch(&Position::At(since))?);
@@ -389,7 +393,8 @@ impl CutOver<'_> {
         }
     }
 
-    /// How many of the documents that the source deleted will not expire on the target as well.
+    /// Counts those of the deleted documents `ids` that have not expired, judging by their copies
+    /// on the target. The source's TTL monitor cannot have deleted them.
     fn count_unexpired(
         &self,
         definition: Option<&Definition>,
@@ -410,7 +415,8 @@ impl CutOver<'_> {
         Ok(self.target.pool.all(database, &find)?.len())
     }
 
-    /// Selected namespaces that have data only on the target.
+    /// Returns a message for each selected namespace that has data on the target but is not among
+    /// the source's `definitions`.
     fn foreign_data(&self, definitions: &[&Definition]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for namespace in target::namespaces(self.target.pool)? {
@@ -429,7 +435,7 @@ impl CutOver<'_> {
 }
 
 impl Outcome {
-    /// Sets the verdict if there are problems.
+    /// Sets the verdict if there are problems, and returns whether the cut-over has failed.
     fn fails(&mut self, verdict: Verdict, problems: Vec<String>) -> bool {
         if !problems.is_empty() {
             (self.verdict, self.problems) = (verdict, problems);

@@ -13,7 +13,7 @@ use crate::Result;
 pub(crate) const EXPIRY: &str = "expireAfterSeconds";
 /// The largest size that a capped collection can have.
 const CAPPED_BYTES_MAX: i64 = 1 << 50;
-/// Options that the target changes only by creating the collection again.
+/// Options that the target can change only by recreating the collection.
 const FIXED_OPTIONS: [&str; 6] = [
     "capped",
     "clusteredIndex",
@@ -42,22 +42,23 @@ pub(crate) struct Definition {
     pub namespace: Namespace,
     pub identity: Identity,
     pub options: Document,
-    /// As the target lists them, without the `_id` index.
+    /// The indexes in the form in which the target lists them, without the `_id` index.
     pub indexes: Vec<Document>,
-    /// Elements of the `indexes` of `createSearchIndexes`.
+    /// Search index specifications, in the form that `createSearchIndexes` takes in `indexes`.
     pub search_indexes: Vec<Document>,
     /// The features that were omitted, each with the reason.
     pub unsupported: Vec<String>,
 }
 
-/// If this changes, the name belongs to another collection, which has to be copied.
+/// Identifies the collection behind a name. If the identity changes, the name belongs to another
+/// collection, which has to be copied anew.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Identity {
     pub uuid: Option<Vec<u8>>,
     pub shape: Shape,
-    /// Whether the change stream reports all its writes.
+    /// Whether the change stream reports all writes to the collection.
     pub is_followed: bool,
-    /// A hash of the fixed options.
+    /// A hash of the options in `FIXED_OPTIONS`.
     pub fixed_options: String,
 }
 
@@ -68,22 +69,24 @@ pub(crate) enum Shape {
     Capped,
     TimeSeries,
     View,
-    /// The target cannot create it at all.
+    /// A collection or view that the target cannot create at all.
     Unsupported,
 }
 
 /// How much of a definition the target enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Nothing that rejects, changes or deletes documents. Missing indexes are not built.
+    /// No option that rejects, changes or deletes documents is enforced. Missing indexes are not
+    /// built.
     Copying,
-    /// The same, with all indexes, but without their uniqueness and expiry.
+    /// Like `Copying`, but all indexes are built, without their uniqueness and expiry.
     Following,
     Final,
 }
 
 impl Definition {
-    /// From a row of `listCollections` and those of `listIndexes`, and from its search indexes.
+    /// Builds a definition from a `listCollections` row, the collection's `listIndexes` rows and
+    /// its search indexes.
     pub fn new(
         namespace: Namespace,
         row: &RawDocument,
@@ -159,7 +162,7 @@ impl Definition {
         !matches!(self.identity.shape, Shape::View | Shape::Unsupported)
     }
 
-    /// The field that identifies the series of a measurement.
+    /// The `metaField` of a time series.
     pub fn meta_field(&self) -> Option<&str> {
         let series = self.options.get_document("timeseries").ok()?;
         series.get_str("metaField").ok()
@@ -173,7 +176,8 @@ impl Definition {
                 options.insert("size", CAPPED_BYTES_MAX);
                 options.remove("max");
             }
-            // `autoIncrement` stays, so that the copied values advance its sequence.
+            // Of this server's own options, `autoIncrement` stays enabled, so that the copied
+            // values advance its sequence.
             if let Ok(own) = options.get_document_mut(OWN_OPTIONS) {
                 own.remove("timestamps");
                 own.remove("required");
@@ -192,7 +196,8 @@ impl Definition {
         indexes
     }
 
-    /// The filter for documents that have not expired at this Unix time; `None` if none ever do.
+    /// The filter for documents that have not expired at the Unix time `seconds`; `None` if the
+    /// collection has no TTL.
     pub fn unexpired_at(&self, seconds: i64) -> Result<Option<RawDocumentBuf>> {
         let expired = |field: &str, described: &Document| {
             let lifetime = number(described.get(EXPIRY)?)? as i64;
@@ -251,11 +256,13 @@ pub(crate) fn is_equivalent_in(
     right: &Document,
     fields: impl Fn(&str) -> bool,
 ) -> bool {
-    // `Document` ignores the order of fields, which matters in keys and pipelines.
+    // Compare bytes, because `Document` equality ignores field order, which matters in index keys
+    // and pipelines.
     bytes(&canonical_only(left, &fields)) == bytes(&canonical_only(right, &fields))
 }
 
-/// Options or an index without defaults, with sorted fields and one type of number.
+/// Normalizes options or an index for comparison: omits defaults, sorts the fields, and converts
+/// numbers to doubles.
 pub(crate) fn canonical(described: &Document) -> Document {
     canonical_only(described, |_| true)
 }
@@ -299,7 +306,8 @@ fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Doc
     result
 }
 
-/// The version names a server's collation library, and other servers reject it.
+/// Removes the collation's `version`, which is specific to one server's collation library and is
+/// rejected by other servers.
 fn forget_collation_version(described: &mut Document) {
     if let Ok(collation) = described.get_document_mut("collation") {
         document::collation::make_portable(collation);

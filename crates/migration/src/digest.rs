@@ -1,8 +1,9 @@
 //! Hashes of a collection that need no sorted scan and no command that locks the server.
 //!
-//! A collection's hash is the sum of its documents' SHA-256, so it covers every byte but not the
-//! order. Partial sums, by a hash of `_id`, let a second scan name differing documents in bounded
-//! memory.
+//! A collection's hash is the sum of its documents' SHA-256 hashes, so it covers every byte but not
+//! the order of the documents. Documents are also grouped into buckets by a hash of `_id`, each
+//! with a partial sum. A second scan can then identify differing documents in bounded memory, by
+//! examining only a few buckets whose sums differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ use crate::change::Id;
 use crate::definition::Shape;
 
 const BUCKETS: u64 = 16_384;
-/// How many differing documents are named.
+/// The maximum number of differing documents that are reported by `_id`.
 const NAMED_MAX: usize = 10;
 
 #[derive(Clone, Debug)]
@@ -22,14 +23,16 @@ pub(crate) struct Digest<'a> {
     shape: Shape,
     meta_field: Option<&'a str>,
     pub documents: u64,
-    /// Measurements whose meta fields are not sorted by name. The hash ignores that.
+    /// The number of measurements whose meta fields are not sorted by name. The hash ignores the
+    /// order of those fields.
     pub unsorted_metas: u64,
     buckets: BTreeMap<u64, u128>,
-    /// Depends on the order; only for capped collections, which guarantee it.
+    /// A hash chain that depends on document order. Only capped collections, which guarantee their
+    /// order, use it.
     chain: u128,
 }
 
-/// The hashes of the documents in some buckets.
+/// The hash of each document in the selected buckets, by `_id`.
 pub(crate) struct Sample<'a> {
     buckets: &'a BTreeSet<u64>,
     documents: BTreeMap<Id, u128>,
@@ -71,14 +74,15 @@ impl<'a> Digest<'a> {
         format!("{sum:032x}")
     }
 
-    /// Some of the buckets that differ.
+    /// Up to `NAMED_MAX` buckets whose sums differ.
     pub fn differing(&self, other: &Digest<'_>) -> BTreeSet<u64> {
         let differs = |it: &u64| self.buckets.get(it) != other.buckets.get(it);
         (0..BUCKETS).filter(differs).take(NAMED_MAX).collect()
     }
 
-    /// MongoDB does not keep the order of a measurement's top-level fields. Both servers sort the
-    /// fields of the meta value on an insert, such as the copy's, but not on an update.
+    /// Hashes a time series measurement with its top-level fields and its meta value sorted by
+    /// name. MongoDB does not keep the order of the top-level fields. Both servers sort the fields
+    /// of the meta value on an insert, and so during the copy, but not on an update.
     fn measurement_hash(&mut self, measurement: &RawDocument) -> u128 {
         let mut fields: Vec<_> = raw::elements(measurement).collect();
         fields.sort_by_key(|field| field.name);
@@ -111,13 +115,14 @@ impl<'a> Sample<'a> {
 
     pub fn add(&mut self, document: &RawDocument) {
         if let Some(id) = Id::of(document).filter(|id| self.buckets.contains(&bucket(id))) {
-            // Two shards can hold the same `_id`.
+            // The hashes are summed, because two shards can hold the same `_id`.
             let sum = self.documents.entry(id).or_default();
             *sum = sum.wrapping_add(hash(document.as_bytes()));
         }
     }
 
-    /// Names documents in which the target differs from this sample of the source.
+    /// Describes the documents that differ between this sample of the source and that of the
+    /// target.
     pub fn differences(&self, target: &Sample<'_>) -> Vec<String> {
         let ids: BTreeSet<&Id> = self
             .documents
@@ -141,8 +146,8 @@ fn hash(bytes: &[u8]) -> u128 {
     u128::from_be_bytes(*full.first_chunk().expect("32 bytes"))
 }
 
-/// Sorts the fields of documents at every level. Returns whether they were sorted already. The
-/// servers' nesting limits bound the recursion.
+/// Copies an element with the fields of its documents sorted at every level. Returns whether they
+/// were sorted already. The servers' nesting limits bound the recursion.
 fn copy_sorted(element: &raw::Element<'_>, output: &mut DocumentWriter) -> bool {
     let Some(container) = raw::as_container(element.value()) else {
         output.copy(element);

@@ -1,5 +1,5 @@
-//! The interfaces to the source and the target that copying and following use. The model test
-//! implements them in memory.
+//! The `Source` and `Target` traits, through which the copy and the change stream follower access
+//! the two deployments. The model test implements them in memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -14,19 +14,22 @@ use crate::definition::{Definition, Identity, Stage};
 /// Receives the batches of a scan.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[&RawDocument]) -> Result<()>;
 
-/// Read-only. Documents and events are majority-committed, so they are never rolled back.
+/// Read-only access to the source. Documents and events are majority-committed, so they are never
+/// rolled back.
 pub(crate) trait Source: Sync {
-    /// A time at or after every write so far.
+    /// A cluster time at or after that of every write so far.
     fn now(&self) -> Result<Time>;
     /// Whether the namespace holds user data that is to be migrated.
     fn is_selected(&self, namespace: &Namespace) -> bool;
-    /// The selected collections and views as they are now, which a rollback can still undo.
+    /// Lists the selected collections and views as they are now. The result may not be
+    /// majority-committed yet, so a rollback can still undo it.
     fn list(&self, scope: &Scope) -> Result<Vec<Definition>>;
     /// The approximate number of documents.
     fn estimate(&self, namespace: &Namespace) -> Result<u64>;
-    /// Reads a collection in natural order. Each document is at least as new as the call.
+    /// Reads a collection in natural order. Each document reflects all writes made before the call.
     fn scan(&self, namespace: &Namespace, scan: Scan<'_>, visit: Visitor<'_>) -> Result<()>;
-    /// Reads documents by `_id`. Fails with `TooLarge` if several exceed `bytes_max` together.
+    /// Reads documents by `_id`. Fails with `TooLarge` if they exceed `bytes_max` together, unless
+    /// only one is requested.
     fn lookup(
         &self,
         namespace: &Namespace,
@@ -38,15 +41,16 @@ pub(crate) trait Source: Sync {
 }
 
 pub(crate) trait Stream {
-    /// Waits briefly if there is no event.
+    /// Returns the next batch of events, after a brief wait if there is none.
     fn poll(&mut self) -> Result<Polled>;
 }
 
-/// Each call is durable when it returns, and may have taken effect if it fails.
+/// Access to the target. Each write is durable when it returns, and may have taken effect even if
+/// it fails.
 pub(crate) trait Target: Sync {
     fn position(&self) -> Result<Position>;
     fn records(&self) -> Result<BTreeMap<Namespace, Record>>;
-    /// `None` removes the record.
+    /// Stores a collection's record; `None` removes it.
     fn save_record(&self, namespace: &Namespace, record: Option<&Record>) -> Result<()>;
     /// Whether the name belongs to a view, or to a collection with documents.
     fn is_occupied(&self, namespace: &Namespace) -> Result<bool>;
@@ -55,16 +59,17 @@ pub(crate) trait Target: Sync {
     /// Succeeds if the collection does not exist.
     fn drop_collection(&self, namespace: &Namespace) -> Result<()>;
     fn rename(&self, from: &Namespace, to: &Namespace) -> Result<()>;
-    /// Changes options and indexes to those of the stage.
+    /// Changes the collection's options and indexes to those that `definition` has at `stage`.
     fn define(&self, definition: &Definition, stage: Stage) -> Result<()>;
-    /// Drops the secondary indexes that `keep` lacks. Returns whether there were any.
+    /// Drops the secondary indexes that `keep` lacks, or all of them if it is `None`. Returns
+    /// whether any was dropped.
     fn drop_indexes(&self, namespace: &Namespace, keep: Option<&Definition>) -> Result<bool>;
     /// Inserts in order, and skips documents whose `_id` exists.
     fn insert(&self, namespace: &Namespace, documents: &[&RawDocument]) -> Result<()>;
     fn existing(&self, namespace: &Namespace, ids: &[Id]) -> Result<HashSet<Id>>;
-    /// Not atomic.
+    /// Applies the writes without a transaction, so a failure can leave them partly applied.
     fn write(&self, namespace: &Namespace, writes: &Writes) -> Result<()>;
-    /// Applies the writes and stores the position, all or nothing.
+    /// Atomically applies the writes and stores `position` in the checkpoint.
     fn commit(&self, writes: &[(&Namespace, Writes)], position: &Position) -> Result<()>;
 }
 
@@ -108,14 +113,15 @@ impl Scan<'_> {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadAt {
-    /// At this time if the source still has that snapshot, otherwise later.
+    /// Read at this time if the source still has that snapshot, and otherwise at a later time.
     Snapshot(Time),
-    /// At this time or later.
+    /// Read at this time or later.
     After(Time),
 }
 
 pub(crate) struct Found {
-    /// In any order. An `_id` can be spelled differently from the requested one.
+    /// The documents, in any order. An `_id` can equal the requested value but have another type,
+    /// such as `1.0` for `1`.
     pub documents: Vec<RawDocumentBuf>,
     /// Whether both the documents and the collection's name were resolved at the requested time.
     pub is_snapshot: bool,
@@ -125,17 +131,17 @@ pub(crate) struct Polled {
     pub changes: Vec<Change>,
     /// Every event up to and including this time has been returned.
     pub complete_until: Time,
-    /// Resumes after this batch.
+    /// The resume token for continuing after this batch.
     pub token: Option<RawDocumentBuf>,
-    /// The source's time when it replied.
+    /// The source's cluster time when it replied.
     pub source_time: Time,
 }
 
-/// Writes to one collection, in the order of the fields.
+/// Writes to one collection. Deletes are applied first, then replacements, then inserts.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     pub deletes: Vec<Id>,
-    /// These keep their place in the natural order, and are inserted if they are missing.
+    /// Upserts. A document that exists keeps its place in the natural order.
     pub replacements: Vec<RawDocumentBuf>,
     pub inserts: Vec<RawDocumentBuf>,
 }
@@ -150,7 +156,7 @@ pub(crate) struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum CopyState {
-    /// Being created, renamed or dropped. Recovery drops it.
+    /// The collection is being created, renamed or dropped. Recovery after a crash drops it.
     Invalid,
     Copying,
     Copied,

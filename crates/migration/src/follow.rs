@@ -1,8 +1,10 @@
-//! Follows the change stream, one batch per step. See the crate's documentation for the argument.
+//! Follows the change stream, one batch per step. The crate's documentation explains why the target
+//! converges.
 //!
-//! The catalog can only be listed as it is now, which is ahead of the stream. A listing therefore
-//! waits until the stream has reached its time, and is void for the names that events touched in
-//! between. Those are listed again.
+//! The source's catalog can only be listed as it is now, which is ahead of the stream. A `Listing`
+//! is therefore applied only once the stream has reached the time at which it was taken. If a
+//! catalog event affects a name in the meantime, the listing is void for that name, which is listed
+//! again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -17,42 +19,45 @@ use crate::progress::Phase;
 use crate::refresh;
 use crate::{Error, Result};
 
-/// A batch takes no further transaction of the source once it has this many events.
+/// Once a batch has this many events, no further source transaction is added to it.
 const BATCH_CHANGES_MAX: usize = 5_000;
-/// The documents of one transaction on the target, whose limit of 32 MiB includes index keys.
+/// The size limit for the documents of one target transaction. It leaves room for index keys, which
+/// count towards the target's limit of 32 MiB.
 const BATCH_BYTES_MAX: usize = 24 << 20;
 /// A transaction whose events need more memory than this is applied in parts.
 const BUFFER_BYTES_MAX: usize = 64 << 20;
-/// An idle stream's position is saved this often, in seconds of the source, to stay in the oplog.
+/// How often an idle stream's position is saved, in seconds of the source's cluster time, so that
+/// the checkpoint does not fall out of the oplog.
 const IDLE_CHECKPOINT_SECONDS: u32 = 5;
 
 pub(crate) struct Follower<'a> {
     context: Context<'a>,
     pub collections: Collections<'a>,
     stream: Option<Box<dyn Stream + 'a>>,
-    /// Events after `position`.
+    /// The events after `position` that were received but not yet applied.
     buffer: VecDeque<Change>,
-    /// Resumes after the buffer.
+    /// The resume token for continuing after the buffered events.
     buffer_end: Option<RawDocumentBuf>,
     /// Every event up to this time is applied or in the buffer.
     received_until: Time,
-    /// The source's time in the last reply.
+    /// The source's cluster time in the stream's last reply.
     source_time: Time,
-    /// May be ahead of the checkpoint, by events that wrote nothing.
+    /// The position after the last applied event. It is ahead of the stored checkpoint if the
+    /// latest events caused no writes.
     position: Position,
     checkpoint_time: Time,
-    /// Shrinks while batches are too large.
+    /// The current limit on events per batch. It shrinks while batches are too large.
     batch_changes: usize,
-    /// The names to list next.
+    /// The namespaces that the next catalog listing must cover.
     outdated: Option<Scope>,
     listing: Option<Listing>,
-    /// Whether every collection has had its indexes built since the start.
+    /// Whether the indexes of all collections have been built since this follower started.
     is_indexed: bool,
 }
 
 struct Listing {
     scope: Scope,
-    /// The source's time when the listing completed.
+    /// The source's cluster time when the listing completed.
     time: Time,
     definitions: Vec<Definition>,
     void: BTreeSet<Namespace>,
@@ -62,7 +67,8 @@ impl<'a> Follower<'a> {
     /// Resumes from the checkpoint, and completes the copy.
     pub fn start(context: Context<'a>) -> Result<Self> {
         let position = context.target.position()?;
-        // Lost history should be reported before a long copy, not after it.
+        // Poll once, so that a checkpoint that has fallen out of the oplog is reported before a
+        // long copy rather than after it.
         context.source.watch(&position)?.poll()?;
         let mut follower = Follower {
             context,
@@ -101,7 +107,8 @@ impl<'a> Follower<'a> {
         if self.next_batch() == 0 {
             self.poll()?;
         }
-        // The target is as old as its last event, or else as the reply that had none.
+        // `shown` is the source time that the target reflects, from which the lag is computed: that
+        // of the last applied event, or of the stream's last reply if there are no events.
         let mut shown = self.buffer.front().map_or(self.source_time, |it| it.time);
         match self.next_batch() {
             0 => self.skip_idle_time()?,
@@ -126,7 +133,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Schedules a listing of everything, for the catalog changes that have no event.
+    /// Schedules a listing of the whole catalog, to detect the changes that have no event.
     pub fn recheck_catalog(&mut self) {
         self.outdated = Some(Scope::All);
     }
@@ -135,7 +142,8 @@ impl<'a> Follower<'a> {
     pub fn drain(&mut self) -> Result<()> {
         self.listing = None;
         self.recheck_catalog();
-        // Catalog events void parts of the first listing. If the source is quiet, the second has none.
+        // Catalog events can void parts of the first listing, so a second one covers those names.
+        // If the source receives no writes, the second listing stays valid.
         for _ in 0..2 {
             if self.outdated.is_some() {
                 self.step()?;
@@ -147,7 +155,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Every event up to this time is applied.
+    /// The time up to which every event has been applied.
     fn reached(&self) -> Time {
         let waiting = self.buffer.front().map(|it| it.time.previous());
         waiting.map_or(self.received_until, |time| time.min(self.received_until))
@@ -165,7 +173,8 @@ impl<'a> Follower<'a> {
                 self.received_until = self.received_until.max(polled.complete_until);
                 self.source_time = polled.source_time;
             }
-            // The cursor timed out during a copy or an index build.
+            // The cursor timed out during a copy or an index build. The next poll reopens it at
+            // `position`.
             Err(Error::CursorLost(_)) => {
                 self.received_until = self.reached();
                 (self.stream, self.buffer_end) = (None, None);
@@ -176,7 +185,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// The number of buffered events to apply next: one barrier, or whole transactions.
+    /// The number of buffered events to apply next: either one barrier (a drop or a rename), or
+    /// whole transactions.
     fn next_batch(&self) -> usize {
         let mut count = 0;
         for change in &self.buffer {
@@ -287,7 +297,8 @@ impl<'a> Follower<'a> {
         for (namespace, changes) in capped {
             self.write_in_chunks(namespace, changes, last.time)?;
         }
-        // Replaying a barrier would cost another copy.
+        // A barrier forces a checkpoint, because replaying it would cause the collection to be
+        // copied again.
         self.checkpoint(&atomic, last.time, last.is_barrier())
     }
 
@@ -304,8 +315,10 @@ impl<'a> Follower<'a> {
         self.collections.note_unpinned_read(namespace)
     }
 
-    /// The target can reject a valid document only because the two are from different times: an index
-    /// that the source has since dropped or had not yet built, or another spelling of the `_id`.
+    /// Writes documents, and works around rejections by dropping indexes and finally by deleting
+    /// and reinserting the documents. The target rejects a valid document only if its state and the
+    /// document are from different times: it has an index that the source has since dropped or had
+    /// not yet built, or stores an equal `_id` with another type.
     fn write_past_rejections(&mut self, namespace: &Namespace, mut writes: Writes) -> Result<()> {
         let Context { source, target, .. } = self.context;
         let write = |writes: &Writes| match target.write(namespace, writes) {
@@ -353,7 +366,8 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Idempotent for all events but barriers, so that a batch can be split and tried again.
+    /// Applies an event's effect on the catalog. This is idempotent for all events but barriers, so
+    /// a batch can be split and retried.
     fn follow_catalog(&mut self, change: &Change) -> Result<()> {
         let namespace = &change.namespace;
         let is_owned = self.collections.identity(namespace).is_some();
@@ -367,8 +381,9 @@ impl<'a> Follower<'a> {
             Kind::Create {
                 uuid: uuid @ Some(_),
             } if !is_owned && self.context.source.is_selected(namespace) => {
-                // Filling it from the stream keeps its first transactions atomic. A capped
-                // collection is copied, because `cloneCollectionAsCapped` emits no inserts.
+                // Fill the new collection from the stream instead of copying it, which keeps its
+                // first transactions atomic. A capped collection is copied, because
+                // `cloneCollectionAsCapped` emits no insert events.
                 let listed = self.context.source.list(&Scope::one(namespace))?.pop();
                 if let Some(definition) = listed
                     && definition.identity.uuid == *uuid
@@ -436,7 +451,8 @@ impl<'a> Follower<'a> {
         for definition in listed.values() {
             self.adopt(definition, Stage::Following)?;
         }
-        // A later listing builds their indexes, when the stream has passed the end of the copy.
+        // List the copied collections again. That listing builds their indexes once the stream has
+        // passed the end of the copy.
         for name in self.collections.copy_pending()? {
             self.mark_outdated(&name);
         }
@@ -457,7 +473,8 @@ impl<'a> Follower<'a> {
             Some(owned) if *owned == definition.identity => {
                 self.context.target.define(definition, stage)
             }
-            // A later event will explain the difference.
+            // The name now belongs to another collection. A later drop or rename event will resolve
+            // that.
             Some(_) => Ok(()),
         }
     }

@@ -8,15 +8,16 @@
 //! names and event size cannot matter, and an event can be processed any number of times.
 //!
 //! Every read returns a majority-committed state that is at least as new as the event that caused
-//! it. If that state is outdated, a later event names the document again. The copy is a read of the
-//! same kind, so it needs no snapshot.
+//! the read. If that state becomes outdated, a later event names the document again. The same holds
+//! for the reads of the initial copy, so the copy needs no snapshot.
 //!
 //! Where the source allows it, a batch of events is read at the cluster time of its last event and
 //! written in one transaction with the checkpoint. Once the stream has passed the end of the copy,
 //! the target therefore moves from one snapshot of the source to the next.
 //!
-//! Until then, documents are from different times. So the target must not reject or delete any on
-//! its own: validators are bypassed, and uniqueness, expiry and capped limits begin at cut-over.
+//! Until then, the target's documents are from different times, so the target must not reject or
+//! delete any on its own: validators are bypassed, and uniqueness, expiry and capped limits take
+//! effect only at cut-over.
 //!
 //! Any failure ends the attempt, and the next one starts from the checkpoint on the target, exactly
 //! as a new process would.
@@ -24,8 +25,9 @@
 //! # Caveats
 //!
 //! The stream is not read while a collection is copied or indexed, so the oplog must cover that
-//! time. It omits time series and the `admin` database, which are compared and refreshed at
-//! cut-over. `follow` and `collections` know only the traits of `endpoints`, and are model-tested.
+//! time. The stream omits time series and the `admin` database, which are compared and refreshed at
+//! cut-over. The modules `follow` and `collections` use only the traits of `endpoints`, and are
+//! tested against an in-memory model.
 #![forbid(unsafe_code)]
 
 mod accounts;

@@ -43,7 +43,7 @@ pub struct MigrateOptions {
     retry_for: u32,
 }
 
-/// The selection as typed, which is stored with the checkpoint.
+/// The `--ns-include` and `--ns-exclude` patterns as typed, which are stored with the checkpoint.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Patterns {
     included: Vec<String>,
@@ -55,8 +55,9 @@ impl MigrateOptions {
         Duration::from_secs(self.retry_for.into())
     }
 
-    /// The selection of a new migration, or of one that began with `stored`. Exclusions can be
-    /// added later. Other inclusions would mean another migration.
+    /// Combines the flags with the `stored` patterns of an unfinished migration, if there is one.
+    /// Exclusions can be added on resume. Different inclusions are an error, because they would
+    /// describe another migration.
     pub(crate) fn patterns(&self, stored: Option<&Patterns>) -> Result<Patterns> {
         let mut patterns = Patterns {
             included: self.ns_include.clone(),
@@ -81,7 +82,8 @@ impl MigrateOptions {
 }
 
 impl Patterns {
-    /// Fails for an inclusion that selects nothing, since a typo would leave data behind.
+    /// Fails if an `--ns-include` pattern matches nothing, since a typo would silently leave data
+    /// unmigrated.
     pub fn check_matches(&self, namespaces: &[String]) -> Result<()> {
         let accounts = ["admin.system.users", "admin.system.roles"];
         for (text, pattern) in self.included.iter().zip(self.selection()?.included) {

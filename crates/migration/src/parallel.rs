@@ -1,4 +1,4 @@
-//! A bounded number of threads over a list of jobs.
+//! Runs a list of jobs on a bounded number of threads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

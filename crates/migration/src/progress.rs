@@ -15,9 +15,9 @@ pub enum Notice<'a> {
     Report(&'a Report),
     /// A document that the target cannot accept.
     Rejected(&'a Rejection),
-    /// Sent every second, and when the phase changes.
+    /// The current status, sent every second and when the phase changes.
     Progress(Status),
-    /// Something was skipped, repeated or is being waited for.
+    /// A warning that something was skipped, retried or is being waited for.
     Warning {
         /// A complete sentence.
         message: &'a str,
@@ -55,9 +55,9 @@ pub enum Phase {
 pub struct Status {
     /// The current phase.
     pub phase: Phase,
-    /// Documents that the latest check, copy or comparison has passed.
+    /// Documents processed so far by the latest check, copy or comparison.
     pub documents: u64,
-    /// An estimate of their total.
+    /// The estimated number of documents that the check, copy or comparison will process.
     pub documents_total: u64,
     /// Documents that a resumed copy found on the target and did not transfer again.
     pub documents_skipped: u64,
@@ -100,7 +100,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// Enters a phase that counts documents.
+    /// Enters a phase that will process about `total` documents, and resets the document counter.
     pub fn count(&self, phase: Phase, total: u64) {
         self.update(|status| (status.documents, status.documents_total) = (0, total));
         self.enter(phase);
@@ -114,7 +114,7 @@ impl<'a> Progress<'a> {
         (self.notify)(Notice::Warning { message });
     }
 
-    /// For findings that every listing of the catalog repeats.
+    /// Emits a warning only the first time, for findings that every listing of the catalog repeats.
     pub fn warn_once(&self, message: &str) {
         if self.is_new(message) {
             self.warn(message);

@@ -12,7 +12,7 @@ use crate::change::{Change, Id, Kind};
 use crate::endpoints::{Found, ReadAt, Source, Writes};
 use crate::{Error, Result};
 
-/// The limit for the documents of one lookup that need not be atomic, and for the `_id`s of any.
+/// The size limit for the documents of one non-atomic lookup, and for the `_id`s of any lookup.
 pub(crate) const CHUNK_BYTES_MAX: usize = 8 << 20;
 
 /// A document whose copy on the target may be outdated.
@@ -22,7 +22,7 @@ pub(crate) struct Stale<'a> {
     pub was_inserted: bool,
 }
 
-/// Each changed document once, in the order of their last inserts.
+/// Lists each changed document once. Inserted documents are in the order of their last inserts.
 pub(crate) fn stale_documents<'a>(changes: &[&'a Change]) -> Vec<Stale<'a>> {
     let mut last_inserts: HashMap<&Id, (usize, bool)> = HashMap::new();
     for (position, change) in changes.iter().enumerate() {
@@ -91,7 +91,8 @@ pub(crate) fn writes(stale: &[Stale<'_>], documents: Vec<RawDocumentBuf>) -> Wri
             }
         }
     }
-    // MongoDB lets a replacement change `_id` from 1 to 1.0, and reports only the old spelling.
+    // MongoDB lets a replacement change `_id` from 1 to 1.0, and its event has only the old form.
+    // The documents left in `found` have such a changed `_id`.
     let mut respelled: Vec<_> = found.into_iter().collect();
     respelled.sort_by(|left, right| left.0.cmp(&right.0));
     for (id, document) in respelled {

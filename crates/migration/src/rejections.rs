@@ -1,4 +1,4 @@
-//! Finds all documents that the target would reject, without a target.
+//! Finds all documents that the target would reject, without connecting to a target.
 //!
 //! Each document is inserted into an empty in-memory collection with the source's indexes, by the
 //! server's own code at the latest feature level. Conflicts between documents are not detected.
@@ -14,21 +14,21 @@ use crate::endpoints::{Scan, Source};
 use crate::progress::{Phase, Progress};
 use crate::{Error, Result, parallel};
 
-/// Further documents of a collection are only counted.
+/// The maximum number of rejected documents reported per collection. The rest are only counted.
 const NAMED_MAX: usize = 1_000;
 
 /// A document that the target cannot store or index.
 #[derive(Debug, Serialize)]
 pub struct Rejection {
-    /// Its collection.
+    /// The document's namespace.
     pub namespace: String,
-    /// Its `_id` in the shell's notation; `None` if that is missing or malformed.
+    /// The document's `_id` in the shell's notation; `None` if it is missing or malformed.
     pub id: Option<String>,
     /// The server's error message.
     pub reason: String,
 }
 
-/// Reads the collections, reports their rejected documents, and returns the number of those.
+/// Scans the collections, reports the documents that would be rejected, and returns their count.
 pub(crate) fn find(
     source: &dyn Source,
     definitions: &[Definition],
@@ -38,7 +38,7 @@ pub(crate) fn find(
     let collections: Vec<_> = definitions.iter().filter(|it| it.has_documents()).collect();
     let mut total = 0;
     for definition in &collections {
-        // Counting measurements would read them all.
+        // Counting a time series would scan all its measurements.
         if definition.identity.shape != Shape::TimeSeries {
             total += source.estimate(&definition.namespace)?;
         }
@@ -64,7 +64,7 @@ pub(crate) fn find(
     Ok(counts.into_iter().sum())
 }
 
-/// Returns the first rejected documents, and the number of all.
+/// Returns up to `NAMED_MAX` rejected documents of a collection, and the total number rejected.
 fn check(
     source: &dyn Source,
     definition: &Definition,
@@ -79,7 +79,7 @@ fn check(
     let (mut named, mut count) = (Vec::new(), 0);
     source.scan(namespace, Scan::Documents, &mut |batch| {
         for &document in batch {
-            // The copy bypasses the validator too.
+            // Bypass the validator, as the real copy does.
             if let Err(error) = collection.check_insert(document.to_owned(), true) {
                 count += 1;
                 if named.len() < NAMED_MAX {

@@ -22,13 +22,14 @@ pub struct Report {
     pub views: usize,
     /// Indexes other than those on `_id`, including search indexes.
     pub indexes: usize,
-    /// An estimate, without the measurements of time series.
+    /// The estimated number of documents, without the measurements of time series.
     pub documents: u64,
     /// Users that will be copied.
     pub users: usize,
     /// Roles that will be copied.
     pub roles: usize,
-    /// Features that the target will lack. They stop the migration unless the user accepts that.
+    /// Features that the target will lack. They stop the migration unless `--skip-unsupported` is
+    /// given.
     pub unsupported: Vec<String>,
     /// Other findings for the user.
     pub notes: Vec<String>,
@@ -165,7 +166,7 @@ fn describe(source: &Deployment<'_>) -> Result<String> {
     })
 }
 
-/// `None` if the source rejects the command.
+/// Runs a command whose result is not essential; `None` if the source rejects it.
 fn optional(
     source: &Deployment<'_>,
     database: &str,

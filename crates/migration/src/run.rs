@@ -1,5 +1,5 @@
-//! One process's part in a migration: the checks before the first write, the lease, and attempts
-//! from the checkpoint until a cut-over or a permanent failure.
+//! The main loop of a migration process. It runs the checks that precede the first write, acquires
+//! the lease, and then retries from the checkpoint until a cut-over or a permanent failure.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -31,19 +31,19 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub struct Environment<'a> {
     /// The source's connection string.
     pub source: &'a str,
-    /// The password of this user of the source, if the connection string has none.
+    /// Returns the password of the given source user. Called if the connection string has none.
     pub source_password: &'a dyn Fn(&str) -> Result<Password>,
     /// The timeout for finding the source's primary, per command.
     pub patience: Duration,
-    /// Not called for a dry run.
+    /// Returns the target's connection settings. Not called for a dry run.
     pub target: &'a dyn Fn() -> Result<Access>,
-    /// Called from several threads.
+    /// Receives progress and warnings. Called from several threads.
     pub notify: &'a (dyn Fn(Notice<'_>) + Sync),
 }
 
 /// Starts or resumes a migration, and returns after a cut-over; a dry run returns `None`.
 ///
-/// If another process requested the cut-over and it fails, this one keeps following.
+/// If another process requested the cut-over and it fails, this process keeps following.
 pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Option<Outcome>> {
     let progress = Progress::new(environment.notify);
     let driver = Driver::open(
@@ -62,7 +62,8 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         source.selection = options.patterns(Some(&checkpoint.patterns))?.selection()?;
         check_same_source(&source, &checkpoint, &pool)?;
     }
-    // A running process would not know what to copy again.
+    // A cut-over can be delegated to a running migration process, but not with `--recopy`, which
+    // that process would not see.
     let can_delegate = options.cut_over && options.recopy.is_empty();
     let free = match lease::wait(&pool, can_delegate, &progress)? {
         Waited::Free(stored) => stored,
@@ -101,7 +102,7 @@ pub fn run(options: &MigrateOptions, environment: &Environment<'_>) -> Result<Op
         progress: &progress,
         options,
     };
-    // `Lease::check` reports a failed renewal.
+    // A failed renewal is ignored here, because `Lease::check` reports it before the next write.
     let result = with_heartbeat([&|| drop(lease.renew()), &|| progress.emit()], || {
         migration.take_over(checkpoint, unfinished.is_some())?;
         migration.run()
@@ -129,7 +130,7 @@ fn dry_run(
     progress: &Progress<'_>,
 ) -> Result<()> {
     match survey(source, None, options, progress) {
-        // One run reports both kinds of problem.
+        // Check the documents even if features are unsupported, so that one run reports both.
         surveyed @ (Ok(_) | Err(Error::Unsupported)) if !options.catalog_only => {
             check_documents(source, options, progress).and(surveyed.map(drop))
         }
@@ -221,7 +222,8 @@ impl Migration<'_> {
         }
     }
 
-    /// Returns `None` if the process that requested the cut-over no longer waits for it.
+    /// Copies, follows and cuts over, starting from the checkpoint. Returns `None` if the process
+    /// that requested the cut-over no longer waits for it.
     fn attempt(&self, has_followed: &mut bool) -> Result<Option<Outcome>> {
         let (lease, options) = (self.target.lease, self.options);
         let context = Context {
@@ -278,7 +280,8 @@ impl Migration<'_> {
     }
 }
 
-/// Repeats the tasks while `work` runs. A task can block, so each has its own thread.
+/// Runs each task once per `RENEWAL_INTERVAL` while `work` runs. A task can block, so each has its
+/// own thread.
 fn with_heartbeat<T, const N: usize>(
     tasks: [&(dyn Fn() + Sync); N],
     work: impl FnOnce() -> T,
@@ -304,19 +307,21 @@ fn survey(
     progress: &Progress<'_>,
 ) -> Result<Vec<Definition>> {
     let definitions = source.list(&Scope::All)?;
-    // The report's reads have the source's default read concern, which can be `majority`.
+    // The report's reads use the source's default read concern. If that is `majority`, they could
+    // block indefinitely, whereas this wait is bounded.
     source.await_majority()?;
     let report = Report::new(source, &definitions, &Accounts::read(source, target)?)?;
     progress.report(&report);
     if !report.unsupported.is_empty() && !options.skip_unsupported {
         return Err(Error::Unsupported);
     }
-    // Finds a missing privilege before anything is written.
+    // Open a change stream now, to detect a missing privilege before anything is written.
     source.watch(&Position::At(source.now()?))?.poll()?;
     Ok(definitions)
 }
 
-/// Both checks keep a mistyped command from writing to the source.
+/// Checks that the target differs from the source and is a Collection Store cluster. Both checks
+/// keep a mistyped command from writing to the source.
 fn check_target(source: &Deployment<'_>, pool: &Pool) -> Result<()> {
     let hello = pool.run("admin", &rawdoc! { "hello": 1 })?;
     let process = hello
@@ -344,7 +349,8 @@ fn check_same_source(source: &Deployment<'_>, checkpoint: &Checkpoint, pool: &Po
         if now.hosts.iter().any(|host| before.hosts.contains(host)) {
             return Ok(());
         }
-        // Hosts can be replaced, and a router or a standalone server lists none.
+        // Fall back to comparing collection UUIDs, because hosts can be replaced, and a mongos or a
+        // standalone server lists no hosts.
         let records = checkpoint::records(pool)?;
         let uuids: Vec<_> = records
             .iter()

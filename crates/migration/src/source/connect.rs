@@ -1,5 +1,5 @@
-//! Opens the official driver on a connection string, with the system's trust store and a password
-//! from elsewhere. No error quotes the string's user information.
+//! Connects to the source with the official driver, using the system's trust store and a separately
+//! supplied password. No error quotes the connection string's user name or password.
 
 use std::io::Write;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 
 use crate::{Error, Result};
 
-/// `password` is called if the string names a user without one.
+/// Creates the driver's client. `password` is called if `uri` names a user without a password.
 pub(super) async fn open(
     uri: &str,
     patience: Duration,
@@ -25,7 +25,7 @@ pub(super) async fn open(
         .app_name
         .get_or_insert_with(|| "cstore migrate".to_owned());
     options.server_selection_timeout.get_or_insert(patience);
-    // A lagging secondary would make the cut-over miss writes.
+    // Ignore the read preference: a lagging secondary would make the cut-over miss writes.
     options.selection_criteria = None;
     if let Some(credential) = &mut options.credential
         && credential.password.is_none()
@@ -46,7 +46,8 @@ pub(super) async fn open(
         })?;
         tls.ca_file_path = roots.as_ref().map(|file| file.path().to_owned());
     }
-    // The driver reads the file here, once.
+    // The driver reads the CA file only in this call, so the temporary file can be deleted after
+    // it.
     let client = Client::with_options(options).map_err(failed);
     drop(roots);
     client
@@ -65,7 +66,8 @@ fn parse(uri: &str) -> Result<ConnectionString> {
     let (user, rest) = uri[scheme.len()..]
         .rsplit_once('@')
         .unwrap_or(("", &uri[scheme.len()..]));
-    // The driver would take the start of such a password for a port, and quote it.
+    // If a password has an unescaped `/` or `?`, the driver would parse its start as a port number,
+    // and quote that in an error.
     if user.contains(['/', '?']) {
         return Err(invalid(escape));
     }
@@ -78,7 +80,8 @@ fn parse(uri: &str) -> Result<ConnectionString> {
     })
 }
 
-/// The driver accepts roots only as a file. `None` if the system has none; the driver's own apply.
+/// Writes the system's root certificates to a temporary file, because the driver accepts them only
+/// as a file. `None` if the system has none, in which case the driver uses its built-in roots.
 fn system_roots() -> std::io::Result<Option<NamedTempFile>> {
     let certificates = rustls_native_certs::load_native_certs().certs;
     if certificates.is_empty() {

@@ -30,8 +30,9 @@ const READ_COMMANDS: [&str; 9] = [
     "listIndexes",
     "ping",
 ];
-/// Network failures, elections, shutdowns, killed operations, stale routing, and a restarted server
-/// that has not loaded its configuration (94, 109) or the keys that sign cluster times (211) yet.
+/// The error codes that are retried: network failures, elections, shutdowns, killed operations,
+/// stale routing, and a restarted server that has not yet loaded its configuration (94, 109) or the
+/// keys that sign cluster times (211).
 const UNAVAILABLE_CODES: &[i32] = &[
     6, 7, 24, 63, 89, 90, 91, 94, 109, 133, 134, 150, 189, 202, 211, 234, 262, 9001, 10107, 11600,
     11601, 11602, 13435, 13436,
@@ -41,7 +42,8 @@ const HISTORY_LOST_CODES: [i32; 2] = [280, 286];
 pub(crate) const UNAUTHORIZED: i32 = 13;
 pub(crate) const MAX_TIME_EXPIRED: i32 = 50;
 
-/// Never shut down: a task of the driver panics if another one is cancelled before it.
+/// The driver's runtime. It is never shut down, because a driver task panics if another task is
+/// cancelled before it.
 static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -50,19 +52,19 @@ static RUNTIME: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
 });
 
 pub(crate) struct Driver {
-    /// `None` only while dropping.
+    /// `None` only during `drop`.
     client: Option<Client>,
     runtime: &'static Runtime,
 }
 
-/// A failed command, for the callers that handle some codes.
+/// A failed command with the server's error code, for callers that handle specific codes.
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub code: Option<i32>,
     pub error: Error,
 }
 
-/// Reads ahead by at most two batches of 16 MiB.
+/// A blocking cursor, which reads ahead by at most two batches of 16 MiB.
 pub(crate) struct Cursor(mpsc::Receiver<mongodb::error::Result<RawBatch>>);
 
 impl Driver {
@@ -88,7 +90,8 @@ impl Driver {
             .block_on(async { database.run_raw_command(command).await })?)
     }
 
-    /// `await_time` limits how long a change stream waits for an event.
+    /// Runs a command that opens a cursor. `await_time` limits how long a change stream waits for
+    /// an event.
     pub fn cursor(
         &self,
         database: &str,
@@ -116,7 +119,7 @@ impl Driver {
         Cursor(receiver)
     }
 
-    /// All results of a command that returns few.
+    /// Collects all results of a cursor command in memory. Only for small results.
     pub fn all(
         &self,
         database: &str,
@@ -147,7 +150,7 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        // The client spawns a task to end its sessions.
+        // Dropping the client spawns a task that ends its sessions, which needs a runtime context.
         let _context = self.runtime.enter();
         self.client = None;
     }

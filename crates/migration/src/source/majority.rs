@@ -1,9 +1,10 @@
-//! Bounds the waits for the source's commit point.
+//! Bounds the waits for the source's majority commit point.
 //!
 //! A primary can keep its role without a majority of data-bearing members, for example with an
-//! arbiter's vote. It then reports no error: majority reads block, and the change stream stays empty.
-//! These waits continue in place instead of starting another attempt, which would wait for a later
-//! time and so never catch up with a majority that merely lags.
+//! arbiter's vote. It then reports no error: majority reads block, and the change stream stays
+//! empty. A wait that times out is repeated for the same cluster time. Restarting the migration
+//! attempt instead would wait for a later time, and so never catch up with a majority that merely
+//! lags.
 
 use std::time::{Duration, Instant};
 
@@ -16,26 +17,28 @@ use super::{Deployment, PROBE_COLLECTION, Topology};
 use crate::change::Time;
 use crate::{Error, Result};
 
-/// How long a healthy primary may take to reach a majority.
+/// How long a healthy primary may take to replicate a write to a majority.
 pub(super) const MAJORITY_MS: i32 = 10_000;
-/// An idle shard advances its stream only every ten seconds.
+/// The wait before a sharded source counts as stalled. It is longer because an idle shard advances
+/// its change stream only every ten seconds.
 const SHARDED_GRACE: Duration = Duration::from_secs(60);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Deployment<'_> {
-    /// Waits until majority reads are possible, which after a crash needs a first commit.
+    /// Waits until majority reads are possible. After a crash, the source must first commit a
+    /// write.
     pub fn await_majority(&self) -> Result<()> {
         let database = self.only_database().unwrap_or("admin");
         self.await_commit(&Namespace::new(database, PROBE_COLLECTION), None)
     }
 
-    /// Waits until a majority read of `namespace` at `time` does not block. A time limit on that
-    /// read itself would also count its scan.
+    /// Waits until a majority read of `namespace` at `time` does not block. This uses a separate
+    /// probe, because `maxTimeMS` on the real read would also limit its scan.
     pub(super) fn await_commit(&self, namespace: &Namespace, time: Option<Time>) -> Result<()> {
         let collection = match self.topology {
             Topology::Standalone => return Ok(()),
             Topology::ReplicaSet => PROBE_COLLECTION,
-            // Without a filter, the router asks every shard of the collection.
+            // Probe the collection itself: without a filter, mongos asks every shard that holds it.
             Topology::Sharded => &namespace.collection,
         };
         let mut concern = rawdoc! { "level": "majority" };
@@ -56,7 +59,7 @@ impl Deployment<'_> {
                     code: Some(MAX_TIME_EXPIRED),
                     ..
                 }) => self.tolerate_stall(started.elapsed())?,
-                // If the rejection matters, the read that follows reports it.
+                // Ignore a rejected probe. If the cause matters, the read that follows reports it.
                 Err(Failure {
                     error: Error::Failed(_),
                     ..
@@ -66,7 +69,8 @@ impl Deployment<'_> {
         }
     }
 
-    /// Warns about a commit point that has been awaited for this long, and fails after `--retry-for`.
+    /// Handles a commit point that has been stalled for `waited`: warns after a grace period, and
+    /// fails after `--retry-for`.
     pub(super) fn tolerate_stall(&self, waited: Duration) -> Result<()> {
         let grace = match self.topology {
             Topology::Sharded => SHARDED_GRACE,

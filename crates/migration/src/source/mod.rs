@@ -32,15 +32,19 @@ const SNAPSHOT_WIRE_VERSION: i64 = 13;
 pub(crate) const EXPANDED_EVENTS_WIRE_VERSION: i64 = 17;
 /// MongoDB 7.0: a snapshot read resolves the collection's name at the snapshot's time.
 const SNAPSHOT_CATALOG_WIRE_VERSION: i64 = 21;
-/// `InvalidOptions`, `SnapshotTooOld` and `SnapshotUnavailable`.
+/// The errors of a snapshot read that the source cannot serve: `InvalidOptions`, `SnapshotTooOld`
+/// and `SnapshotUnavailable`.
 const NO_SNAPSHOT_CODES: [i32; 3] = [72, 239, 246];
-/// The collection was dropped, or replaced by a view.
+/// The errors for a collection that was dropped, or replaced by a view.
 const GONE_CODES: [i32; 2] = [26, 166];
-/// It need not exist. A user who can watch its database can read it.
+/// The collection that probe reads query. It need not exist, and any user who can watch its
+/// database can read it.
 const PROBE_COLLECTION: &str = "cstore_probe";
-/// The second is `LinearizableReadConcernError`.
+/// The errors of a linearizable read that cannot confirm the primary: `MaxTimeMSExpired` and
+/// `LinearizableReadConcernError`.
 const UNCONFIRMED_CODES: [i32; 2] = [MAX_TIME_EXPIRED, 187];
-/// The checkpoint of a migration into the source, and the staging collections of a restore.
+/// The collections of `admin` that are never migrated: the state of an earlier migration into the
+/// source, and the staging collections of a restore.
 const ADMIN_INTERNAL: [&str; 3] = [crate::target::STATE_COLLECTION, "temproles", "tempusers"];
 
 pub(crate) struct Deployment<'a> {
@@ -49,12 +53,13 @@ pub(crate) struct Deployment<'a> {
     pub topology: Topology,
     pub wire_version: i64,
     pub address: Address,
-    /// Identifies the primary's process.
+    /// The primary's `topologyVersion.processId`, used to detect that the target is the same
+    /// server.
     pub process: Option<ObjectId>,
     /// How long to wait for a majority.
     retry_for: Duration,
     stall_warned: Mutex<Option<Instant>>,
-    /// Whether it has answered that it has no search.
+    /// Whether the source has replied that it does not support search.
     lacks_search: AtomicBool,
     progress: &'a Progress<'a>,
 }
@@ -66,7 +71,7 @@ pub(crate) enum Topology {
     Sharded,
 }
 
-/// How the deployment names itself. A standalone server or a router has neither field.
+/// The replica set name and hosts from `hello`. A standalone server or a mongos reports neither.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Address {
     pub replica_set: Option<String>,
@@ -123,9 +128,9 @@ impl<'a> Deployment<'a> {
         })
     }
 
-    /// On a direct connection the driver keeps reading from a member that has stepped down. Its
-    /// data and its change stream agree with each other however far it lags, so the cut-over would
-    /// find nothing missing.
+    /// Fails if the connected member is no longer the primary. On a direct connection the driver
+    /// keeps reading from a member that has stepped down. That member's data and change stream
+    /// agree with each other however far it lags, so the cut-over would not notice missing writes.
     fn require_primary(&self) -> Result<()> {
         let hello = self.driver.run("admin", rawdoc! { "hello": 1 })?;
         if hello.get_bool("isWritablePrimary").unwrap_or(false) {
@@ -138,8 +143,9 @@ impl<'a> Deployment<'a> {
         )))
     }
 
-    /// A primary that is cut off from the majority still answers `hello` as the primary, while its
-    /// successor accepts writes. It cannot complete a linearizable read.
+    /// Confirms with a linearizable read that the member is still the primary. `hello` is not
+    /// enough: a primary that is cut off from the majority still reports itself as primary, while
+    /// its successor accepts writes.
     pub fn confirm_primary(&self) -> Result<()> {
         if self.topology != Topology::ReplicaSet {
             return Ok(());
@@ -160,7 +166,8 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    /// Watching only that database needs no privileges on others.
+    /// The database to which the selection is confined, if there is one. Watching only that
+    /// database needs no privileges on other databases.
     fn only_database(&self) -> Option<&str> {
         let mut databases = self.selection.included.iter().map(|it| it.database());
         let first = databases.next()??;
@@ -172,7 +179,8 @@ impl<'a> Deployment<'a> {
         if let Some(only) = self.only_database() {
             return Ok(vec![only.to_owned()]);
         }
-        // By default, the databases that the user cannot read would be left out silently.
+        // Without `authorizedDatabases: false`, the databases that the user cannot read would be
+        // left out silently.
         let list = rawdoc! { "listDatabases": 1, "nameOnly": true, "authorizedDatabases": false };
         let reply = self.driver.run("admin", list)?;
         let rows = reply.get_array("databases")?.iter();
@@ -184,7 +192,8 @@ impl<'a> Deployment<'a> {
                     .iter()
                     .any(|it| it.database().is_none_or(|it| it == name))
         };
-        // No name contains a NUL, so only a pattern for the whole database matches this one.
+        // No collection name contains a NUL, so only a pattern that excludes the whole database
+        // matches this test name.
         let is_excluded = |name: &str| {
             self.selection
                 .excluded
@@ -206,7 +215,8 @@ impl<'a> Deployment<'a> {
         has_events && self.topology != Topology::Standalone && namespace.database != "admin"
     }
 
-    /// None if the source has no search, or refuses to list them.
+    /// Lists a collection's search indexes; empty if the source has no search or refuses to list
+    /// them.
     fn search_indexes(&self, namespace: &Namespace) -> Result<Vec<Document>> {
         if self.lacks_search.load(Ordering::Relaxed) {
             return Ok(Vec::new());
@@ -328,7 +338,8 @@ impl<'a> Deployment<'a> {
             Ok(found)
         };
         match read(MAJORITY_MS) {
-            // The read is slow, or a new primary has not committed this time yet.
+            // The read is slow, or a new primary has not majority-committed the read's time yet.
+            // Wait for the commit, and then retry without a time limit.
             Err(Failure {
                 code: Some(MAX_TIME_EXPIRED),
                 ..
@@ -347,12 +358,14 @@ impl Source for Deployment<'_> {
         let time = match self.topology {
             Topology::Standalone => return Ok(Time::default()),
             Topology::ReplicaSet => {
-                // In this order: the time then covers every write acknowledged before this call.
+                // Check the role first, so that the time covers every write acknowledged before
+                // this call.
                 self.require_primary()?;
                 let reply = self.driver.run("admin", rawdoc! { "ping": 1 })?;
                 reply.get_timestamp("operationTime")?
             }
-            // A router learns of the writes through other routers only by asking the shards.
+            // A mongos learns of writes made through other routers only from the shards, and
+            // `listDatabases` contacts them.
             Topology::Sharded => {
                 let reply = self
                     .driver

@@ -1,4 +1,5 @@
-//! The source's change stream, and how far each of its batches is known to be complete.
+//! Reads the source's change stream, and determines for each batch the cluster time up to which all
+//! events have been received.
 
 use std::time::{Duration, Instant};
 
@@ -11,10 +12,12 @@ use crate::Result;
 use crate::change::{Change, Position, Time};
 use crate::endpoints::{Polled, Source, Stream};
 
-/// Limits how often an idle source is asked for its time.
+/// How long the stream must be idle before it is checked for a stall. This limits how often an idle
+/// source is asked for its cluster time.
 const IDLE_BEFORE_STALL_CHECK: Duration = Duration::from_secs(2);
 
-/// The last transaction of a burst is known to be complete only after this wait.
+/// How long a poll waits for events. The last transaction of a burst is known to be complete only
+/// after an empty poll, so this wait delays it.
 const AWAIT_TIME: Duration = Duration::from_millis(200);
 
 pub(super) struct ChangeStream<'a> {
@@ -26,7 +29,7 @@ pub(super) struct ChangeStream<'a> {
     stalled: Duration,
 }
 
-/// The stream of a standalone server, which has none.
+/// An empty stream for a standalone server, which has no change streams.
 pub(super) struct NoChanges;
 
 impl<'a> ChangeStream<'a> {
@@ -41,7 +44,7 @@ impl<'a> ChangeStream<'a> {
     }
 
     fn open(&self) -> Cursor {
-        // `startAfter`, unlike `resumeAfter`, continues after the database was dropped.
+        // `startAfter`, unlike `resumeAfter`, can resume after the watched database was dropped.
         let mut stage = match &self.position {
             Position::At(time) => rawdoc! { "startAtOperationTime": Timestamp::from(*time) },
             Position::After(token) => rawdoc! { "startAfter": token.clone() },
@@ -87,7 +90,8 @@ impl Stream for ChangeStream<'_> {
         let complete_until = match changes.last() {
             // The next batch may have more events of the same transaction.
             Some(last) => last.time.previous(),
-            // A first batch does not wait, and a router promises only the times before its token.
+            // Events at the token's own time may still follow: a first batch does not wait for
+            // events, and a mongos guarantees only the times before its token.
             None if is_first || self.source.topology == Topology::Sharded => token_time.previous(),
             None => token_time,
         };

@@ -67,7 +67,8 @@ impl Checkpoint {
         })
     }
 
-    /// The update of the position, which matches nothing once another process has taken over.
+    /// Builds the command that stores `position` in the checkpoint. It filters on `owner`, so it
+    /// matches nothing once another process has taken over.
     pub fn advance(owner: Uuid, position: &Position) -> Result<RawDocumentBuf> {
         let position = bson::serialize_to_bson(&match position {
             Position::At(time) => StoredPosition::At((*time).into()),
@@ -116,7 +117,7 @@ pub(super) fn save_record(
     put(pool, &id, bson::serialize_to_document(&stored)?)
 }
 
-/// Hands all collections over to the application.
+/// Deletes all collection records, so that the migration no longer owns any collection.
 pub(crate) fn remove_records(pool: &Pool) -> Result<()> {
     delete(pool, rawdoc! { "identity": { "$exists": true } })
 }

@@ -14,18 +14,19 @@ use crate::{Error, Result};
 
 /// The fields of an index that `collMod` can change.
 const CONVERTIBLE: [&str; 4] = [EXPIRY, "hidden", "prepareUnique", "unique"];
-/// The source has two indexes that differ only in uniqueness, so the second has to wait.
+/// `IndexOptionsConflict` and `IndexKeySpecsConflict`. They are expected if two source indexes
+/// differ only in uniqueness: the second cannot be built until the cut-over enables uniqueness.
 const INDEX_CONFLICT_CODES: [i32; 2] = [85, 86];
 
 /// A collection or view as the target lists it.
 pub(super) struct Listed {
     pub options: Document,
-    /// Without the `_id` index.
+    /// The indexes other than the `_id` index.
     pub indexes: Vec<Document>,
 }
 
 impl Cluster<'_> {
-    /// How the target differs from the final definition.
+    /// Describes each difference between the target's collection and its final definition.
     pub fn differences(&self, definition: &Definition) -> Result<Vec<String>> {
         let Some(listed) = self.describe(&definition.namespace)? else {
             return Ok(vec!["missing on the target".to_owned()]);
@@ -138,7 +139,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Returns whether the index now matches.
+    /// Tries to convert `index` to `wanted` with `collMod`, and returns whether it succeeded.
     fn convert_index(
         &self,
         namespace: &Namespace,
@@ -160,7 +161,8 @@ impl Cluster<'_> {
         Ok(true)
     }
 
-    /// Builds them in one scan if possible. A failure is kept for [`Cluster::differences`].
+    /// Builds the indexes in one scan, or one by one if that fails. A failed build is recorded for
+    /// [`Cluster::differences`].
     fn build_indexes(
         &self,
         namespace: &Namespace,
@@ -226,7 +228,7 @@ pub(super) fn named<'a>(indexes: &'a [Document], like: &Document) -> Option<&'a 
     indexes.iter().find(|it| index_name(it) == index_name(like))
 }
 
-/// The fields of the `collMod` that turns one set of options into the other.
+/// The `collMod` fields that change the options from `current` to `wanted`.
 fn option_changes(current: &Document, wanted: &Document) -> Document {
     let mut changes = Document::new();
     for (option, field, default) in [
@@ -250,7 +252,8 @@ fn option_changes(current: &Document, wanted: &Document) -> Document {
     changes
 }
 
-/// The `collMod`s that turn one index into the other; `None` if it has to be rebuilt.
+/// The `collMod` steps that change an index from `current` to `wanted`; `None` if it has to be
+/// rebuilt.
 fn conversion(current: &Document, wanted: &Document) -> Option<Vec<Document>> {
     if !is_equivalent_in(current, wanted, |name| !CONVERTIBLE.contains(&name)) {
         return None;

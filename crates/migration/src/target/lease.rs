@@ -1,11 +1,13 @@
-//! Lets one process at a time work on a migration, and carries a cut-over request to it.
+//! A lease that lets only one process at a time work on a migration. Other processes also use the
+//! lease document to ask the holder for a cut-over.
 //!
 //! The holder increments a counter on the target every second. Another process takes over after
-//! seeing it unchanged for five seconds, so no clocks are compared. The holder writes only within
-//! three seconds of a renewal, and its transactions also check the owner.
+//! seeing the counter unchanged for five seconds, so no clocks are compared. The holder writes only
+//! within three seconds of a renewal, and its transactions also check the checkpoint's owner.
 //!
-//! A request lapses unless its process keeps waiting. Otherwise an interrupted `--cut-over` would
-//! end the migration later, after the application has resumed its writes.
+//! A cut-over request expires unless the requesting process keeps renewing it. Otherwise an
+//! interrupted `--cut-over` would end the migration later, after the application has resumed its
+//! writes.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -22,14 +24,15 @@ use crate::{Error, Outcome, Result};
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 const VALIDITY: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Counting polls rather than time ignores an outage of the target, which stops the holder too.
+/// The number of polls without a renewal after which the lease is free. Counting polls rather than
+/// time excludes an outage of the target, during which the holder cannot renew either.
 const STALE_POLLS: usize = 25;
-/// How many renewals a request outlives its process.
+/// The number of lease renewals for which a cut-over request stays valid after it was last renewed.
 const REQUEST_RENEWALS: i64 = 3;
 
 pub(crate) struct Lease<'a> {
     pool: &'a Pool,
-    /// Also the session of the holder's transactions.
+    /// The holder's id, which is also the session id of its transactions.
     pub owner: Uuid,
     renewed: Mutex<Instant>,
     is_lost: AtomicBool,
@@ -45,7 +48,7 @@ pub(crate) struct Stored {
     renewals: i64,
     /// The pending cut-over request.
     request: Option<Uuid>,
-    /// It lapses when `renewals` passes this.
+    /// The request expires when `renewals` exceeds this value.
     requested_until: i64,
     /// The last request that was answered, and its [`Outcome`] as JSON.
     answered: Option<Uuid>,
@@ -60,13 +63,14 @@ impl Stored {
 }
 
 pub(crate) enum Waited {
-    /// No process renews the lease.
+    /// The lease was released or has expired.
     Free(Stored),
     /// The holder has done the requested cut-over.
     Answered(Outcome),
 }
 
-/// Waits for the lease to be free. A running holder is asked to cut over, or else is an error.
+/// Waits for the lease to be free. If another process still renews it, asks that process to cut
+/// over if `cut_over` is set, and fails otherwise.
 pub(crate) fn wait(pool: &Pool, cut_over: bool, progress: &Progress<'_>) -> Result<Waited> {
     let request = Uuid::new();
     let (mut stored, mut unchanged) = (read(pool)?, 0);
@@ -105,10 +109,10 @@ pub(crate) fn wait(pool: &Pool, cut_over: bool, progress: &Progress<'_>) -> Resu
 }
 
 impl<'a> Lease<'a> {
-    /// Fails if the lease has changed since it was seen to be free.
+    /// Takes the lease. Fails if it has changed since `free` was read.
     pub fn acquire(pool: &'a Pool, free: &Stored) -> Result<Self> {
         let (owner, started) = (Uuid::new(), Instant::now());
-        // Its duplicate key error is the usual case.
+        // Create the lease document. It usually exists, so the duplicate key error is ignored.
         let insert = rawdoc! { "insert": STATE_COLLECTION, "documents": [{ "_id": "lease", "renewals": 0_i64 }] };
         pool.run("admin", &insert)?;
         let filter = doc! { "$or": [{ "renewals": free.renewals }, { "owner": owner }] };
@@ -120,8 +124,8 @@ impl<'a> Lease<'a> {
             return Err(already_running(&read(pool)?));
         }
         if let Some(previous) = free.owner {
-            // Its open transaction would hold its locks for a minute. Another user's cannot be
-            // killed, and is waited for.
+            // Kill the previous holder's session, whose open transaction would hold its locks for a
+            // minute. Another user's session cannot be killed; its transaction has to time out.
             let _ = pool.run(
                 "admin",
                 &rawdoc! { "killSessions": [{ "id": Binary::from(previous) }] },
@@ -144,7 +148,8 @@ impl<'a> Lease<'a> {
         Ok(())
     }
 
-    /// Must precede every write.
+    /// Confirms that this process holds the lease, and renews it if needed. Must precede every
+    /// write.
     pub fn check(&self) -> Result<()> {
         if self.is_lost.load(Ordering::Relaxed) {
             return Err(Error::Superseded);
@@ -198,7 +203,7 @@ fn read(pool: &Pool) -> Result<Stored> {
     Ok(stored.transpose()?.unwrap_or_default())
 }
 
-/// Returns the new lease, or `None` if the filter did not match.
+/// Updates the lease document and returns its new state; `None` if the filter did not match.
 fn modify(pool: &Pool, mut filter: Document, update: Document) -> Result<Option<Stored>> {
     filter.insert("_id", "lease");
     let command =

@@ -1,4 +1,4 @@
-//! The target cluster, written under the lease.
+//! The target cluster. A process writes to it only while it holds the migration's lease.
 
 pub(crate) mod checkpoint;
 mod definitions;
@@ -28,11 +28,12 @@ use lease::Lease;
 use pool::Pool;
 use writes::Batch;
 
-/// In the `admin` database.
+/// The collection in the `admin` database that holds the migration's state.
 pub(crate) const STATE_COLLECTION: &str = "cstore_migration";
 const NAMESPACE_NOT_FOUND: i32 = 26;
 const NAMESPACE_EXISTS: i32 = 48;
-/// The target aborts a transaction after 60 s, and would do so at every retry of the same batch.
+/// A batch whose transaction takes longer than this is split. The target aborts a transaction after
+/// 60 s, and would do so at every retry of the same batch.
 const TRANSACTION_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct Cluster<'a> {
@@ -40,7 +41,8 @@ pub(crate) struct Cluster<'a> {
     pub lease: &'a Lease<'a>,
     progress: &'a Progress<'a>,
     transaction_number: AtomicI64,
-    /// By collection and index name. They are not tried again before the cut-over.
+    /// The errors of failed index builds, by collection and index name. These builds are not
+    /// retried before the cut-over.
     failed_builds: Mutex<BTreeMap<(Namespace, String), String>>,
 }
 
@@ -181,7 +183,8 @@ impl Target for Cluster<'_> {
     fn create(&self, definition: &Definition) -> Result<()> {
         let namespace = &definition.namespace;
         match self.command(namespace, "create", definition.options_at(Stage::Copying))? {
-            // The name was just freed, so this is the retry of a command that succeeded.
+            // The name was just freed, so `NamespaceExists` means that the command succeeded and
+            // was then retried.
             Ok(())
             | Err(ClientError::Command {
                 code: NAMESPACE_EXISTS,
@@ -226,8 +229,9 @@ impl Target for Cluster<'_> {
     }
 
     fn insert(&self, namespace: &Namespace, documents: &[&RawDocument]) -> Result<()> {
-        // An unordered insert continues after a rejected document, which would lose its place in the
-        // natural order once it is fixed.
+        // End the batch at each malformed document. An unordered insert would continue after
+        // rejecting it, and the document would lose its place in the natural order once it is
+        // fixed.
         for run in documents.split_inclusive(|it| well_formed(it, NESTING_MAX).is_err()) {
             let run = run.iter().map(|&it| it.to_owned());
             writes::inserts(namespace, run).try_for_each(|batch| self.send(&batch, true))?;
@@ -260,7 +264,7 @@ impl Target for Cluster<'_> {
             .pool
             .with(|client| self.run_transaction(client, number, advance, writes));
         if result.is_err() {
-            // Releases its locks, unless the failure has already ended it.
+            // Abort the transaction to release its locks. The failure may have ended it already.
             let abort = self.in_transaction(number, rawdoc! { "abortTransaction": 1 });
             let _ = self.pool.run("admin", &abort);
         }

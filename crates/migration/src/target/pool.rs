@@ -9,15 +9,18 @@ use parking_lot::Mutex;
 use crate::endpoints::Visitor;
 use crate::{Error, Result};
 
-/// An index build replies only when it is complete, and a primary whose machine has failed never
-/// does. So the command is repeated this often, which joins the running build.
+/// The reply timeout of an index build. A build replies only when it is complete, and a primary
+/// whose machine has failed never replies. So the command is resent after each timeout, and joins
+/// the running build.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
-/// `TransactionTooLarge`, and a transaction's share of the memory.
+/// The errors of a transaction that exceeds the size limit (`TransactionTooLarge`) or its share of
+/// the target's memory.
 const TOO_LARGE_CODES: [i32; 2] = [257, 462];
-/// A cursor or transaction that a restart or failover ended, a write conflict, a killed operation.
+/// The errors that a new attempt can overcome: a cursor or transaction that a restart or failover
+/// ended, a write conflict, and a killed operation.
 const INTERRUPTED_CODES: [i32; 6] = [43, 112, 175, 237, 251, 11601];
 
-/// Has as many connections as threads have used it at once.
+/// A connection pool, which grows to the number of threads that use it concurrently.
 pub(crate) struct Pool {
     access: Access,
     idle: Mutex<Vec<Client>>,
@@ -38,7 +41,7 @@ impl Pool {
         if result.is_ok() {
             self.idle.lock().push(client);
         } else {
-            // After a failover, the idle connections are stale too.
+            // The error may be due to a failover, after which the idle connections are stale too.
             self.idle.lock().clear();
         }
         result

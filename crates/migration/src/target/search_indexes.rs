@@ -2,7 +2,7 @@
 //! the background, and the migration does not wait for that.
 //!
 //! An index that only the target has is kept: the user may have prepared it for the cut-over, and
-//! the source may be unable to list its own.
+//! the source may be unable to list its search indexes.
 
 use bson::{Document, doc};
 use data_transfer::search_indexes::{list_command, models};
@@ -14,7 +14,8 @@ use crate::definition::{Definition, index_name};
 use crate::{Error, Result};
 
 impl Cluster<'_> {
-    /// A rejected change causes a warning here, and a difference at the cut-over.
+    /// Creates or replaces search indexes to match the definition. A rejected change causes a
+    /// warning here, and is reported as a difference at the cut-over.
     pub(super) fn change_search_indexes(&self, definition: &Definition) -> Result<()> {
         let (namespace, wanted) = (&definition.namespace, &definition.search_indexes);
         let listed = self.search_indexes(namespace)?;
@@ -55,7 +56,7 @@ impl Cluster<'_> {
     fn search_indexes(&self, namespace: &Namespace) -> Result<Vec<Document>> {
         let list = list_command(&namespace.collection);
         match self.pool.all(&namespace.database, &list) {
-            // Below feature level 9, the target rejects the stage.
+            // Below feature level 9, the target rejects `$listSearchIndexes`.
             Err(Error::Failed(_)) => Ok(Vec::new()),
             rows => Ok(models(&rows?)?),
         }

@@ -20,13 +20,13 @@ const DUPLICATE_KEY: i64 = 11_000;
 pub(super) struct Batch<'a> {
     pub namespace: &'a Namespace,
     pub command: RawDocumentBuf,
-    /// The name of the command's document sequence.
+    /// The name of the `OP_MSG` document sequence that carries the statements.
     pub sequence: &'static str,
     pub statements: Vec<RawDocumentBuf>,
 }
 
 impl Batch<'_> {
-    /// Fails on the first write error, other than a duplicate key if those are expected.
+    /// Fails on the reply's first write error. Duplicate keys are ignored if `allows_duplicates`.
     pub fn check(&self, reply: &RawDocument, allows_duplicates: bool) -> Result<()> {
         let errors = reply
             .get_array("writeErrors")
@@ -47,7 +47,8 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// The server rejects the whole message for one malformed document, without naming it.
+    /// Replaces `error` with one that names the batch's malformed document, if there is one. The
+    /// server rejects the whole message for such a document, without naming it.
     pub fn explain(&self, error: Error) -> Error {
         let malformed = |it: &RawDocumentBuf| {
             let fault = well_formed(it, REQUEST_NESTING_MAX).err()?;
@@ -98,7 +99,7 @@ fn replacement(document: &RawDocument) -> Option<RawDocumentBuf> {
     let mut statement = rawdoc! { "q": Id::of(document)?.equals(), "upsert": true };
     let mut names = document.iter_elements().flatten();
     if names.any(|field| field.key().as_str().starts_with('$')) {
-        // A plain replacement would take these names for operators.
+        // A plain replacement would treat `$`-prefixed field names as update operators.
         let stage = rawdoc! { "$replaceWith": { "$literal": document.to_owned() } };
         statement.append(
             cstr!("u"),
@@ -110,7 +111,8 @@ fn replacement(document: &RawDocument) -> Option<RawDocumentBuf> {
     Some(statement)
 }
 
-/// The source may hold documents that predate its validator, and empty timestamps.
+/// Makes a write store its documents unchanged. The source may hold documents that predate its
+/// validator, and `Timestamp(0, 0)` values, which the target would replace with the current time.
 fn verbatim(mut command: RawDocumentBuf) -> RawDocumentBuf {
     command.append(cstr!("bypassDocumentValidation"), true);
     command.append(cstr!("bypassEmptyTsReplacement"), true);

@@ -1,5 +1,5 @@
-//! The real follower against a model: a source that changes between and during calls, and a target
-//! that fails before or after any write.
+//! Tests the real `Follower` against a model: a source that changes between and during calls, and a
+//! target that fails before or after any write.
 
 mod model_source;
 mod model_target;
@@ -13,7 +13,7 @@ use crate::progress::Progress;
 use model_source::{Behaviour, ModelSource};
 use model_target::ModelTarget;
 
-/// `MIGRATION_SEEDS` raises it.
+/// The seeds to run: 300, unless `MIGRATION_SEEDS` sets another count.
 fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("MIGRATION_SEEDS").map_or(300, |it| it.parse().expect("a number"))
 }
@@ -28,7 +28,7 @@ fn with_context(source: &ModelSource, target: &ModelTarget, test: impl FnOnce(Co
     });
 }
 
-/// Takes this many steps, with a restart after each failure.
+/// Runs `steps` steps of the follower, and restarts it after each failure.
 fn follow<'a>(context: Context<'a>, follower: &mut Option<Follower<'a>>, steps: usize) {
     for _ in 0..steps {
         let result = match follower {

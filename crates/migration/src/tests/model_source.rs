@@ -1,4 +1,4 @@
-//! A source with a full history, which writes at random whenever it is read.
+//! An in-memory source that keeps its full history, and makes random writes whenever it is read.
 
 use std::collections::BTreeMap;
 
@@ -19,15 +19,16 @@ pub(super) type State = BTreeMap<Namespace, Collection>;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Collection {
     pub identity: Identity,
-    /// The index cannot hold documents with the field `unindexable`.
+    /// Whether the collection has an index, which rejects documents with the field `unindexable`.
     pub has_index: bool,
-    /// In natural order.
+    /// The documents in natural order.
     pub documents: Vec<RawDocumentBuf>,
 }
 
 #[derive(Clone, Copy)]
 pub(super) struct Behaviour {
-    /// Also adds capped collections, whose writes are not atomic.
+    /// Whether the source drops, renames and indexes collections. This also enables capped
+    /// collections, whose writes are not applied atomically.
     pub changes_catalog: bool,
     pub loses_snapshots: bool,
 }
@@ -38,7 +39,7 @@ struct History {
     random: Random,
     behaviour: Behaviour,
     is_writing: bool,
-    /// By time.
+    /// Every state that the source has had, indexed by cluster time.
     states: Vec<State>,
     changes: Vec<Change>,
 }
@@ -86,7 +87,8 @@ impl ModelSource {
     }
 
     pub fn has_had(&self, state: &State) -> bool {
-        // A collection is created just before the transaction that first writes to it.
+        // Ignore empty collections, because the target creates a collection just before the
+        // transaction that first writes to it.
         let filled = |mut state: State| {
             state.retain(|_, it| !it.documents.is_empty());
             state
@@ -137,7 +139,7 @@ impl History {
         });
     }
 
-    /// One catalog change or one transaction.
+    /// Makes one random catalog change or transaction.
     fn write(&mut self) {
         let mut state = self.latest().clone();
         if self.behaviour.changes_catalog && self.random.chance(1, 5) {
@@ -230,7 +232,7 @@ impl Source for ModelSource {
         !matches!(&*namespace.collection, "excluded" | "")
     }
 
-    /// Each name is listed at its own time.
+    /// Not a snapshot: the source can change between the listings of two names.
     fn list(&self, scope: &Scope) -> Result<Vec<Definition>> {
         let names = NAMES.iter().map(|it| Namespace::new("db", *it));
         let define = |namespace: Namespace| {
@@ -254,7 +256,7 @@ impl Source for ModelSource {
         Ok(0)
     }
 
-    /// Each document is read at its own time.
+    /// Not a snapshot: the source can change between the reads of two documents.
     fn scan(&self, namespace: &Namespace, _: Scan<'_>, visit: Visitor<'_>) -> Result<()> {
         let Some(first) = self.advance().latest().get(namespace).cloned() else {
             return Ok(());
@@ -273,7 +275,8 @@ impl Source for ModelSource {
 
     fn lookup(&self, namespace: &Namespace, ids: &[&Id], at: ReadAt, _: usize) -> Result<Found> {
         let mut history = self.advance();
-        // One transaction of the model has at most four documents.
+        // A model transaction has at most four documents, so it always fits a limit of 4, and may
+        // exceed a limit of 2.
         if ids.len()
             > if history.behaviour.loses_snapshots {
                 2

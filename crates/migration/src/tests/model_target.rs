@@ -1,4 +1,4 @@
-//! A target in memory, each of whose writes can fail before or after it takes effect.
+//! An in-memory target on which any write can fail, either before or after it takes effect.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -3,7 +3,8 @@
 
 use bson::Decimal128;
 
-/// The most digits that DuckDB and Spark support in a DECIMAL; they fit in 16 bytes.
+/// The precision of written DECIMAL columns: the most digits that DuckDB and Spark support. Such
+/// values fit in 16 bytes.
 pub(crate) const PRECISION: u32 = 38;
 const EXPONENT_BIAS: i32 = 6176;
 const COEFFICIENT_BITS: u32 = 113;
@@ -17,12 +18,13 @@ pub(crate) struct Finite {
 }
 
 impl Finite {
-    /// Whether it is written like `1E+3`, which a column stores as `1000`.
+    /// Whether the number has a form like `1E+3`, which a DECIMAL column stores as `1000`.
     pub fn has_positive_exponent(self) -> bool {
         self.exponent > 0
     }
 
-    /// `None` for NaN, the infinities, negative zero and non-canonical encodings.
+    /// Decodes a decimal128; `None` for NaN, the infinities, negative zero and non-canonical
+    /// encodings.
     pub fn of(decimal: Decimal128) -> Option<Finite> {
         let bits = u128::from_le_bytes(decimal.bytes());
         let is_negative = bits >> 127 == 1;
@@ -44,18 +46,19 @@ impl Finite {
         }
     }
 
-    /// The digits before the decimal point.
+    /// The number of digits before the decimal point.
     pub fn whole_digits(self) -> u32 {
         let magnitude = self.coefficient.unsigned_abs().checked_ilog10();
         magnitude.map_or(0, |log| (log + 1).saturating_add_signed(self.exponent))
     }
 
-    /// The digits after the decimal point.
+    /// The number of digits after the decimal point.
     pub fn scale(self) -> u32 {
         self.exponent.min(0).unsigned_abs()
     }
 
-    /// The stored integer in a column whose `scale` and [`PRECISION`] are large enough.
+    /// The integer that represents this number in a column with `scale`. The scale and
+    /// [`PRECISION`] must be large enough to hold the number exactly.
     pub fn unscaled(self, scale: u32) -> i128 {
         if self.coefficient == 0 {
             return 0;
@@ -65,8 +68,8 @@ impl Finite {
     }
 }
 
-/// The value of a big-endian two's complement integer with `scale`. `Err` has the exact text of a
-/// value with more significant digits than the 34 of decimal128.
+/// Converts a Parquet DECIMAL, a big-endian two's complement integer with `scale`, to decimal128.
+/// If it has more than the 34 significant digits of decimal128, returns its exact text as `Err`.
 pub(crate) fn from_unscaled(bytes: &[u8], scale: u32) -> Result<Decimal128, String> {
     let is_negative = bytes.first().is_some_and(|byte| *byte >= 0x80);
     let mut magnitude = bytes.to_vec();
@@ -86,7 +89,7 @@ pub(crate) fn from_unscaled(bytes: &[u8], scale: u32) -> Result<Decimal128, Stri
     text.parse().map_err(|_| text)
 }
 
-/// The only BSON number that holds every unsigned 64-bit integer exactly.
+/// Converts to decimal128, the only BSON number type that holds every `u64` exactly.
 pub(crate) fn from_unsigned(integer: u64) -> Decimal128 {
     let exponent = (EXPONENT_BIAS as u128) << COEFFICIENT_BITS;
     Decimal128::from_bytes((exponent | u128::from(integer)).to_le_bytes())

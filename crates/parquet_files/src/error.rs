@@ -10,7 +10,7 @@ pub enum Error {
     /// Reading the input or writing the output failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The writer's temporary file failed.
+    /// Reading or writing the writer's temporary file failed.
     #[error("cannot buffer the documents: {0}")]
     Spool(#[source] io::Error),
     /// A document that was given to the writer is malformed.
@@ -44,7 +44,7 @@ impl Error {
         match error {
             ParquetError::NYI(feature) => Error::Unsupported(format!("a feature ({feature})")),
             ParquetError::General(cause) | ParquetError::EOF(cause) => Error::Corrupt(cause),
-            // Decompressors report corruption as I/O errors too, but without an error number.
+            // Decompressors report corruption as I/O errors too, but without an OS error code.
             ParquetError::External(cause) => match cause.downcast::<io::Error>() {
                 Ok(cause) if cause.raw_os_error().is_some() => Error::Io(*cause),
                 Ok(cause) => Error::Corrupt(cause.to_string()),

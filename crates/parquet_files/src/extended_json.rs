@@ -1,8 +1,9 @@
-//! The text of JSON columns: Extended JSON v2, relaxed wherever that keeps the type.
+//! The text of JSON columns: Extended JSON v2, in relaxed mode wherever that preserves the BSON
+//! type, and otherwise in canonical mode.
 //!
 //! An ordinary field may have the name of a type wrapper, such as `$date`. Its dollar sign is then
-//! written as `\u0024`, which means the same to other JSON parsers and tells [`parse`] that the
-//! object is not a wrapper.
+//! written as `\u0024`. Other JSON parsers read the same name, but [`parse`] recognizes from the
+//! escape that the object is not a wrapper.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -34,7 +35,7 @@ const VALUES_MAX: usize = document::validate::DOCUMENT_BYTES_MAX / 2;
 /// The dates that relaxed Extended JSON writes as text: the years 1970 to 9999.
 const TEXT_DATES_MS: std::ops::RangeInclusive<i64> = 0..=253_402_300_799_999;
 
-/// Appends the text of `value`. Duplicate names are kept.
+/// Appends `value` as Extended JSON. Duplicate field names are kept.
 pub(crate) fn write(value: RawBsonRef<'_>, out: &mut Vec<u8>) -> bson::error::Result<()> {
     match value {
         RawBsonRef::Document(document) => write_document(document, out)?,
@@ -94,14 +95,15 @@ pub(crate) fn write_object<'a>(
 
 /// Parses JSON or Extended JSON v2. Duplicate names are an error.
 pub(crate) fn parse(text: &str) -> serde_json::Result<Bson> {
-    // A parsed value takes about 50 times the memory of its text, and at least 2 bytes of BSON.
+    // Reject oversized input before parsing it, which takes about 50 times the memory of the text.
+    // Every value needs at least 2 bytes of BSON, so more than `VALUES_MAX` values cannot fit.
     if text.len() > VALUES_MAX && count_values(text) > VALUES_MAX {
         return Err(Error::custom("the value exceeds the limit of 16 MiB"));
     }
     serde_json::from_str(text).map(|Parsed(value)| value)
 }
 
-/// Whether [`parse`] rounds an integer of the text to a double, which the parser does not report.
+/// Whether `text` has an integer beyond 64 bits, which [`parse`] silently rounds to a double.
 pub(crate) fn has_integer_beyond_64_bits(text: &str) -> bool {
     let mut is_syntax = outside_strings();
     let mut numbers =
@@ -115,7 +117,7 @@ pub(crate) fn has_integer_beyond_64_bits(text: &str) -> bool {
     })
 }
 
-/// Counts the commas and opening brackets outside strings.
+/// Estimates the number of values by counting the commas and opening brackets outside strings.
 fn count_values(text: &str) -> usize {
     let mut is_syntax = outside_strings();
     text.chars()
@@ -123,7 +125,8 @@ fn count_values(text: &str) -> usize {
         .count()
 }
 
-/// A predicate that must be called for each character of a JSON text, in order.
+/// Returns a predicate for whether a character is outside any string. It is stateful, and must be
+/// called for each character of a JSON text, in order.
 fn outside_strings() -> impl FnMut(char) -> bool {
     let (mut in_string, mut is_escaped) = (false, false);
     move |character| {
@@ -230,7 +233,8 @@ fn wrapped<'de, A: MapAccess<'de>>(name: &str, mut fields: A) -> Result<Bson, A:
     let mut scope = None;
     while let Some(Name(other)) = fields.next_key()? {
         if name == "$code" && other == "$scope" {
-            // The library would take escaped names in the scope for wrappers.
+            // Parse the scope here, because the `bson` crate would treat its escaped field names as
+            // type wrappers.
             scope = Some(fields.next_value::<Parsed>()?.0);
         } else {
             wrapper.insert(other.into_owned(), fields.next_value()?);

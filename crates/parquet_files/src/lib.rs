@@ -1,9 +1,9 @@
 //! Converts between BSON documents and Parquet files.
 //!
-//! [`Writer`] infers one schema from all of its documents and stores every value: what has no
-//! Parquet type becomes Extended JSON text. [`Reader`] accepts the files of other programs too.
-//! Nested values are split into columns and reassembled by definition and repetition levels
-//! (Melnik et al., "Dremel", section 4); the `parquet` crate encodes the pages and the footer.
+//! [`Writer`] infers one schema from all of its documents and stores every value; values without a
+//! Parquet type become Extended JSON text. [`Reader`] accepts the files of other programs too.
+//! Nested values are split into columns and reassembled by definition and repetition levels (Melnik
+//! et al., "Dremel", section 4); the `parquet` crate encodes the pages and the footer.
 //!
 //! A round trip does not keep the order of fields, the type of a number that shares its column
 //! with a wider type, the trailing zeros of a decimal, or a null in a field that other documents

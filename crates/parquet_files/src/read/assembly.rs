@@ -1,5 +1,6 @@
-//! Assembles one document from the columns' next row. The first column below a node decides
-//! whether the node is null and where its list ends; the others must agree.
+//! Assembles one document from the next row of each column. The first column below a schema node
+//! determines whether the node is null and where its list ends; the node's other columns must
+//! agree.
 
 use bson::{Bson, Document};
 use document::validate::DOCUMENT_BYTES_MAX;
@@ -10,7 +11,7 @@ use super::layout::{Field, Kind, Node};
 use super::values::{Conversion, Stored};
 use crate::Error;
 
-/// The type and the name's terminator of a BSON element.
+/// The overhead of a BSON element: its type byte and the terminator of its name.
 const ELEMENT_BYTES: usize = 2;
 /// The JSON text of a value is at most this many times as long as its BSON.
 const JSON_EXPANSION_MAX: usize = 16;
@@ -19,7 +20,7 @@ pub(super) struct Assembly<'a> {
     pub columns: &'a mut [Column],
     pub conversions: &'a mut [Conversion],
     pub nulls: Nulls,
-    /// A lower bound of the document's size so far.
+    /// A lower bound on the document's BSON size so far.
     pub bytes: usize,
 }
 
@@ -73,7 +74,8 @@ impl Assembly<'_> {
                         let path = &this.conversions[first].path;
                         return Err(Error::Value(format!("the map {path:?} has a null key")));
                     };
-                    // The key is counted again as a name.
+                    // Avoid counting the key twice: `leaf` has counted it, and `insert` counts it
+                    // again.
                     this.bytes -= key.len();
                     match this.value(value)? {
                         Bson::Null if this.nulls == Nulls::Omit => Ok(()),
@@ -104,7 +106,7 @@ impl Assembly<'_> {
         Ok(value)
     }
 
-    /// Calls `entry` for each element of a list or map that is not null.
+    /// Calls `entry` for each element of a list or map. The list or map itself must not be null.
     fn repeat(
         &mut self,
         node: &Node,
@@ -137,7 +139,8 @@ impl Assembly<'_> {
         Ok(())
     }
 
-    /// Stops early, because a few encoded bytes can stand for millions of values.
+    /// Adds `bytes` to the document's size, and fails as soon as it exceeds the limit. The check
+    /// cannot wait until the end, because a few encoded bytes can expand to millions of values.
     fn count(&mut self, bytes: usize) -> Result<(), Error> {
         self.bytes += bytes;
         if self.bytes > DOCUMENT_BYTES_MAX {

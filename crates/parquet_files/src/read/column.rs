@@ -9,10 +9,10 @@ use parquet::file::metadata::ColumnChunkMetaData;
 use super::values::Stored;
 use crate::Error;
 
-/// A batch has about this size, judging by the column's average row.
+/// The target size of a batch. Its row count is derived from the column's average row size.
 const BATCH_BYTES: u64 = 32 << 10;
 const BATCH_ROWS_MAX: u64 = 128;
-/// The memory of a decoded value and its levels, without the bytes that it refers to.
+/// The memory that a decoded value and its levels take, excluding the contents of a byte array.
 const DECODED_BYTES: u64 = 40;
 
 pub(super) struct Column {
@@ -20,7 +20,8 @@ pub(super) struct Column {
     batch_rows: usize,
     /// The definition level of a non-null value.
     defined: i16,
-    /// Both are empty if all their levels are 0.
+    /// The batch's definition and repetition levels. A vector is empty if the column's maximum for
+    /// that level is 0.
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
     levels: usize,
@@ -87,7 +88,8 @@ impl Column {
         Ok(self.definitions.get(self.next_level).copied().unwrap_or(0))
     }
 
-    /// Consumes a null or an empty list, whose definition level another column has supplied.
+    /// Consumes a null or an empty list. `definition` is the level that the node's first column
+    /// has, and this column must agree.
     pub fn skip(&mut self, definition: i16) -> Result<(), Error> {
         if self.definition()? != definition || definition >= self.defined {
             return Err(inconsistent());
@@ -115,7 +117,7 @@ fn inconsistent() -> Error {
 
 /// A column reader and its batch of values, of any physical type.
 trait Values {
-    /// Replaces the batch, and returns its number of levels.
+    /// Reads the next batch in place of the current one, and returns its number of levels.
     fn read(
         &mut self,
         rows: usize,

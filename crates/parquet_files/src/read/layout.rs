@@ -15,7 +15,7 @@ use crate::hints::{BsonType, Hint};
 /// The structure of a row.
 pub(super) struct Layout {
     pub fields: Vec<Field>,
-    /// One for each column, in file order.
+    /// The converter of each column, in file order.
     pub conversions: Vec<Conversion>,
 }
 
@@ -23,28 +23,28 @@ pub(super) struct Field {
     pub name: String,
     pub node: Node,
     pub omit_null: bool,
-    /// The value is an object whose fields belong to the parent.
+    /// Whether the value is an object whose fields are merged into the parent document.
     pub is_inlined: bool,
 }
 
 pub(super) struct Node {
     pub kind: Kind,
-    /// The value is null if its definition level is lower.
+    /// The lowest definition level at which this node is not null.
     pub definition: i16,
-    /// The columns below this node; never empty.
+    /// The indexes of the columns below this node; never empty.
     pub columns: Range<usize>,
 }
 
 pub(super) enum Kind {
     Leaf,
     Struct(Vec<Field>),
-    /// The list is empty if its definition level is exactly the node's.
+    /// An array. It is empty if the column's definition level equals the node's `definition`.
     List {
         element: Box<Node>,
         /// The repetition level of all elements but the first.
         repetition: i16,
     },
-    /// A map with text keys, which is otherwise like a list.
+    /// A map with text keys. Its levels work like those of a list.
     Map {
         key: Box<Node>,
         value: Box<Node>,
@@ -52,7 +52,7 @@ pub(super) enum Kind {
     },
 }
 
-/// The context of a schema element.
+/// The path, hint and levels at a position in the schema.
 #[derive(Clone)]
 struct Place<'a> {
     path: String,
@@ -121,7 +121,8 @@ impl Builder {
         Ok(fields)
     }
 
-    /// A schema element with its own repetition.
+    /// Builds the node for a schema element, adding the element's own repetition to the levels in
+    /// `at`.
     fn node(&mut self, element: &Type, mut at: Place<'_>, depth: usize) -> Result<Node, Error> {
         match repetition(element) {
             Repetition::REQUIRED => self.value(element, &at, depth),
@@ -136,7 +137,8 @@ impl Builder {
         }
     }
 
-    /// A schema element whose repetition `at` already includes.
+    /// Builds the node for a schema element whose repetition is already included in the levels of
+    /// `at`.
     fn value(&mut self, element: &Type, at: &Place<'_>, depth: usize) -> Result<Node, Error> {
         if depth > NESTING_MAX + 1 {
             return Err(at.unsupported(&format!("nesting beyond {NESTING_MAX} levels")));

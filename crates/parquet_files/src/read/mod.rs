@@ -1,8 +1,8 @@
 //! Reads the rows of a Parquet file as documents.
 //!
-//! Memory holds the footer and, for each column, its dictionary, its current page and a few rows.
-//! Page checksums are verified if the file has them. The caller checks that a document is valid for
-//! storage.
+//! The reader keeps only the footer in memory and, for each column, its dictionary, its current
+//! page and a few rows. Page checksums are verified if the file has them. The caller must check
+//! that a document is valid for storage.
 
 mod assembly;
 mod column;
@@ -30,9 +30,9 @@ const ENCRYPTED_MAGIC: [u8; 4] = *b"PARE";
 /// The treatment of fields whose value is null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Nulls {
-    /// Keep them, unless the file's metadata says that they stand for missing fields.
+    /// Keep null fields, unless the file's metadata says that they stand for missing fields.
     Keep,
-    /// Omit them. Array elements are always kept.
+    /// Omit null fields. Null array elements are always kept.
     Omit,
 }
 
@@ -79,7 +79,7 @@ impl Reader {
         contained(|| self.assemble()).map_err(|error| Error::Row(row, Box::new(error)))
     }
 
-    /// The lossy conversions in the rows so far.
+    /// A message for each column that has had a lossy conversion in the rows so far.
     pub fn notices(&self) -> Vec<String> {
         let conversions = self.layout.conversions.iter();
         conversions
@@ -159,7 +159,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Moves every column to its next row, which must exist exactly if the footer says so.
+    /// Moves every column to its next row. Fails unless each column agrees with `expects_row`,
+    /// which is derived from the footer's row count.
     fn advance_columns(&mut self, expects_row: bool) -> Result<(), Error> {
         for (column, conversion) in self.columns.iter_mut().zip(&self.layout.conversions) {
             let corrupt = |cause| Error::Corrupt(format!("column {:?}: {cause}", conversion.path));
@@ -170,7 +171,8 @@ impl Reader {
                         "its row count differs from the footer's".to_owned(),
                     ));
                 }
-                // The library does not reveal whether a plaintext footer has encrypted columns.
+                // An encrypted column under a plaintext footer also fails like this, and the
+                // `parquet` crate does not reveal whether a column is encrypted.
                 Err(Error::Corrupt(cause)) if self.rows_read == 0 => {
                     let hint = "or the column is encrypted, which is not supported";
                     return Err(corrupt(format!("{cause} ({hint})")));
@@ -204,7 +206,8 @@ fn check_chunk(chunk: &ColumnChunkMetaData, file_length: u64) -> Result<(), Erro
     }
 }
 
-/// Runs decoders of the `parquet` crate, some of which panic on corrupt input.
+/// Runs `work` and converts a panic to an error, because some decoders of the `parquet` crate panic
+/// on corrupt input.
 fn contained<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     let undecodable = |_| Err(Error::Corrupt("its data cannot be decoded".to_owned()));
     platform::panics::catch(work).unwrap_or_else(undecodable)

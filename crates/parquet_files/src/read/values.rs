@@ -1,5 +1,5 @@
 //! Converts the values of one column to BSON. Any conversion that loses precision or changes the
-//! kind of a value leaves a notice.
+//! kind of a value records a notice for the user.
 
 use bson::oid::ObjectId;
 use bson::spec::BinarySubtype;
@@ -14,7 +14,8 @@ use crate::{Error, decimal, extended_json};
 const TRUNCATED: &str = "timestamps are truncated to milliseconds";
 const DAY_MS: i64 = 86_400_000;
 const JULIAN_DAY_OF_1970: i64 = 2_440_588;
-/// Arrow's widest decimal has 76 digits in 32 bytes. Conversion takes quadratic time.
+/// Limits on a DECIMAL's scale and size, because conversion takes quadratic time. They are well
+/// above Arrow's widest decimal, which has 76 digits in 32 bytes.
 const DECIMAL_DIGITS_MAX: i32 = 300;
 const DECIMAL_BYTES_MAX: usize = 128;
 
@@ -24,7 +25,7 @@ pub(super) enum Stored<'a> {
     Boolean(bool),
     Int32(i32),
     Int64(i64),
-    /// Nanoseconds in the day (low and high word), and the Julian day.
+    /// A legacy timestamp: nanoseconds within the day (low word, high word), then the Julian day.
     Int96(&'a [u32]),
     Double(f64),
     Bytes(&'a [u8]),
@@ -33,7 +34,7 @@ pub(super) enum Stored<'a> {
 /// The logical type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
-    /// That of the physical type.
+    /// No annotation applies, so the physical type determines the BSON type.
     Plain,
     Unsigned,
     Float16,
@@ -41,7 +42,7 @@ pub(super) enum Meaning {
         scale: u32,
     },
     Date,
-    /// With the digits of a second's fraction.
+    /// A time of day, with the number of fractional digits of its seconds (3, 6 or 9).
     Time(u32),
     Timestamp(u32),
     Interval,
@@ -58,12 +59,12 @@ pub(super) enum Meaning {
 pub(super) struct Conversion {
     pub path: String,
     meaning: Meaning,
-    /// What was lost, if anything.
+    /// A description of the lossy conversion, if one has occurred.
     pub notice: Option<&'static str>,
 }
 
 impl Meaning {
-    /// The meaning of a primitive schema element, or the name of its unsupported type.
+    /// Determines the logical type of a primitive schema element. `Err` names an unsupported type.
     pub fn of(column: &Type, hint: Option<BsonType>) -> Result<Meaning, String> {
         let is_bytes = column.get_physical_type() == Physical::BYTE_ARRAY;
         Ok(match (Meaning::annotated(column)?, hint) {
@@ -84,7 +85,8 @@ impl Meaning {
             TimeUnit::NANOS => 9,
         };
         let info = column.get_basic_info();
-        // The library derives the converted type from the logical type where there is one.
+        // The `parquet` crate derives the legacy converted type from the logical type where it can,
+        // so matching on the converted type covers both.
         Ok(match (info.logical_type_ref(), info.converted_type()) {
             (Some(LogicalType::Time(time)), _) => Meaning::Time(digits(&time.unit)),
             (Some(LogicalType::Timestamp(time)), _) => Meaning::Timestamp(digits(&time.unit)),
@@ -143,7 +145,8 @@ impl Conversion {
     fn of_int96(&mut self, words: &[u32]) -> Bson {
         let nanoseconds = (i64::from(words[1]) << 32) | i64::from(words[0]);
         let days = i64::from(words[2] as i32) - JULIAN_DAY_OF_1970;
-        // Spark's microseconds wrap around when it adds the Julian offset to a distant date.
+        // Spark's microsecond count overflows when it adds the Julian offset to a distant date.
+        // Wrapping arithmetic reverses that overflow.
         let day_start = days.wrapping_mul(DAY_MS * 1000);
         let microseconds = day_start.wrapping_add(nanoseconds.div_euclid(1000));
         if nanoseconds % 1000 != 0 {
@@ -205,7 +208,7 @@ impl Conversion {
         })
     }
 
-    /// Converts a time in units of 10^-`digits` seconds, rounding down.
+    /// Converts a time in units of 10^-`digits` seconds to milliseconds, rounding down.
     fn milliseconds(&mut self, time: i64, digits: u32) -> i64 {
         let per_millisecond = 10_i64.pow(digits - 3);
         if time % per_millisecond != 0 {
@@ -234,12 +237,12 @@ fn time_of_day(time: i64, digits: u32) -> Result<String, String> {
 fn embedded(bytes: &[u8]) -> Result<Document, String> {
     let invalid = |error: &dyn std::error::Error| format!("invalid BSON: {error}");
     let raw = RawDocument::from_bytes(bytes).map_err(|error| invalid(&error))?;
-    // This bounds the recursion of the conversion.
+    // Check the nesting depth first, because the conversion to `Document` is recursive.
     validate::well_formed(raw, NESTING_MAX).map_err(|error| invalid(&error))?;
     Document::try_from(raw).map_err(|error| invalid(&error))
 }
 
-/// IEEE 754 binary16.
+/// Decodes an IEEE 754 half-precision number (binary16).
 fn float16(bits: u16) -> f64 {
     let (exponent, fraction) = (i32::from((bits >> 10) & 0x1f), bits & 0x3ff);
     let magnitude = match exponent {

@@ -1,4 +1,4 @@
-//! Tests through real files.
+//! Test helpers that write and read real Parquet files.
 
 mod bad_files;
 mod layouts;
@@ -18,7 +18,7 @@ fn file_of(bytes: &[u8]) -> File {
     file
 }
 
-/// The file and the notices.
+/// Writes the documents, and returns the file's bytes and the notices.
 fn write_raw(documents: &[RawDocumentBuf], row_group_bytes: usize) -> (Vec<u8>, Vec<String>) {
     let mut writer = Writer::new(file_of(&[]));
     writer.row_group_bytes = row_group_bytes;
@@ -36,7 +36,7 @@ fn write(documents: &[Document], row_group_bytes: usize) -> (Vec<u8>, Vec<String
     write_raw(&raw.expect("valid BSON"), row_group_bytes)
 }
 
-/// The documents and the notices, or the error message.
+/// Reads a file, and returns the documents and the notices, or the error message.
 fn read_with(bytes: &[u8], nulls: Nulls) -> Result<(Vec<Document>, Vec<String>), String> {
     let mut reader = Reader::open(file_of(bytes), nulls).map_err(|it| it.to_string())?;
     let mut documents = Vec::new();

@@ -98,7 +98,8 @@ fn documents(fields: Vec<(&'static str, Values)>) -> impl Strategy<Value = Docum
     fields.prop_map(|fields| fields.into_iter().flatten().collect())
 }
 
-/// Strategies whose values share a shape, since independent values would all become JSON.
+/// Generates strategies whose values all have one shape. Independent random values would mix types,
+/// so every column would become JSON.
 fn shape() -> impl Strategy<Value = Values> {
     let nullable = |values: Values| prop_oneof![6 => values, 1 => Just(Bson::Null)].boxed();
     let leaf = proptest::sample::select(scalars()).prop_map(nullable);

@@ -14,7 +14,8 @@ use crate::extended_json;
 const BATCH_LEVELS: usize = 4096;
 const BATCH_BYTES: usize = 256 << 10;
 
-/// The position of a value or a null among the optional and repeated fields above it.
+/// The Dremel levels of a value or a null, which locate it among its optional and repeated
+/// ancestors.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Levels {
     pub definition: i16,
@@ -57,7 +58,7 @@ impl Column {
         Ok(())
     }
 
-    /// Adds a non-null value that inference has observed for this column.
+    /// Adds a non-null value. Schema inference must have seen it, so that it fits the type `leaf`.
     pub fn push(
         &mut self,
         levels: Levels,

@@ -1,7 +1,8 @@
 //! Infers a schema that fits every observed document, in bounded memory.
 //!
-//! A field's shape only widens, and ends at JSON text, which fits any value. The top level cannot
-//! become JSON, so its fields that cannot have a column share one JSON column instead.
+//! A field's inferred type, its `Shape`, only ever widens. The widest shape is JSON text, which
+//! fits any value. The root document cannot become JSON, so the top-level fields that cannot have a
+//! column of their own share one JSON column instead.
 
 use std::collections::HashMap;
 
@@ -17,19 +18,19 @@ use super::schema::{Field, Kind, Leaf, Node, Schema, Struct};
 
 const OTHER_FIELDS: &str = "_other_fields";
 
-/// The shapes of the documents so far.
+/// The schema inferred from the documents so far.
 #[derive(Default)]
 pub(super) struct Inference {
     root: Fields,
-    /// The nested fields in `root`.
+    /// The number of nested fields in `root`, which `TRACKED_FIELDS_MAX` limits.
     tracked: usize,
-    /// The first reason for which a top-level field got no column.
+    /// The reason why a top-level field first got no column of its own, if that has happened.
     other_fields: Option<Reason>,
 }
 
 #[derive(Default)]
 enum Shape {
-    /// Only nulls, or no values at all.
+    /// Only nulls have been seen, or no values at all.
     #[default]
     Unknown,
     Scalars(Scalars),
@@ -43,11 +44,12 @@ enum Shape {
 struct Fields {
     documents: u64,
     fields: Vec<Observed>,
-    /// Indexes into `fields`.
+    /// The index in `fields` of each name.
     by_name: HashMap<String, usize>,
-    /// DuckDB ignores ASCII case in names, and renames columns that collide.
+    /// The index in `fields` of each lowercased name, to detect names that differ only in case.
+    /// DuckDB ignores ASCII case, and would rename such columns.
     by_lowercase_name: HashMap<String, usize>,
-    /// The document and the index of the latest field.
+    /// The document number and field index of the last visit, to detect a change of field order.
     last_visit: (u64, usize),
     /// Whether a document has its fields in another order than `fields`.
     is_reordered: bool,
@@ -58,7 +60,8 @@ struct Observed {
     shape: Shape,
     /// The number of documents that have the field.
     documents: u64,
-    /// The value of [`Fields::documents`] at the latest of them.
+    /// The number of the last document that had the field, as counted by [`Fields::documents`].
+    /// Used to detect a duplicate field.
     last_document: u64,
     has_null: bool,
 }
@@ -132,8 +135,8 @@ impl Inference {
         (schema, builder.notices)
     }
 
-    /// Turns a document `_id` into JSON if a round trip would change it, since distinct keys could
-    /// become equal. A scalar `_id` keeps its value when it is widened.
+    /// Stores an `_id` that is a subdocument as JSON if a round trip would change it, since
+    /// distinct keys could become equal. A scalar `_id` keeps its value when it is widened.
     fn preserve_ids(&mut self) {
         if let Some(index) = self.root.by_name.get("_id")
             && let shape @ Shape::Document(_) = &mut self.root.fields[*index].shape
@@ -143,7 +146,8 @@ impl Inference {
         }
     }
 
-    /// Turns the widest nested documents into JSON until the columns fit.
+    /// Turns the nested documents with the most columns into JSON until the schema fits
+    /// `COLUMNS_MAX`.
     fn limit_columns(&mut self) {
         let available = COLUMNS_MAX - usize::from(self.other_fields.is_some());
         let fields = &mut self.root.fields;
@@ -159,7 +163,8 @@ impl Inference {
 }
 
 impl Fields {
-    /// Counts a field of the current document. A new name fails with `limit`, if there is one.
+    /// Records a field of the current document, and returns its shape. If `limit` is set, no more
+    /// names can be added, and a new name fails with that reason.
     fn visit(
         &mut self,
         name: &str,
@@ -273,7 +278,8 @@ impl Shape {
         Ok(())
     }
 
-    /// Turns one nested document into JSON: the innermost that has most of these columns.
+    /// Turns one nested document into JSON. Descends as long as a single field has more than half
+    /// of its parent's columns.
     fn narrow(&mut self) {
         let half = self.columns() / 2;
         let inner = match self {

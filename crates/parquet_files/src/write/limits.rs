@@ -5,20 +5,23 @@ use document::display::type_name;
 
 use crate::decimal::PRECISION;
 
-/// The most columns in a file.
+/// The maximum number of columns in a file.
 pub(super) const COLUMNS_MAX: usize = 1000;
-/// One column is reserved for the top-level fields beyond these.
+/// The maximum number of top-level fields with their own column. One column is reserved for the
+/// rest.
 pub(super) const TOP_LEVEL_FIELDS_MAX: usize = COLUMNS_MAX - 1;
-/// A nested document with more distinct names is taken for a map.
+/// A nested document with more distinct field names than this is treated as a map, and stored as
+/// JSON text.
 pub(super) const NESTED_FIELDS_MAX: usize = 256;
-/// The most fields that inference tracks before it applies [`COLUMNS_MAX`].
+/// The maximum number of nested fields that inference tracks before it applies [`COLUMNS_MAX`].
 pub(super) const TRACKED_FIELDS_MAX: usize = 20 * COLUMNS_MAX;
-/// The most levels of structs and lists.
+/// The maximum nesting depth of structs and lists.
 pub(super) const DEPTH_MAX: usize = 16;
-/// The footer repeats each name for every row group.
+/// The length limit of a field name, because the footer repeats each name for every row group.
 pub(super) const NAME_BYTES_MAX: usize = 255;
-/// The most elements times columns of a list in one row, which readers hold in memory. Only
-/// missing fields can reach this, since a document has fewer values.
+/// The limit on a list's cells (elements times columns) in one row, which readers hold in memory.
+/// Only lists whose elements lack most fields can reach it, because a document cannot hold that
+/// many values.
 pub(super) const LIST_CELLS_MAX: u64 = 8 << 20;
 
 /// Why a field has no column of a native type.

@@ -1,7 +1,8 @@
 //! Writes documents as one Parquet file.
 //!
-//! The schema depends on the last document, so the documents wait in a compressed temporary file
-//! and their source is read only once. Memory holds one row group and the footer.
+//! The schema is known only after the last document, so the documents are buffered in a compressed
+//! temporary file, and their source is read only once. The writer keeps one row group and the
+//! footer in memory.
 
 mod column;
 mod inference;
@@ -41,7 +42,8 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `spool` must be an empty file that is open for reading and writing.
+    /// Creates a writer that buffers documents in `spool`, which must be an empty file that is open
+    /// for reading and writing.
     pub fn new(spool: File) -> Writer {
         Writer {
             spool: FrameEncoder::new(spool),
@@ -99,12 +101,13 @@ fn begin<W: Write + Send>(
     let mut properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::default()))
         .set_key_value_metadata(Some(vec![KeyValue::new(hints::KEY.to_owned(), hint)]))
-        // Page indexes would stay in memory until the footer is written.
+        // Disable page indexes, which would stay in memory until the footer is written.
         .set_statistics_enabled(EnabledStatistics::Chunk)
         .set_offset_index_disabled(true);
     let descriptor = SchemaDescriptor::new(root.clone());
     for (column, leaf) in descriptor.columns().iter().zip(&schema.leaves) {
-        // The minimum and maximum exclude NaN, so a filter would skip row groups that have it.
+        // Omit the statistics of a column with NaN. The minimum and maximum exclude NaN, so a
+        // reader's filter would wrongly skip row groups that contain it.
         if *leaf == (Leaf::Double { has_nan: true }) {
             let path = column.path().clone();
             properties = properties.set_column_statistics_enabled(path, EnabledStatistics::None);

@@ -1,4 +1,5 @@
-//! Splits documents into the columns of a row group. The schema must have been inferred from them.
+//! Splits documents into the columns of a row group. The schema must have been inferred from the
+//! same documents.
 
 use std::io::Write;
 
@@ -66,7 +67,8 @@ impl<'a> RowGroup<'a> {
         group.close().map(|_| ())
     }
 
-    /// Adds one entry for every field of the struct, and returns the fields that have no column.
+    /// Adds a value or a null for every field of `schema`, and returns the document's fields that
+    /// have no column.
     fn push_fields<'d>(
         &mut self,
         schema: &Struct,
@@ -90,7 +92,8 @@ impl<'a> RowGroup<'a> {
         Ok(others)
     }
 
-    /// `levels` are those of a null at `node`, which is inside `lists` lists.
+    /// Adds `value` to the columns below `node`. `levels` are the levels that a null at `node`
+    /// would have, and `lists` is the number of enclosing lists.
     fn push_value(
         &mut self,
         node: &Node,

@@ -10,7 +10,8 @@ use super::limits::Reason;
 use super::schema::Leaf;
 use crate::decimal::{self, Finite};
 
-/// The years 1 to 9999, which are all that Python and Spark can represent.
+/// The dates that a TIMESTAMP column may hold: the years 1 to 9999, which are all that Python and
+/// Spark can represent.
 const DATES_MS: RangeInclusive<i64> = -62_135_596_800_000..=253_402_300_799_999;
 /// A double holds every integer up to this magnitude.
 const DOUBLE_INTEGER_MAX: u64 = 1 << 53;
@@ -19,7 +20,7 @@ const DOUBLE_INTEGER_MAX: u64 = 1 << 53;
 #[derive(Clone, Copy)]
 pub(super) struct Scalars {
     pub leaf: Leaf,
-    /// The most digits before the decimal point among the integers and decimals.
+    /// The maximum number of digits before the decimal point among the integers and decimals.
     whole_digits: u32,
     /// Whether a double might round one of the integers.
     has_large_integer: bool,
@@ -75,7 +76,7 @@ impl Scalars {
         scalars.checked()
     }
 
-    /// Summarizes the values of both.
+    /// Combines two summaries. Fails if no column type fits the values of both.
     pub fn merge(self, other: Scalars) -> Result<Scalars, Reason> {
         use Leaf::{Binary, Decimal, Double, Int32, Int64};
         let leaf = match (self.leaf, other.leaf) {

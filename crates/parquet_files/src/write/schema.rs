@@ -12,10 +12,11 @@ use parquet::schema::types::{Type, TypePtr};
 use crate::decimal;
 use crate::hints::{BsonType, Hint};
 
-/// The top-level fields, followed by an optional column for those that have none of their own.
+/// The schema of a file: the top-level fields, optionally followed by one JSON column for the
+/// fields that have no column of their own.
 pub(super) struct Schema {
     pub root: Struct,
-    /// The name of the last column, if it holds the other fields.
+    /// The name of the JSON column for the fields without their own column, if there are any.
     pub other_fields: Option<String>,
     /// The types of all columns, in file order.
     pub leaves: Vec<Leaf>,
@@ -23,7 +24,7 @@ pub(super) struct Schema {
 
 pub(super) struct Struct {
     pub fields: Vec<Field>,
-    /// Indexes into `fields`.
+    /// The index in `fields` of each name.
     pub by_name: HashMap<String, usize>,
 }
 
@@ -49,7 +50,7 @@ pub(super) enum Kind {
 /// The type of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Leaf {
-    /// No document has a value.
+    /// The field is null or missing in every document.
     Null,
     Boolean,
     Int32,

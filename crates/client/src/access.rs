@@ -73,7 +73,8 @@ impl Access {
         })
     }
 
-    /// Connects to a member. Before [`Connection::log_in`] it answers `hello` and little else.
+    /// Connects to a member without authenticating. Before [`Connection::log_in`], the member
+    /// answers `hello` and little else.
     pub fn connect(
         &self,
         address: &str,
@@ -88,8 +89,9 @@ impl Access {
         )
     }
 
-    /// Detects a member that responds only with the opposite TLS setting. Such a member just closes
-    /// the connection, as does one that is restarting. The probe sends `hello`, never credentials.
+    /// Probes whether the member requires the opposite TLS setting. The original error cannot show
+    /// this: such a member just closes the connection, as does one that is restarting. The probe
+    /// sends `hello`, never credentials.
     pub(super) fn tls_mismatch(&self, address: &str, timeout: Duration) -> Option<ClientError> {
         let (tls, advice) = if self.tls.is_some() {
             (

@@ -205,7 +205,7 @@ impl Options {
         Ok(options)
     }
 
-    /// Returns whether this client uses the option.
+    /// Parses and stores one option. Returns `false` for an option that this client ignores.
     fn take(&mut self, name: &str, value: &str) -> Result<bool, ConnectionStringError> {
         match name {
             "replicaset" => self.replica_set = Some(text("replicaSet", value)?),
@@ -277,7 +277,8 @@ impl Options {
         })
     }
 
-    /// Any other TLS option implies `tls=true`.
+    /// The TLS options, or `None` if TLS is disabled. A TLS file option, or a `tlsAllowInvalid…`
+    /// option set to true, implies `tls=true`.
     fn tls(&self) -> Result<Option<ClientOptions>, ConnectionStringError> {
         let named = self.files != ClientOptions::default();
         match self.tls {

@@ -8,14 +8,16 @@ use bson::{RawDocument, RawDocumentBuf, rawdoc};
 use super::{Access, ClientError, Connection};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Long enough for slow commands, such as hashing or dropping a large collection.
+/// The default reply timeout. It is long enough for slow commands, such as hashing or dropping a
+/// large collection.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
-/// `hello` is fast, so a member that does not reply within this time is skipped.
+/// The reply timeout of `hello`. The command is fast, so a member that takes longer is skipped.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two rounds of primary discovery.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 
-/// The primary lost its leadership while it was replicating the command.
+/// The error code `InterruptedDueToReplStateChange`: the primary lost its leadership while it was
+/// replicating the command, so the outcome is unknown.
 const OUTCOME_UNKNOWN: i32 = 11602;
 
 /// Runs commands on the primary.
@@ -130,7 +132,9 @@ impl Client {
     }
 
     /// Like [`Client::run`], for a command that fails with the code `if_done` once it has taken
-    /// effect, such as `createUser`. That failure of a retry is not reported as the command's own.
+    /// effect, such as `createUser`. If a retry fails with that code, an earlier attempt may have
+    /// succeeded. The result is then `Ok` if that attempt reached the log, and an error that states
+    /// the uncertainty if its reply was lost.
     pub fn run_once(
         &mut self,
         database: &str,
@@ -145,12 +149,14 @@ impl Client {
         let Err(error) = outcome else { return Ok(()) };
         let is_done = match &error {
             ClientError::Command { code, .. } => *code == if_done,
-            // Creating the first user ends the localhost exception.
+            // Creating the first user ends the localhost exception, so an unauthenticated retry is
+            // rejected as unauthorized.
             ClientError::Unauthorized { user, .. } => user.is_none(),
             _ => false,
         };
         match lost_reply {
-            // The server proposes such a command only if it has not taken effect before.
+            // The server proposes such a command to the log only if its effect is absent, so the
+            // effect that the retry found is that of our earlier attempt.
             _ if is_done && was_proposed => Ok(()),
             Some(ClientError::Network { address, reason }) if is_done => {
                 let reason = format!(
@@ -217,7 +223,7 @@ impl Client {
     pub fn find_primary(&mut self) -> Result<Connection, ClientError> {
         let deadline = Instant::now() + self.access.patience;
         let mut last = "no host was contacted".to_owned();
-        // Probe TLS once, and only if no member has responded.
+        // Probe for a TLS mismatch only once, and only if no member has responded.
         let mut probe_tls = true;
         loop {
             let hosts = self.known.clone();
@@ -232,7 +238,8 @@ impl Client {
                     Err(error) if error.is_refusal() => return Err(error),
                     Err(error @ ClientError::Encryption { .. }) => {
                         untrusted += 1;
-                        // One certificate may be outdated, but if all fail, a retry cannot help.
+                        // A single member may have an outdated certificate, but if TLS fails with
+                        // all members, a retry cannot help.
                         if untrusted == hosts.len() {
                             return Err(error);
                         }
@@ -290,8 +297,8 @@ impl Client {
     }
 }
 
-/// The addresses that a `hello` reply lists. A passive member can serve reads, and leads if no
-/// other member can.
+/// The addresses that a `hello` reply lists. Passive members are included, because they can serve
+/// reads and become primary if no other member can.
 fn listed_members(hello: &RawDocument) -> impl Iterator<Item = &str> {
     let lists = ["hosts", "passives"].into_iter();
     let entries = lists.flat_map(|list| hello.get_array(list)).flatten();

@@ -157,7 +157,8 @@ impl Connection {
     }
 
     fn read_reply(&mut self) -> Result<RawDocumentBuf, ClientError> {
-        // A server that requires TLS can only close a plaintext connection.
+        // A server that requires TLS closes a plaintext connection without a reply, so suggest TLS
+        // if that happens on the first request.
         let hints = self.request_id == 1 && !self.stream.is_encrypted();
         let network = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if hints => {

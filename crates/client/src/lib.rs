@@ -53,7 +53,8 @@ pub enum ClientError {
         code: i32,
         message: String,
         retryable: bool,
-        /// The whole transaction may be run again.
+        /// Whether the error has the label `TransientTransactionError`, so that the whole
+        /// transaction may be retried.
         transient: bool,
     },
     /// TLS failed, and a retry would fail too.
@@ -124,7 +125,7 @@ impl ClientError {
         )
     }
 
-    /// Whether the transaction in which it occurred may be retried.
+    /// Whether the transaction in which this error occurred may be retried.
     pub fn is_transient(&self) -> bool {
         match self {
             ClientError::Network { .. } => true,

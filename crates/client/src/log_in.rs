@@ -28,10 +28,11 @@ pub enum Credentials {
         password: Password,
         /// The authentication database.
         source: String,
-        /// Cached by earlier connections, so that later ones skip negotiation and key derivation.
+        /// The mechanism and keys from earlier logins, which let later connections skip negotiation
+        /// and key derivation.
         learned: Mutex<Learned>,
     },
-    /// The connection's certificate.
+    /// The TLS client certificate, for X.509 authentication.
     Certificate {
         /// The subject, if the connection string names it.
         user: Option<String>,
@@ -118,7 +119,7 @@ pub struct LogIn {
     stage: Stage,
 }
 
-/// The last message that was sent.
+/// The state of an authentication exchange, named after the last message that the client sent.
 enum Stage {
     /// A `hello` that asks for the user's mechanisms.
     Offers,
@@ -159,7 +160,8 @@ impl LogIn {
         (LogIn { credentials, stage }, command)
     }
 
-    /// Processes the reply to the last command. Returns the next one, or `None` once authenticated.
+    /// Processes the reply to the last command. Returns the next command, or `None` once
+    /// authenticated.
     pub fn next(&mut self, reply: &RawDocument) -> Result<Option<RawDocumentBuf>, ScramError> {
         let Credentials::Password {
             user,
@@ -232,7 +234,8 @@ fn payload(reply: &RawDocument) -> Result<&[u8], ScramError> {
     }
 }
 
-/// The strongest mechanism that the server lists for the user. It lists none for an unknown user.
+/// The strongest mechanism that the server lists for the user. Defaults to SCRAM-SHA-1 if the
+/// server lists none, as it does for an unknown user.
 fn best(hello: &RawDocument) -> Mechanism {
     let offered = hello.get_array("saslSupportedMechs");
     let strong = offered.is_ok_and(|offered| {

@@ -30,7 +30,7 @@ pub struct Primary {
 
 struct KnownPrimary {
     address: String,
-    /// Incremented by each discovery.
+    /// The discovery generation: the number of times that the primary has been rediscovered.
     generation: u64,
 }
 
@@ -46,7 +46,9 @@ impl Primary {
         })
     }
 
-    /// Connects to the primary. Runs discovery first if `lost` is the current generation.
+    /// Connects to the primary. `lost` is the discovery generation of the caller's broken
+    /// connection, if any. Discovery runs first, unless another task has already run it since that
+    /// generation.
     pub async fn connect(&self, lost: Option<u64>) -> Result<Connection, ClientError> {
         let (address, generation) = {
             let mut known = self.known.lock().await;
@@ -104,7 +106,7 @@ impl Link {
     ) -> Result<(), ClientError> {
         let open = match &mut self.open {
             Some(open) => open,
-            // A failed attempt to connect leaves `lost` unchanged.
+            // If connecting fails, `lost` keeps its value for the next call.
             None => self.open.insert(self.primary.connect(self.lost).await?),
         };
         let done = open.call(message).await.map(check).and_then(|checked| {

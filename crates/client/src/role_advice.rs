@@ -2,7 +2,7 @@
 
 use bson::RawDocument;
 
-/// Roles and the commands of this program that they allow.
+/// Cluster-wide built-in roles, each with the commands of our tools that it allows.
 const CLUSTER_ROLES: &[(&str, &[&str])] = &[
     (
         "clusterMonitor",
@@ -26,7 +26,7 @@ const CLUSTER_ROLES: &[(&str, &[&str])] = &[
         &["createUser", "updateUser", "dropUser", "usersInfo"],
     ),
 ];
-/// The same for roles that are granted on one database.
+/// Per-database built-in roles, each with the commands of our tools that it allows.
 const DATABASE_ROLES: &[(&str, &[&str])] = &[
     ("read", &["find", "listCollections"]),
     (

@@ -1,7 +1,8 @@
-//! Outgoing TCP connections that do not keep a member from listening.
+//! Outgoing TCP connections whose source port a member on the same machine can still bind.
 //!
-//! The default peer ports are in the ephemeral range. Unless a connection has `SO_REUSEADDR`, a member cannot bind the connection's
-//! source port until a minute after it is closed.
+//! The default peer ports are in the ephemeral range, so a connection may get one of them as its
+//! source port. Unless the connection has `SO_REUSEADDR`, a member cannot bind that port until a
+//! minute after the connection is closed.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -58,7 +59,8 @@ mod tests {
 
     use super::*;
 
-    /// Another program's connection can share a source port, so one success among several is enough.
+    /// The number of tries, of which one must succeed. A try can fail because another program's
+    /// connection has the same source port.
     const ATTEMPTS: usize = 10;
 
     #[test]

@@ -17,7 +17,8 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// For a connection to `HOST:PORT`, whose certificate must be for that host.
+    /// Starts a client session with `HOST:PORT`. The server's certificate must be valid for that
+    /// host.
     pub fn begin(tls: &ClientTls, address: &str) -> Result<Encryption, TlsError> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Ok(Encryption {
@@ -26,7 +27,7 @@ impl Encryption {
         })
     }
 
-    /// The server side, for tests.
+    /// Starts a server session, for mock servers in tests.
     #[cfg(test)]
     pub(super) fn accept(certificates: &tls::Loaded) -> Encryption {
         let accepted = Session::accept(certificates.clients.clone());

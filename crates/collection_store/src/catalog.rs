@@ -27,7 +27,7 @@ impl Index {
         let part = |(path, kind): (&String, &Bson)| match kind {
             Bson::String(kind) => format!("{path}_{kind}"),
             Bson::Int32(_) | Bson::Int64(_) | Bson::Double(_) => format!("{path}_{kind}"),
-            // The pattern is invalid and will be rejected.
+            // Any other value is invalid and fails in `create_index`, so the name does not matter.
             _ => path.clone(),
         };
         let name = key.iter().map(part).collect::<Vec<_>>().join("_");
@@ -49,8 +49,8 @@ impl Index {
         self.option("partialFilterExpression", filter)
     }
 
-    /// Makes it a TTL index: a document is deleted in the background once the date in the indexed
-    /// field is older than `age`, in whole seconds.
+    /// Makes the index a TTL index: a document is deleted in the background once the date in the
+    /// indexed field is older than `age`, in whole seconds.
     pub fn expire_after(self, age: Duration) -> Self {
         let seconds = i64::try_from(age.as_secs()).unwrap_or(i64::MAX);
         self.option("expireAfterSeconds", seconds)
@@ -85,10 +85,10 @@ impl CollectionOptions {
         self
     }
 
-    /// Makes it a capped collection: an insert evicts the oldest documents once all together
-    /// exceed `bytes` of BSON, or their number exceeds `documents`.
+    /// Makes the collection capped: an insert evicts the oldest documents once their total size
+    /// exceeds `bytes` of BSON, or their number exceeds `documents`.
     pub fn capped(mut self, bytes: u64, documents: Option<u32>) -> Self {
-        // The server stores the narrowest type.
+        // Use the narrowest integer type, as the server does when it stores these options.
         let number = |number: i64| i32::try_from(number).map_or(Bson::Int64(number), Bson::Int32);
         self.0.insert("capped", true);
         self.0
@@ -99,9 +99,9 @@ impl CollectionOptions {
         self
     }
 
-    /// Makes it a time series collection. `options` is MongoDB's `timeseries` option, for example
-    /// `doc! { "timeField": "at", "metaField": "sensor" }`. Measurements that are older than
-    /// `expire_after`, in whole seconds, are deleted in the background.
+    /// Makes the collection a time series collection. `options` is MongoDB's `timeseries` option,
+    /// for example `doc! { "timeField": "at", "metaField": "sensor" }`. Measurements that are older
+    /// than `expire_after`, in whole seconds, are deleted in the background.
     pub fn time_series(mut self, options: Document, expire_after: Option<Duration>) -> Self {
         if let Some(age) = expire_after {
             let seconds = i64::try_from(age.as_secs()).unwrap_or(i64::MAX);

@@ -37,7 +37,7 @@ pub struct Watch<T> {
 pub struct ChangeStream<T> {
     /// `None` once the stream has ended.
     source: Option<Box<change_streams::ChangeStream>>,
-    /// The error that ended it.
+    /// The error that ended the stream, if any.
     failure: Option<Error>,
     token: ResumeToken,
     control: Arc<Control>,
@@ -57,7 +57,7 @@ pub struct ResumeToken {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct ChangeEvent<T> {
-    /// Resumes a stream after this event.
+    /// The token with which a stream can resume after this event.
     #[serde(rename = "_id")]
     pub token: ResumeToken,
     /// The type of change.
@@ -140,7 +140,7 @@ impl<T> Watch<T> {
     /// Starts after `token` instead of now. Fails with [`Error::HistoryLost`] if the history no
     /// longer reaches back to it.
     pub fn resume_after(mut self, token: ResumeToken) -> Self {
-        // Unlike `resumeAfter`, this also accepts the token of an invalidation.
+        // Unlike `resumeAfter`, `startAfter` also accepts the token of an invalidate event.
         self.options
             .insert("startAfter", field("_data", token.data));
         self
@@ -153,7 +153,8 @@ impl<T> Watch<T> {
         self
     }
 
-    /// Adds to each update event the document as it is when the event is read.
+    /// Adds the current version of the document to each update event, looked up when the event is
+    /// read.
     pub fn lookup(mut self) -> Self {
         self.options.insert("fullDocument", "updateLookup");
         self
@@ -221,7 +222,8 @@ impl<T> ChangeStream<T> {
             if let Some(event) = &event {
                 source.give(event);
             }
-            // The event is about to leave the library, so it no longer counts against the limit.
+            // Release the permit that limits how many streams hold a large event at once, because
+            // the event now belongs to the application.
             drop(source.gate().and_then(|gate| gate.take()));
             self.token = position(source)?;
             Ok(event)

@@ -67,7 +67,7 @@ impl<T> Collection<T> {
         }
     }
 
-    /// Prepares a change stream over this collection. It reports committed changes only, also if
+    /// Prepares a change stream over this collection. It reports committed changes only, even if
     /// this handle is in a transaction.
     pub fn watch(&self) -> Watch<T> {
         let database = &self.namespace.database;
@@ -82,8 +82,8 @@ impl<T> Collection<T> {
         self.run_then(work, Ok)
     }
 
-    /// Runs one statement, then converts its result. In a transaction, a failure of either undoes
-    /// the statement.
+    /// Runs one statement, then converts its result. In a transaction, a failure of `work` or
+    /// `convert` undoes the statement.
     pub(crate) fn run_then<R, U>(
         &self,
         work: impl AsyncFnOnce(&OperationContext<'_>) -> Result<R>,

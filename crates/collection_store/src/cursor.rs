@@ -13,10 +13,11 @@ use crate::instance::Instance;
 use crate::stack::drop_nested;
 use crate::{Collection, Error, Result};
 
-/// `None` after the cursor's transaction has ended or its database was closed.
+/// A cursor's rows, shared with `OpenCursors`. `None` after the cursor's transaction has ended or
+/// its database was closed.
 type SharedRows = Mutex<Option<Rows>>;
 
-/// The cursors that end with a transaction or a database.
+/// The open cursors of a transaction or a database, which are closed when their owner ends.
 #[derive(Default)]
 pub(crate) struct OpenCursors(Mutex<Vec<Weak<SharedRows>>>);
 
@@ -25,7 +26,7 @@ impl OpenCursors {
         let mut cursors = self.0.lock();
         if cursors.len() == cursors.capacity() {
             cursors.retain(|cursor| cursor.strong_count() > 0);
-            // Leave spare capacity, so that the cost of the next scan is amortized over as many
+            // Double the capacity, so that the cost of removing dead cursors is amortized over the
             // insertions.
             let live = cursors.len();
             cursors.reserve(live);
@@ -69,7 +70,8 @@ impl<T> Cursor<T> {
 
     fn close(&mut self) {
         if let Some(rows) = self.rows.take() {
-            // Under the lock, so that a commit cannot overtake the update of its read set.
+            // Dropping a scan adds its range to the transaction's read set. Hold the lock
+            // meanwhile, so that a concurrent commit cannot miss that range.
             let mut rows = rows.lock();
             drop_nested(rows.take());
         }

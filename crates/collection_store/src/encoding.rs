@@ -11,9 +11,11 @@ use crate::error::Translate;
 use crate::stack::on_large_stack;
 use crate::{Error, Result};
 
-/// Pipeline stages can nest a result more deeply than a stored document.
+/// The nesting limit for results. It exceeds the limit for stored documents, because pipeline
+/// stages can add levels.
 const RESULT_NESTING_MAX: usize = 1_000;
-/// A level takes a type, a name, a length and a terminator.
+/// The minimum encoded size of one nesting level: a type byte, an empty name, a length and a
+/// terminator. Small documents therefore need no depth check.
 const LEVEL_BYTES_MIN: usize = 7;
 
 /// Encodes a filter, an update or another argument.
@@ -31,12 +33,13 @@ pub(crate) fn argument(document: Document) -> Result<RawDocumentBuf> {
     })
 }
 
-/// `{name: value}`. Unlike `doc!`, it does not copy the value, which would recurse.
+/// Builds `{name: value}`. Unlike `doc!`, it moves the value, because a recursive copy of deeply
+/// nested input could overflow the stack.
 pub(crate) fn field(name: &str, value: impl Into<Bson>) -> Document {
     Document::from_iter([(name.to_owned(), value.into())])
 }
 
-/// An array that owns `documents`.
+/// Moves `documents` into a BSON array, without a recursive copy.
 pub(crate) fn array(documents: impl IntoIterator<Item = Document>) -> Bson {
     Bson::Array(documents.into_iter().map(Bson::Document).collect())
 }

@@ -66,19 +66,21 @@ pub enum Error {
     /// The collection or index does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// A collection or index exists with the same name or key and other options.
+    /// A collection or index exists with the same name or key but different options.
     #[error("{0}")]
     AlreadyExists(String),
-    /// The request is invalid, exceeds a limit, or does not fit the documents that it matches.
+    /// The request is invalid, exceeds a limit, or cannot be applied to the documents that it
+    /// matches.
     #[error("{0}")]
     Rejected(String),
-    /// Another writer changed what the transaction uses. It is aborted and can be run again.
+    /// The transaction conflicts with another write. It has been aborted and can be retried.
     #[error("the transaction conflicts with another write; run it again")]
     Conflict,
     /// The transaction has committed, rolled back or exceeded its lifetime.
     #[error("the transaction has ended: it was committed or rolled back, or it expired")]
     TransactionEnded,
-    /// The savepoint belongs to another transaction, or a rollback went back past it.
+    /// The savepoint belongs to another transaction, or was invalidated by a rollback to an earlier
+    /// savepoint.
     #[error("the savepoint belongs to another transaction, or was undone by an earlier rollback")]
     InvalidSavepoint,
     /// The change history does not reach back to the stream's position.
@@ -110,7 +112,8 @@ impl<T, E: Into<database::Error>> Translate<T> for Result<T, E> {
 impl Error {
     pub(crate) fn of_operation(error: database::Error) -> Error {
         if error.is_state_change() && !matches!(error.kind(), ErrorKind::Storage(_)) {
-            // `Instance::call` replaces it with the reason why the node has ended.
+            // An embedded node has a state change only when it exits. `Instance::call` replaces
+            // `Closed` with the node's exit reason.
             return Error::Closed;
         }
         let message = error.to_string();

@@ -1,7 +1,7 @@
 //! One open directory: its node, its database layer and the thread for timers and background tasks.
 //!
 //! Operations run on the caller's thread, through [`Instance::call`]. No call outlives the node:
-//! when the node ends, waiting calls return the reason.
+//! when the node exits, waiting calls return its exit reason.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct Instance {
     pub layer: Arc<database::Database>,
     pub sessions: SessionPool,
-    /// Closed with the database, because dropping a scan can delete files in the directory.
+    /// All open cursors. They are closed with the database, because dropping a scan can delete
+    /// files in the directory, which must not happen later.
     pub cursors: OpenCursors,
     application: Arc<Application>,
     node: EmbeddedNode,
@@ -39,7 +40,8 @@ pub(crate) struct Instance {
     interrupt: Interrupt,
     /// True once the node's threads have ended.
     ended: watch::Receiver<bool>,
-    /// Shared by running calls. Their timers would panic if the executor stopped before them.
+    /// Read-locked by each running call, so that `close` can wait for the calls before it stops the
+    /// executor. Their timers would panic without it.
     calls: RwLock<()>,
     executor: Mutex<Option<ExecutorThread>>,
 }
@@ -74,7 +76,8 @@ impl Instance {
             clock: OsClock::new(),
             entropy: Arc::new(OsEntropy),
         };
-        // Recovery parses the catalog's validators and partial filters.
+        // Recovery needs the large stack, because it parses the catalog's validators and partial
+        // filters recursively.
         let start = || EmbeddedNode::start(&config, platform).map_err(Error::of_start);
         let node = on_large_stack(start)?;
         let (executor, runtime) = ExecutorThread::start().map_err(failed)?;
@@ -110,7 +113,7 @@ impl Instance {
         })
     }
 
-    /// Runs an operation to its end on this thread. `work` must not run the application's code,
+    /// Runs an operation to completion on this thread. `work` must not run the application's code,
     /// which might close the database.
     pub fn call<T>(&self, work: impl AsyncFnOnce(OperationContext<'_>) -> Result<T>) -> Result<T> {
         self.call_ready(|| {
@@ -154,7 +157,7 @@ impl Instance {
         self.cursors.close();
         if let Some(ExecutorThread { stop, thread }) = self.executor.lock().take() {
             drop(stop);
-            // A panic there has printed its message.
+            // Ignore a panic of the executor thread: its message has already been printed.
             thread.join().ok();
         }
         match reason {
@@ -197,16 +200,17 @@ impl Drop for Instance {
     }
 }
 
-/// Returns a flag that is set when the node has ended.
+/// Starts the background tasks, and returns a flag that is set once the node has exited.
 fn start_background_tasks(layer: &Arc<database::Database>) -> watch::Receiver<bool> {
     layer.start_background_tasks();
-    // A process may live for less than one TTL interval. The next pass reports any failure.
+    // Run a TTL pass at once, because the process may exit before the first interval elapses. An
+    // error is ignored here; the next pass reports it.
     let expiring = layer.clone();
     let first_pass = async move { drop(database::ttl::pass(&expiring).await) };
     layer.runtime().spawn(Box::pin(first_pass));
     let (node, (end, ended)) = (layer.node().clone(), watch::channel(false));
     layer.runtime().spawn_blocking(Box::new(move || {
-        // After a fault this also unlocks the directory, so that it can be opened again.
+        // After a storage fault, `wait` also unlocks the directory, so that it can be opened again.
         node.wait();
         end.send_replace(true);
     }));

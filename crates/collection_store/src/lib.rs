@@ -42,8 +42,9 @@
 //! syncs, and reads never wait for writes.
 //!
 //! Every call blocks, and none needs an async runtime. A call inside an async task is safe, but it
-//! stalls the other tasks of that thread, including any that holds a [`Transaction`] which the call
-//! waits for. Use the runtime's blocking pool, and do not keep a transaction open across an `await`:
+//! stalls the other tasks of that thread. If one of them holds a [`Transaction`] whose lock the
+//! call needs, the call waits for a task that cannot run. Use the runtime's blocking pool, and do
+//! not keep a transaction open across an `await`:
 //!
 //! ```
 //! # use collection_store::{Collection, Document, doc};

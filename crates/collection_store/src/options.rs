@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use node::{MemoryBudget, Notices, Severity};
 
-/// Longer durations are shortened to this, so that adding one to an instant cannot overflow.
+/// The limit to which the application's durations are clamped, so that adding one to an `Instant`
+/// cannot overflow.
 pub(crate) const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
 /// Settings for [`Database::open_with`](crate::Database::open_with).
@@ -42,7 +43,8 @@ impl Options {
         Options::default()
     }
 
-    /// The database name, which drivers use if a server takes over the directory. Default: `main`.
+    /// The database name, under which drivers find the data if `cstore serve` later opens the
+    /// directory. Default: `main`.
     pub fn name(mut self, name: &str) -> Self {
         name.clone_into(&mut self.name);
         self
@@ -54,20 +56,20 @@ impl Options {
         self
     }
 
-    /// The memory that search indexes may use. None is used without a search index. Default: a
-    /// quarter of the memory of the machine or container.
+    /// The memory that search indexes may use. Nothing is allocated unless a search index exists.
+    /// Default: a quarter of the memory of the machine or container.
     pub fn search_memory_bytes(mut self, bytes: u64) -> Self {
         self.search_memory_bytes = Some(bytes);
         self
     }
 
-    /// The disk space for changes that streams can resume from. Default: 64 MiB.
+    /// The disk space for the change history, from which change streams resume. Default: 64 MiB.
     pub fn change_history_bytes(mut self, bytes: u64) -> Self {
         self.history_bytes = Some(bytes);
         self
     }
 
-    /// How long those changes are kept at most. Default: 72 hours.
+    /// The maximum age of changes in the change history. Default: 72 hours.
     pub fn change_history_age(mut self, age: Duration) -> Self {
         self.history_age = Some(age.min(DURATION_MAX));
         self
@@ -87,8 +89,9 @@ impl Options {
         self
     }
 
-    /// Receives warnings, such as a full disk or a torn write found during recovery. It runs on the
-    /// database's threads, so it must return quickly and must not use the database.
+    /// Sets a callback for warnings, such as a full disk or a torn write found during recovery. The
+    /// callback runs on the database's threads, so it must return quickly and must not use the
+    /// database.
     pub fn on_warning(mut self, log: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.notices = Notices::new(move |notice| {
             if notice.severity <= Severity::Warning {

@@ -43,7 +43,8 @@ impl<T: DeserializeOwned> Collection<T> {
     /// The document with this `_id`.
     pub fn find_by_id(&self, id: impl Into<Bson>) -> Result<Option<T>> {
         self.find_one(match id.into() {
-            // These would be read as operators or a pattern.
+            // Without `$eq`, a document could be parsed as operators, and a regular expression as a
+            // pattern to match.
             id @ (Bson::Document(_) | Bson::RegularExpression(_)) => field("_id", field("$eq", id)),
             id => field("_id", id),
         })
@@ -91,7 +92,7 @@ impl<T> Collection<T> {
     /// Runs an aggregation pipeline whose results are converted to `U`.
     ///
     /// A pipeline that ends in `$out` or `$merge` has finished writing when this returns, and its
-    /// cursor is empty. It cannot be part of a transaction.
+    /// cursor is empty. Such a pipeline cannot be part of a transaction.
     pub fn aggregate<U: DeserializeOwned>(
         &self,
         pipeline: impl IntoIterator<Item = Document>,
@@ -134,7 +135,7 @@ impl<T> Collection<T> {
     }
 }
 
-/// The documents of the array `stages`.
+/// Extracts the pipeline stages from an encoded `{stages: [...]}` document.
 pub(crate) fn stages(encoded: &RawDocument) -> Result<Vec<&RawDocument>> {
     let values = encoded.get_array("stages")?.into_iter().flatten();
     Ok(values.filter_map(|stage| stage.as_document()).collect())

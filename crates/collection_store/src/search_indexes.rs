@@ -37,7 +37,7 @@ impl SearchIndex {
         }
     }
 
-    /// Replaces the name `default`.
+    /// Sets the index's name, which is otherwise `default`.
     pub fn name(mut self, name: &str) -> Self {
         name.clone_into(&mut self.name);
         self

@@ -12,13 +12,15 @@ use state_machine::limits::STACK_BYTES;
 use crate::{Error, Result};
 
 thread_local! {
-    /// Empty while it is in use, so a nested call maps another.
+    /// This thread's cached stack. The cell is empty while the stack is in use, so a nested call
+    /// maps a new stack.
     static STACK: Cell<Option<DefaultStack>> = const { Cell::new(None) };
 }
 
-/// Runs `work` on this thread. A panic propagates to the caller.
+/// Runs `work` on this thread, on a stack of `STACK_BYTES`. A panic propagates to the caller.
 pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    // The thread-local is gone if a handle is used by another thread-local's destructor.
+    // `STACK` may already be destroyed if another thread-local's destructor calls the library,
+    // hence `try_with`.
     let mut stack = match STACK.try_with(Cell::take) {
         Ok(Some(stack)) => stack,
         _ => DefaultStack::new(STACK_BYTES)
@@ -29,7 +31,8 @@ pub(crate) fn on_large_stack<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     result
 }
 
-/// Drops a value that may be deeply nested, such as a query plan.
+/// Drops a value on the large stack, because dropping a deeply nested value, such as a query plan,
+/// recurses.
 pub(crate) fn drop_nested<T>(value: T) {
     let work = || {
         drop(value);

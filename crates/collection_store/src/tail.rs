@@ -17,13 +17,13 @@ use crate::options::DURATION_MAX;
 use crate::stack::drop_nested;
 use crate::{Collection, Error, Result};
 
-/// The documents of a capped collection in insertion order, including those inserted later; see
-/// [`Find::tail`](crate::Find::tail). It holds no snapshot between calls.
+/// A tailable cursor. It returns the documents of a capped collection in insertion order, including
+/// those inserted later; see [`Find::tail`](crate::Find::tail). It holds no snapshot between calls.
 ///
 /// It fails with [`Error::Rejected`] if the last document that it examined is evicted or deleted,
-/// because it may then have missed others.
+/// because it may then have missed later documents too.
 pub struct TailCursor<T> {
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     source: Option<CappedTail>,
     control: Arc<Control>,
     instance: Arc<Instance>,

@@ -18,10 +18,12 @@ use crate::{Collection, Database, Error, Result};
 /// Which concurrent writes make a transaction fail with [`Error::Conflict`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Isolation {
-    /// Snapshot isolation: writes to the documents that it writes. Allows write skew.
+    /// Snapshot isolation: the transaction conflicts with concurrent writes to the documents that
+    /// it writes. Allows write skew.
     #[default]
     Snapshot,
-    /// Strict serializability: also writes that change the result of one of its reads.
+    /// Strict serializability: the transaction also conflicts with concurrent writes that change
+    /// the result of one of its reads.
     Strict,
 }
 
@@ -29,8 +31,9 @@ pub enum Isolation {
 ///
 /// It reads one snapshot plus its own writes, and locks each document that it writes. A failed
 /// statement has no effect and leaves the transaction open, unless the error is
-/// [`Error::Conflict`]. A write outside the transaction waits for its locks, also on the same
-/// thread, so use [`Transaction::collection`] or [`Collection::within`] for every statement.
+/// [`Error::Conflict`]. A write outside the transaction waits for the transaction's locks, even on
+/// the same thread, so use [`Transaction::collection`] or [`Collection::within`] for every
+/// statement.
 #[must_use = "a transaction rolls back unless it is committed"]
 pub struct Transaction {
     pub(crate) database: Database,
@@ -42,10 +45,11 @@ pub struct Transaction {
 #[derive(Debug)]
 pub struct Savepoint(state_machine::Savepoint);
 
-/// Shared with the collection handles of a transaction.
+/// The state that a transaction shares with its collection handles.
 pub(crate) struct TransactionState {
     open: Arc<SessionTransaction>,
-    /// The error for later calls, once the transaction has ended. Locked while a statement runs.
+    /// The error that calls return once the transaction has ended; `None` while it is open. Locked
+    /// while a statement runs.
     end: Mutex<Option<Error>>,
     pub cursors: OpenCursors,
 }
@@ -77,7 +81,8 @@ impl Database {
     /// Runs `work` in a transaction with snapshot isolation, and commits if it returns `Ok`.
     ///
     /// After a conflict, `work` runs again in a new transaction, so it should have no other side
-    /// effects. [`Error::Conflict`] is returned only if conflicts last for a transaction lifetime.
+    /// effects. [`Error::Conflict`] is returned only if the retries still conflict after
+    /// `Options::transaction_lifetime`.
     pub fn transaction<T>(&self, work: impl FnMut(&Transaction) -> Result<T>) -> Result<T> {
         self.transaction_with(Isolation::Snapshot, work)
     }
@@ -110,7 +115,7 @@ impl Transaction {
         Collection::new(&self.database, name, Some(self.state.clone()))
     }
 
-    /// Marks the current state. Savepoints can be nested.
+    /// Creates a savepoint at the transaction's current state. Savepoints can be nested.
     ///
     /// ```
     /// # use collection_store::{Database, Document, doc};
@@ -133,7 +138,7 @@ impl Transaction {
     }
 
     /// Undoes all writes since `savepoint`, which stays valid. The transaction keeps its locks, and
-    /// under [`Isolation::Strict`] its reads still count.
+    /// under [`Isolation::Strict`] the reads since the savepoint are still checked for conflicts.
     pub fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
         let instance = &self.database.instance;
         let roll_back = || self.state.rollback_to(instance, &savepoint.0);
@@ -143,7 +148,8 @@ impl Transaction {
     /// Makes all writes durable and visible at once.
     pub fn commit(self) -> Result<()> {
         self.state.exclusive(|| {
-            // A scan adds its range to the read set when it is dropped.
+            // Close the cursors first, because a scan adds its range to the read set only when it
+            // is dropped.
             self.state.cursors.close();
             self.database.instance.call(async |context| {
                 let committing = transactions::commit_in_place(context.database, &self.state.open);
@@ -191,7 +197,7 @@ impl TransactionState {
                     result => Ok((savepoint, result)),
                 }
             })?;
-            // Only the first statement may move to a newer snapshot.
+            // A transaction may restart on a newer snapshot only during its first statement.
             self.open.fix_snapshot();
             result.and_then(convert).or_else(|error| {
                 self.rollback_to(instance, &savepoint)?;
@@ -206,7 +212,8 @@ impl TransactionState {
         is_valid.then_some(()).ok_or(Error::InvalidSavepoint)
     }
 
-    /// Runs one call at a time, unless the transaction has ended, and remembers a conflict.
+    /// Runs `call` under the transaction's mutex, or fails if the transaction has ended. A conflict
+    /// ends the transaction, so later calls return it too.
     fn exclusive<T>(&self, call: impl FnOnce() -> Result<T>) -> Result<T> {
         let mut end = self.end.lock();
         if let Some(error) = &*end {
@@ -220,8 +227,9 @@ impl TransactionState {
     }
 }
 
-/// The sessions under which transactions commit. Their ids are the same at every open, so the
-/// directory holds one session record per concurrent transaction and none has to expire.
+/// The sessions under which transactions commit. The same session ids are reused each time the
+/// directory is opened, so it holds only one session record per concurrent transaction, and no
+/// record has to expire.
 #[derive(Default)]
 pub(crate) struct SessionPool(Mutex<Sessions>);
 
@@ -234,7 +242,7 @@ struct Sessions {
 #[derive(Clone, Copy)]
 struct Session {
     id: [u8; 16],
-    /// The number of its current or next transaction.
+    /// The `txnNumber` of the session's current or next transaction.
     number: i64,
 }
 

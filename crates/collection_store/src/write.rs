@@ -35,7 +35,7 @@ pub enum Modification {
 pub struct UpdateResult {
     /// The number of documents that matched the filter.
     pub matched: u64,
-    /// The number of those that changed.
+    /// The number of matched documents that were changed.
     pub modified: u64,
     /// The `_id` of the document that an upsert inserted.
     pub upserted_id: Option<Bson>,
@@ -269,7 +269,7 @@ impl<T> FindAndModify<T> {
         }
     }
 
-    /// Takes the first matching document in this order.
+    /// Sets the sort order; the first matching document in that order is modified.
     pub fn sort(self, order: Document) -> Self {
         let order = argument(order);
         self.change(|request| order.map(|order| request.sort = Some(order)))
@@ -309,7 +309,8 @@ impl<T> FindAndModify<T> {
 
     /// Runs the write and returns the document, or `None` if there was none.
     ///
-    /// If the document cannot be converted to `T`, the write stays unless it is in a transaction.
+    /// If the document cannot be converted to `T`, the write is undone in a transaction, but stays
+    /// applied outside one.
     pub fn run(self) -> Result<Option<T>>
     where
         T: DeserializeOwned,
@@ -380,7 +381,8 @@ fn starts_with_operator(document: &RawDocument) -> bool {
     first.is_some_and(|(name, _)| name.as_str().starts_with('$'))
 }
 
-/// The document's `_id`, and the document. Generates the `_id` here because the caller wants it.
+/// Returns the document's `_id` and the document. A missing `_id` is generated here and not in the
+/// write path, because inserts return it to the application.
 fn with_id(document: RawDocumentBuf) -> Result<(Bson, RawDocumentBuf)> {
     if let Some(id) = document.get("_id")? {
         return Ok((on_large_stack(|| Ok(id.try_into()?))?, document));
@@ -394,7 +396,7 @@ fn with_id(document: RawDocumentBuf) -> Result<(Bson, RawDocumentBuf)> {
     Ok((id.into(), complete))
 }
 
-/// All parts of a statement go into one log entry.
+/// Checks the combined size of a statement's parts, because they all go into one log entry.
 fn check_statement_size<'a>(
     documents: impl Iterator<Item = &'a RawDocumentBuf>,
     update: Option<&RawBson>,

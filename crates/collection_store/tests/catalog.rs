@@ -84,7 +84,8 @@ fn measurements_of_a_time_series_expire_and_survive_a_restart() -> Result<()> {
     readings.insert_many(old)?;
     readings.insert_one(&doc! { "_id": 2, "m": 1, "at": DateTime::now() })?;
     assert!(readings.insert_one(&doc! { "m": 1 }).is_err());
-    // These names are not valid in the key pattern of the automatic index.
+    // Creation must succeed although these field names are not valid in the key pattern of the
+    // index that a time series gets automatically.
     let odd =
         CollectionOptions::new().time_series(doc! { "timeField": "$t", "metaField": "" }, None);
     database.collection::<Document>("odd").create(odd)?;

@@ -1,4 +1,4 @@
-//! `watch`.
+//! Change streams: events, resuming, waiting and lost history.
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     entries(directory).into_iter().flat_map(expand).collect()
 }
 
-/// Runs again in a process of its own, because it inspects process-wide state.
+/// The test re-executes itself in a child process, because it inspects process-wide state.
 #[test]
 #[cfg(target_os = "linux")]
 fn it_opens_no_socket_installs_no_hook_and_leaves_nothing_behind() -> Result<()> {
@@ -156,7 +156,8 @@ fn corruption_is_an_error() -> Result<()> {
     Ok(())
 }
 
-/// Calls everything that waits, more often than tokio's cooperative budget of 128 allows.
+/// Makes every kind of call that waits. The number of calls exceeds tokio's cooperative scheduling
+/// budget of 128, which must not stall them.
 fn use_every_kind_of_call() -> Result<()> {
     let (_directory, database) = open();
     let items = database.collection::<Document>("items");
@@ -192,7 +193,8 @@ fn it_works_inside_tokio_runtimes() -> Result<()> {
     (0..2).try_for_each(|_| receiver.recv_timeout(2 * PATIENCE).expect("no deadlock"))
 }
 
-/// Builds without `doc!`, which would copy the nested value recursively.
+/// Wraps `innermost` in `depth` levels. Avoids `doc!`, which would copy the nested value
+/// recursively.
 fn nest(depth: usize, innermost: Document, wrap: fn(Bson) -> (&'static str, Bson)) -> Document {
     (0..depth).fold(innermost, |inner, _| {
         let (name, value) = wrap(Bson::Document(inner));

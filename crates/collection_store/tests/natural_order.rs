@@ -1,4 +1,4 @@
-//! The order of unsorted reads, in both layouts.
+//! The order of unsorted reads, in ordinary and in clustered collections.
 
 use collection_store::{
     Collection, CollectionOptions, Database, Document, Index, Isolation, Result, doc,

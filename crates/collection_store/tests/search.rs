@@ -53,12 +53,13 @@ fn a_transaction_searches_its_snapshot_after_many_writes_and_a_dropped_index() -
     let within = notes.within(&transaction);
     within.delete_one(doc! { "_id": 0 })?;
 
-    // More changes than a backlog remembers.
+    // Make more changes than a search index keeps in its list of recent changes.
     let change = doc! { "$set": { "text": "new" }, "$inc": { "v.0": 5_000 } };
     notes.update_many(doc! { "_id": { "$gt": 0 } }, change)?;
     assert_eq!(matches(&notes, "t", "old")?, [0]);
     let check = || {
-        // More hits than the first round returns.
+        // There are more hits than a search collects at first (1,000), so it has to be repeated for
+        // the rest.
         assert_eq!(matches(&within, "t", "old")?, Vec::from_iter(1..1_500));
         assert_eq!(matches(&within, "t", "new")?, [0; 0]);
         assert_eq!(nearest(&within, vec![-3])?, [1]);
@@ -116,7 +117,7 @@ fn an_index_that_fills_its_memory_survives_updates_of_the_same_size() -> Result<
     let directory = tempfile::tempdir().expect("a temporary directory");
     let database = Database::open_with(&directory, Options::new().search_memory_bytes(256 << 10))?;
     let notes = database.collection::<Document>("notes");
-    // About 85% of the memory, which leaves no room for a compacted copy.
+    // The index fills about 85% of the search memory, which leaves no room for a compacted copy.
     notes.insert_many((0..1_800).map(|id| doc! { "_id": id, "text": "v0" }))?;
     notes.create_search_index(text_index("t"))?;
     for version in 1..8 {
@@ -158,7 +159,8 @@ fn old_versions_of_one_large_document_count_as_garbage() -> Result<()> {
     let notes = database.collection::<Document>("notes");
     notes.insert_many((0..2_000).map(|id| doc! { "_id": id, "text": "small" }))?;
     notes.create_search_index(text_index("t"))?;
-    // Together these versions are larger than the memory, but they are 2% of the documents.
+    // Together the old versions exceed the search memory, although their count is only 2% of the
+    // number of documents.
     for version in 0..40 {
         let words: Vec<_> = (0..500).map(|it| format!("v{version}w{it}")).collect();
         notes.update_one(
@@ -166,7 +168,7 @@ fn old_versions_of_one_large_document_count_as_garbage() -> Result<()> {
             doc! { "$set": { "text": words.join(" ") } },
         )?;
         assert_eq!(matches(&notes, "t", &words[0])?, [0]);
-        // Lets the indexer see most versions.
+        // This call gives the background indexer time to index most of the versions.
         notes.search_indexes()?;
     }
     Ok(())

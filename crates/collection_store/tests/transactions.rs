@@ -32,7 +32,7 @@ fn writes_are_private_until_commit_and_undone_by_drop() -> Result<()> {
     inside.delete_many(doc! {})?;
     drop(transaction);
     assert_eq!(ids(&items), [1]);
-    // Its lock is released, although `inside` still exists.
+    // The dropped transaction's lock is released, although `inside` still exists.
     assert_eq!(items.delete_many(doc! {})?, 1);
     Ok(())
 }
@@ -53,7 +53,8 @@ fn a_failed_statement_leaves_no_effect_and_the_transaction_continues() -> Result
         assert!(matches!(duplicate, Err(Error::DuplicateKey { .. })));
         let mismatch = items.update_many(doc! {}, doc! { "$inc": { "n": 1 } });
         assert!(matches!(mismatch, Err(Error::Rejected(_))));
-        // The document is deleted before it turns out not to be a `bool`.
+        // The conversion to `bool` fails only after the document is deleted, so the delete must be
+        // undone.
         let undecodable = items.with_type::<bool>().find_and_delete(doc! {}).run();
         assert!(matches!(undecodable, Err(Error::Bson(_))));
         items.insert_one(&doc! { "_id": -4 })?;
@@ -139,7 +140,7 @@ fn the_closure_form_retries_conflicts() -> Result<()> {
     let (_directory, database) = open();
     let counters = database.collection::<Document>("counters");
     counters.insert_one(&doc! { "_id": 1, "n": 0 })?;
-    // The closure's own error type hides the conflict.
+    // The retry must work even though the closure's error type hides `Error::Conflict`.
     let increment = || {
         database.transaction_with(Isolation::Strict, |transaction| {
             let counters = counters.within(transaction);

@@ -24,7 +24,8 @@ impl BackOff {
         }
     }
 
-    /// The pause after one more failure: between half of the current step and the whole of it.
+    /// Returns a random delay between half and all of the current backoff interval, and doubles the
+    /// interval for the next failure.
     pub fn pause(&mut self, random: u64) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max);

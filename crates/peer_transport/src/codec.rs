@@ -18,9 +18,9 @@ use crate::{JoinReply, JoinRequest, PeerAddress, wire};
 /// The highest entry feature level that this build can read.
 const ENTRY_FEATURE_LEVEL_MAX: u32 = 2;
 
-/// Bytes a membership's framing may take beyond its contexts, per member.
+/// An upper bound on the encoding overhead of one node id in a membership.
 const MEMBER_OVERHEAD_BYTES: usize = 32;
-/// Bytes an envelope's or an entry's framing may take at most.
+/// An upper bound on the encoded size of an envelope or an entry, excluding its payload.
 const OVERHEAD_BYTES: usize = 96;
 
 /// An upper bound on the envelope's encoded size.
@@ -324,7 +324,8 @@ fn message_from_wire(message: wire::Message) -> Result<Message, FrameError> {
         wire::Message::Heartbeat(heartbeat) => Message::Heartbeat {
             commit: LogIndex(heartbeat.commit),
             read_round: heartbeat.read_round,
-            // Older leaders omit the field and request no retention.
+            // Leaders of older versions omit this field. Defaulting to the commit index retains no
+            // extra log entries.
             needed_after: LogIndex(heartbeat.needed_after.unwrap_or(heartbeat.commit)),
         },
         wire::Message::HeartbeatReply(reply) => Message::HeartbeatReply {

@@ -21,12 +21,13 @@ use zstd::stream::raw::{CParameter, DParameter, Decoder, Encoder, InBuffer, Oper
 use crate::codec;
 use crate::frame::{self, BODY_BYTES_MAX, Frame, FrameError, Kind};
 
-/// Zstandard's default. Level 1 misses many matches in earlier documents.
+/// Zstandard's default compression level. Level 1 misses many matches against earlier documents.
 const LEVEL: i32 = 3;
-/// A window of 1 MiB. Part of the protocol: the receiver rejects a larger one.
+/// The base-2 logarithm of the window size (1 MiB). It is part of the protocol, because the
+/// receiver rejects a larger window.
 const WINDOW_LOG: u32 = 20;
 const PREFIX_BYTES: usize = 1 + 4;
-/// The first allocation for an expanded body; it doubles from there.
+/// The initial capacity of the buffer for a decompressed body, which doubles as needed.
 const EXPANSION_STEP_BYTES: usize = 64 << 10;
 
 /// The sending end of one connection's stream. Allocates on first use.
@@ -39,8 +40,9 @@ impl Compressor {
         PREFIX_BYTES + zstd::compress_bound(body_bytes) <= BODY_BYTES_MAX
     }
 
-    /// Appends a frame that expands to `body` of `kind`, and returns the size of its own body. The
-    /// frame must be sent, because later ones refer to it. After an error, close the connection.
+    /// Compresses `body`, appends it to `buffer` as a `Compressed` frame, and returns the
+    /// compressed body's size. The frame must be sent, because later frames refer back to its data.
+    /// After an error, close the connection.
     pub fn encode(
         &mut self,
         buffer: &mut Vec<u8>,
@@ -85,8 +87,8 @@ fn compress_and_flush(encoder: &mut Encoder, body: &[u8], buffer: &mut Vec<u8>) 
 pub struct Decompressor(Option<Decoder<'static>>);
 
 impl Decompressor {
-    /// Returns the frame that a compressed frame stands for, and any other frame unchanged. After
-    /// an error, close the connection.
+    /// Decompresses a `Compressed` frame, and returns any other frame unchanged. After an error,
+    /// close the connection.
     pub fn expand(&mut self, frame: Frame, body_bytes_max: usize) -> Result<Frame, FrameError> {
         if frame.kind != Kind::Compressed {
             return Ok(frame);
@@ -128,7 +130,7 @@ impl Decompressor {
         let mut input = InBuffer::around(data);
         while body.len() <= announced {
             if body.len() == body.capacity() {
-                // One spare byte reveals a stream that is longer than announced.
+                // Allow one byte more than the announced size, to detect output that is too long.
                 let step = body.len().max(EXPANSION_STEP_BYTES);
                 body.reserve_exact(step.min(announced + 1 - body.len()));
             }

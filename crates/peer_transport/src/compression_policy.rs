@@ -1,36 +1,41 @@
-//! Decides which appends are compressed: those on a distant link, while they keep shrinking.
+//! Decides which append requests are compressed: those on a high-latency link, as long as their
+//! data is compressible.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Links within a data center are faster than this, and have more bandwidth than a CPU compresses.
+/// The minimum round-trip time at which `Compression::Auto` compresses. Links within a data center
+/// are faster, and have more bandwidth than one CPU can compress.
 const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(2);
-/// Smaller batches, by [`crate::codec::envelope_bytes`], hold almost nothing but framing.
+/// The minimum size of a batch to compress, as estimated by [`crate::codec::envelope_bytes`]. A
+/// smaller batch is almost all framing.
 const BATCH_BYTES_MIN: usize = 256;
-/// The saving is evaluated after this much input.
+/// The amount of input after which the compression ratio is evaluated.
 const SAMPLE_BYTES: usize = 64 << 10;
-/// A sample that did not shrink by an eighth suspends compression. The pause starts short, so that
-/// an occasional image does not cost the saving on the documents after it, and doubles from there.
+/// The initial length of a compression pause, in bytes sent uncompressed. A pause starts when a
+/// sample shrinks by less than an eighth, and doubles with each consecutive such sample. It starts
+/// short, so that an occasional image does not disable compression for the documents after it.
 const PAUSE_BYTES_MIN: usize = 64 << 10;
 const PAUSE_BYTES_MAX: usize = 4 << 20;
 
 /// When a member compresses what it sends. It accepts compressed frames regardless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Appends to peers with a round-trip time of 2 ms or more, and large replies.
+    /// Compresses appends to peers with a round-trip time of 2 ms or more, and large replies.
     #[default]
     Auto,
-    /// Appends to all peers, and large replies.
+    /// Compresses appends to all peers, and large replies.
     Always,
-    /// Neither appends nor replies.
+    /// Compresses nothing.
     Never,
 }
 
-/// The compression policy for one peer. The message lane measures the round trip, and the append
-/// lane consults it.
+/// The compression policy for one peer. Its two outbound connections share it: pings on the message
+/// connection measure the round-trip time, which decides whether the append connection compresses.
 pub struct LinkPolicy {
     compression: Compression,
-    /// The minimum, because a busy CPU delays single pings even on loopback.
+    /// The shortest round-trip time so far. The minimum is used because a busy CPU delays
+    /// individual pings even on loopback.
     shortest_round_trip_micros: AtomicU64,
 }
 
@@ -50,7 +55,8 @@ impl LinkPolicy {
             .fetch_min(micros, Ordering::Relaxed);
     }
 
-    /// After a reconnection, the same host name may resolve to another machine.
+    /// Resets the measurement after a reconnection, because the host name may now resolve to
+    /// another machine.
     pub fn forget_round_trips(&self) {
         self.shortest_round_trip_micros
             .store(Self::UNMEASURED, Ordering::Relaxed);
@@ -77,7 +83,7 @@ impl LinkPolicy {
 pub struct SavingsMonitor {
     sample_input_bytes: usize,
     sample_output_bytes: usize,
-    /// The length of the latest pause; 0 after a sample that shrank.
+    /// The length of the latest pause; 0 if the last sample compressed well.
     pause_bytes: usize,
     pause_bytes_left: usize,
 }

@@ -17,10 +17,10 @@ use crate::frame::{self, Frame, FrameError};
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 128 << 10;
-/// Keepalive detects a dead peer on an idle connection.
+/// The idle time before TCP keepalive probes start, which detect a dead peer.
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// The limits on draining a refused connection, which lets the peer read the reason.
+/// The time and byte limits of the lingering close in `close_after_refusal`.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_BYTES_MAX: usize = 16 << 20;
 
@@ -60,8 +60,8 @@ fn dial_one(address: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
         Type::STREAM,
         Some(Protocol::TCP),
     )?;
-    // The default peer ports are in the ephemeral port range. Without this, a connection that
-    // happens to use such a source port keeps a restarting member from binding it.
+    // The default peer ports are in the ephemeral port range. Without `SO_REUSEADDR`, a connection
+    // that happens to use such a source port keeps a restarting member from binding it.
     socket.set_reuse_address(true)?;
     socket.connect_timeout(&address.into(), timeout)?;
     let stream = TcpStream::from(socket);
@@ -91,7 +91,7 @@ pub fn set_options(stream: &TcpStream, unacknowledged_timeout: Duration) -> io::
 /// A non-blocking send. Returns `Ok(0)` if the socket buffer is full.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 pub fn send_without_waiting(stream: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
-    /// MSG_DONTWAIT | MSG_NOSIGNAL, the same numbers on every Linux architecture.
+    /// `MSG_DONTWAIT | MSG_NOSIGNAL`, whose values are the same on every Linux architecture.
     const FLAGS: i32 = 0x40 | 0x4000;
     match socket2::SockRef::from(stream).send_with_flags(bytes, FLAGS) {
         Err(error)
@@ -106,13 +106,14 @@ pub fn send_without_waiting(stream: &TcpStream, bytes: &[u8]) -> io::Result<usiz
     }
 }
 
-/// Elsewhere everything goes through the writer thread.
+/// On other platforms this sends nothing, so all data is left to the connection's writer thread.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 pub fn send_without_waiting(_stream: &TcpStream, _bytes: &[u8]) -> io::Result<usize> {
     Ok(0)
 }
 
-/// An established connection. Clones share it; any may read, and one at a time may write.
+/// An established connection. Clones share the socket. Any clone may read, but only one at a time
+/// may write.
 #[derive(Clone)]
 pub struct Channel(Arc<Inner>);
 
@@ -128,7 +129,7 @@ impl Channel {
         Channel::new(stream, None)
     }
 
-    /// The TLS handshake must be complete.
+    /// Wraps a TLS connection, whose handshake must be complete.
     pub fn encrypted(stream: TcpStream, session: Session) -> Channel {
         Channel::new(stream, Some(Mutex::new(session)))
     }
@@ -169,8 +170,8 @@ impl Channel {
         self.0.session.as_ref()?.lock().binding()
     }
 
-    /// Encrypts `buffer` from `start` on, if the connection uses TLS. The results must be sent in
-    /// the order of the calls.
+    /// Encrypts `buffer` from `start` on, if the connection uses TLS. TLS records are sequenced, so
+    /// the output must be sent in the order of the calls.
     pub fn seal(&self, buffer: &mut Vec<u8>, start: usize) {
         if let Some(session) = &self.0.session {
             let plain = buffer.split_off(start);
@@ -191,7 +192,8 @@ impl Channel {
         }
     }
 
-    /// Appends the plaintext of `wire` to `buffer`. An incomplete TLS record yields none yet.
+    /// Appends the plaintext of `wire` to `buffer`. A TLS record yields its plaintext only once it
+    /// is complete.
     fn understand(&self, mut wire: &[u8], buffer: &mut BytesMut) -> Result<(), ConnectionError> {
         let Some(session) = &self.0.session else {
             buffer.extend_from_slice(wire);
@@ -238,7 +240,8 @@ impl FrameReader {
         self.body_bytes_max
     }
 
-    /// Blocks for one read, which may not complete a frame. `Closed` at the end of the stream.
+    /// Blocks for one socket read, which does not necessarily complete a frame. Returns `Closed` at
+    /// the end of the stream.
     pub fn wait(&mut self) -> Result<(), ConnectionError> {
         loop {
             let mut stream = self.channel.stream();
@@ -255,7 +258,7 @@ impl FrameReader {
         }
     }
 
-    /// Received bytes that have not been consumed as frames.
+    /// The number of buffered bytes that have not been decoded as frames yet.
     pub fn waiting_bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -298,8 +301,8 @@ pub fn write_bytes(mut stream: &TcpStream, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes)
 }
 
-/// A lingering close after a refusal. Closing with unread input would reset the connection and lose
-/// the reason.
+/// A lingering close after a refusal. Closing with unread input would reset the connection before
+/// the peer has read the reason.
 pub fn close_after_refusal(mut stream: &TcpStream) {
     let deadline = Instant::now() + LINGER_MAX;
     let mut drained = 0;

@@ -1,21 +1,23 @@
 //! The framing of peer connections: a fixed header and a body.
 //!
-//! All integers little-endian; each offset derives from the one before:
+//! All integers are little-endian:
 //!
 //! ```text
 //!  0        4         5      6          8        12       16         24
 //!  | magic  | version | kind | reserved | length | crc32c | group id | body (length bytes) …
 //! ```
 //!
-//! The checksum covers the header before it, the group id and the body. The reader limits `length`,
-//! and its buffer grows only as bytes arrive, so a forged length allocates nothing.
+//! The checksum covers the header fields that precede it, the group id and the body. The reader
+//! limits `length`, and its buffer grows only as bytes arrive, so a forged length allocates
+//! nothing.
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::GroupId;
 
 /// First bytes of every frame.
 pub const MAGIC: u32 = u32::from_le_bytes(*b"cspf");
-// The first byte of a connection distinguishes a plaintext frame from TLS.
+// The acceptor distinguishes plaintext from TLS by a connection's first byte, so the two must
+// differ.
 const _: () = assert!(MAGIC.to_le_bytes()[0] != tls::FIRST_BYTE);
 /// Version of the frame layout itself; protocol versions are agreed in the handshake.
 pub const FRAME_VERSION: u8 = 1;
@@ -26,17 +28,18 @@ const RESERVED_AT: usize = KIND_AT + 1;
 const LENGTH_AT: usize = RESERVED_AT + 2;
 const CHECKSUM_AT: usize = LENGTH_AT + 4;
 const GROUP_AT: usize = CHECKSUM_AT + 4;
-/// Bytes of a header.
+/// The size of a frame header.
 pub const HEADER_BYTES: usize = GROUP_AT + 8;
 
-/// Largest body on an established connection: more than the largest client message (48 MiB) takes as one
-/// log entry.
+/// The maximum body size on an established connection. It leaves room for a log entry that holds
+/// the largest client message (48 MiB).
 pub const BODY_BYTES_MAX: usize = 64 << 20;
 /// The largest body before the handshake is complete.
 pub const GREETING_BYTES_MAX: usize = 256 << 10;
 /// A batch of messages is split into frames of about this size.
 pub const BATCH_BYTES_TARGET: usize = 1 << 20;
-/// Largest chunk of a snapshot: more than the largest document (16 MiB) takes in one piece.
+/// The maximum size of a snapshot chunk. It leaves room for the largest document (16 MiB), which is
+/// not split.
 pub const CHUNK_BYTES_MAX: usize = 32 << 20;
 
 const _: () = assert!(BODY_BYTES_MAX <= u32::MAX as usize);
@@ -54,19 +57,19 @@ pub enum Kind {
     Refused = 3,
     /// Raft messages.
     Messages = 4,
-    /// A snapshot's description.
+    /// A snapshot's metadata, which starts a transfer.
     SnapshotBegin = 5,
-    /// A piece of a snapshot.
+    /// A chunk of a snapshot.
     SnapshotChunk = 6,
-    /// All pieces have been sent.
+    /// All chunks of the snapshot have been sent.
     SnapshotEnd = 7,
     /// The snapshot is durable at the receiver.
     SnapshotDone = 8,
-    /// A data directory asks to be admitted.
+    /// A request to join the cluster.
     Join = 9,
     /// The answer to `Join`.
     JoinReply = 10,
-    /// A small request between hosts.
+    /// A one-shot request, whose meaning the `Handler` defines.
     Request = 11,
     /// The answer to `Request`.
     Reply = 12,
@@ -74,9 +77,9 @@ pub enum Kind {
     SnapshotResume = 13,
     /// The number of snapshot bytes that the receiver has processed.
     SnapshotAcknowledged = 14,
-    /// Measures the round trip.
+    /// A probe that measures the round-trip time.
     Ping = 15,
-    /// The answer to `Ping`, with its body.
+    /// The answer to `Ping`, which echoes the ping's body.
     Pong = 16,
     /// A nonce for keyfile authentication.
     Challenge = 17,
@@ -117,7 +120,7 @@ impl Kind {
 /// A violation of the peer protocol.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Not a peer connection at all.
+    /// The magic number is wrong, so the remote end does not speak the peer protocol.
     #[error(
         "the first bytes are not a peer frame ({found:#010x}); is this another service's port?"
     )]
@@ -125,7 +128,7 @@ pub enum FrameError {
         /// The four bytes found.
         found: u32,
     },
-    /// A layout this build does not know.
+    /// The frame layout version is unknown to this build.
     #[error(
         "frame layout version {found} is unknown to this build (expected {FRAME_VERSION}); upgrade the older side"
     )]
@@ -133,7 +136,7 @@ pub enum FrameError {
         /// The version found.
         found: u8,
     },
-    /// A kind this build does not know.
+    /// The frame kind is unknown to this build.
     #[error("frame kind {found} is unknown to this build")]
     UnknownKind {
         /// The kind found.
@@ -142,17 +145,17 @@ pub enum FrameError {
     /// The announced body is larger than this connection allows.
     #[error("a frame of {announced} bytes exceeds the limit of {allowed}")]
     TooLong {
-        /// From the header.
+        /// The body size that the frame declares.
         announced: usize,
-        /// The bound in force.
+        /// The connection's current limit on body size.
         allowed: usize,
     },
-    /// A log entry that only a newer build reads.
+    /// A log entry requires a feature level that this build does not support.
     #[error("log entry {index} needs feature level {needed}, which this version does not support")]
     NewerEntry {
-        /// Its log index.
+        /// The entry's log index.
         index: u64,
-        /// The level that reads it.
+        /// The feature level that the entry requires.
         needed: u32,
     },
     /// The frame is corrupt.
@@ -181,7 +184,7 @@ pub enum FrameError {
 pub struct Frame {
     /// The type of the body.
     pub kind: Kind,
-    /// Its Raft group, or 0 for none.
+    /// The frame's Raft group, or 0 for none.
     pub group: GroupId,
     /// The body's bytes.
     pub body: Bytes,
@@ -189,7 +192,7 @@ pub struct Frame {
 
 /// Appends a frame to `buffer`; `body` writes the body's bytes at the end of the buffer it is given.
 ///
-/// Panics if the body exceeds [`BODY_BYTES_MAX`]: callers bound what they send.
+/// Panics if the body exceeds [`BODY_BYTES_MAX`], so callers must limit the size of what they send.
 pub fn encode(buffer: &mut Vec<u8>, kind: Kind, group: GroupId, body: impl FnOnce(&mut Vec<u8>)) {
     let start = buffer.len();
     buffer.extend_from_slice(&MAGIC.to_le_bytes());
@@ -249,7 +252,8 @@ pub fn decode(buffer: &mut BytesMut, body_bytes_max: usize) -> Result<Option<Fra
     }))
 }
 
-/// How many more bytes the frame at the front of `buffer` needs, as far as is known.
+/// How many more bytes the frame at the front of `buffer` needs. While the header is incomplete,
+/// only the missing header bytes are counted.
 pub fn bytes_missing(buffer: &[u8]) -> usize {
     if buffer.len() < HEADER_BYTES {
         return HEADER_BYTES - buffer.len();

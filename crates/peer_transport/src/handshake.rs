@@ -31,7 +31,7 @@ pub struct PeerIntroduction {
     pub address: PeerAddress,
 }
 
-/// What the acceptor supports.
+/// The acceptor's capabilities, as received in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct Capabilities {
     pub feature_level: u32,
@@ -100,7 +100,7 @@ pub fn acceptor(
     }
 }
 
-/// Writes one frame with group 0.
+/// Writes one frame that belongs to no Raft group.
 pub fn send(
     channel: &Channel,
     kind: Kind,
@@ -113,7 +113,7 @@ pub fn send(
     Ok(channel.write_all(&buffer)?)
 }
 
-/// Refuses with a reason.
+/// Sends a `Refused` frame with `reason`.
 pub fn refuse(channel: &Channel, reason: String) -> Result<(), ConnectionError> {
     send(
         channel,

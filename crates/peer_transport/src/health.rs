@@ -31,30 +31,30 @@ impl std::fmt::Display for PeerState {
 /// The state of the connections to one peer, and counts since the transport started.
 #[derive(Clone, Debug)]
 pub struct PeerHealth {
-    /// Its peer address.
+    /// The address at which the peer is dialed.
     pub address: PeerAddress,
-    /// Its reachability.
+    /// The peer's reachability.
     pub state: PeerState,
-    /// Whether both connections have completed their handshakes.
+    /// Whether both outbound connections to the peer have completed their handshakes.
     pub connected: bool,
-    /// When `connected` last changed, or when the peer was first known.
+    /// When `connected` last changed, or when the peer was added.
     pub since: Instant,
     /// Why the last attempt or connection failed; `None` after a success.
     pub last_error: Option<String>,
-    /// The feature level it announced, once known.
+    /// The feature level that the peer announced; `None` before the first handshake.
     pub feature_level: Option<u32>,
-    /// Bytes written to its sockets.
+    /// The number of bytes sent to the peer.
     pub bytes_sent: u64,
-    /// Bytes of appends that were compressed for it, before compression.
+    /// The original size of the append requests that were sent compressed.
     pub compression_input_bytes: u64,
-    /// The same appends after compression.
+    /// The compressed size of the append requests that were sent compressed.
     pub compression_output_bytes: u64,
-    /// Messages written to its sockets.
+    /// The number of messages sent to the peer.
     pub messages_sent: u64,
-    /// Messages dropped: the queue was full, or the connection broke with them unsent.
+    /// The number of messages dropped because the queue was full or the connection was down.
     pub messages_dropped: u64,
-    /// When its last message, or answer to a ping, arrived.
+    /// When the last message or ping reply arrived from the peer.
     pub last_heard: Option<Instant>,
-    /// The round trip of the last ping; pings are sent once a second.
+    /// The round-trip time of the last ping; pings are sent once a second.
     pub round_trip: Option<Duration>,
 }

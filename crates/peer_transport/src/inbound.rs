@@ -15,16 +15,18 @@ use crate::transport::{Registration, Shared, spawn};
 use crate::wire::{self, Purpose};
 use crate::{codec, handshake, request, snapshot_stream};
 
-/// Largest body on a connection for small messages: a batch of them.
+/// The maximum body size on a connection that carries no append requests. One batch of small
+/// messages must fit.
 const MESSAGES_BODY_BYTES_MAX: usize = 2 * BATCH_BYTES_TARGET;
-/// The buffered size above which an incomplete message counts as large.
+/// The number of buffered bytes above which a message that is still arriving is reported to
+/// `Handler::heard` as a sign of life.
 const HEARD_BYTES_MIN: usize = 256 << 10;
-/// How often the host is notified that a large message is still arriving.
+/// The minimum interval between calls of `Handler::heard` while a large message is arriving.
 const HEARD_INTERVAL: Duration = Duration::from_millis(20);
-/// The pause after `accept` fails, for example without file descriptors, to avoid a busy loop.
+/// The pause after `accept` fails, for example for lack of file descriptors, to avoid a busy loop.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// Accepts until the transport stops.
+/// Accepts connections until the transport stops.
 pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     loop {
         let accepted = listener.accept();
@@ -40,7 +42,8 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
                     let _ = spawn("peer-inbound".to_owned(), move || {
                         serve(stream, &shared, uncounted);
                     });
-                    // Otherwise a burst of connections could overtake the count and pass the limit.
+                    // Wait until the new thread has registered the connection. Otherwise a burst of
+                    // connections could exceed the limit before any is counted.
                     let _ = counted.recv();
                 }
             }
@@ -49,7 +52,8 @@ pub fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
     }
 }
 
-/// Drops `uncounted` once the connection counts towards the limit.
+/// Serves one inbound connection. Drops `uncounted` to signal the accept thread once the connection
+/// counts towards the connection limit.
 fn serve(stream: TcpStream, shared: &Arc<Shared>, uncounted: mpsc::Sender<()>) {
     let Some(registered) = shared.register(&stream) else {
         return;
@@ -116,8 +120,8 @@ fn converse(
     }
 }
 
-/// Delivers messages until the connection ends. Those of one read are delivered in one call, or in
-/// several if they expand beyond [`BATCH_BYTES_TARGET`].
+/// Delivers messages until the connection ends. The messages of one socket read are delivered in
+/// one call, or in several if their decompressed size exceeds [`BATCH_BYTES_TARGET`].
 fn read_messages(
     channel: &Channel,
     reader: &mut FrameReader,
@@ -187,7 +191,8 @@ fn answer_ping(channel: &Channel, ping: &Frame) -> Result<(), ConnectionError> {
     frame::encode(&mut buffer, Kind::Pong, ping.group, |body| {
         body.extend_from_slice(&ping.body)
     });
-    // The dialer always reads. If it does not, `TCP_USER_TIMEOUT` closes the connection.
+    // This write cannot block forever: the dialer always reads, and if it stops, `TCP_USER_TIMEOUT`
+    // closes the connection.
     Ok(channel.write_all(&buffer)?)
 }
 

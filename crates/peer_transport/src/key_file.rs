@@ -1,8 +1,8 @@
 //! Keyfile authentication: the members' shared secret, and HMAC proofs of knowing it.
 //!
 //! The file has MongoDB's format: one secret, in which whitespace is ignored, or a YAML list of
-//! secrets for key rotation. Each end sends a proof for every secret that it has, and accepts any
-//! one that matches.
+//! secrets for key rotation. Each end sends a proof for every secret that it has, and accepts the
+//! other end if any of that end's proofs matches.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,15 +14,15 @@ use tls::{Tell, Watched};
 /// The minimum length of a secret. An eavesdropper could brute-force a shorter one.
 const SECRET_CHARACTERS_MIN: usize = 32;
 const SECRET_CHARACTERS_MAX: usize = 1024;
-/// More than a key rotation needs.
+/// The maximum number of secrets in a key file. A key rotation needs only two.
 const SECRETS_MAX: usize = 4;
-/// The forbidden permission bits: all of the group's and of others'.
+/// The permission bits that a key file must not have: any access by group or others.
 const OTHERS: u32 = 0o077;
-/// The forbidden bits for a file owned by root, whose group may read.
+/// The forbidden permission bits for a root-owned key file, which may be group-readable.
 const OTHERS_OF_ROOT: u32 = 0o037;
 const ROOT: u32 = 0;
-/// Domain separation: proofs from another version, or another program with the same secret, are
-/// invalid here.
+/// The HMAC's domain separation prefix. It invalidates proofs made by another protocol version, or
+/// by another program that has the same secret.
 const CONTEXT: &[u8] = b"Collection Store peer 1";
 
 /// The size of the nonce that each end generates per connection.
@@ -39,7 +39,7 @@ pub enum KeyFileError {
         /// The OS error.
         source: std::io::Error,
     },
-    /// Its permissions are too open.
+    /// The file's permissions are too open.
     #[error(
         "permissions on the key file {path} are too open (mode {mode:03o}): run chmod 600 {path}; \
          for a service, make root and the service's group its owners and run chmod 640 {path}"
@@ -47,15 +47,15 @@ pub enum KeyFileError {
     OpenToOthers {
         /// The file's path.
         path: PathBuf,
-        /// Its permissions.
+        /// The file's permission bits.
         mode: u32,
     },
-    /// Its content is invalid.
+    /// The file's content is invalid.
     #[error("the key file {path} {reason}; generate a key with: openssl rand -base64 48")]
     Malformed {
         /// The file's path.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the content.
         reason: String,
     },
 }
@@ -84,13 +84,14 @@ pub struct Occasion<'a> {
 }
 
 impl KeyFile {
-    /// Loads the key file. Problems with later reloads are reported to `tell`.
+    /// Loads the key file. Errors of later reloads are reported to the callback `tell`.
     pub fn load(path: &Path, tell: Tell) -> Result<KeyFile, KeyFileError> {
         Self::load_with(path, parse, tell)
     }
 
     /// Like [`KeyFile::load`], with the caller's syntax and length limits: `split` returns the
-    /// secrets in the file's text, or completes the sentence "the key file ...".
+    /// secrets in the file's text, or an error message that completes the sentence "the key file
+    /// ...".
     pub fn load_split(
         path: &Path,
         split: impl Fn(&str) -> Result<Vec<String>, String> + Send + Sync + 'static,
@@ -133,7 +134,7 @@ impl KeyFile {
         codes.collect()
     }
 
-    /// Whether the other end knows one of the secrets.
+    /// Whether any of the HMACs in `codes` proves that the other end knows one of our secrets.
     pub(crate) fn accepts<'c>(
         &self,
         codes: impl IntoIterator<Item = &'c [u8]>,
@@ -189,8 +190,8 @@ fn read(
     })
 }
 
-/// A non-root service may read a root-owned file through its group, which is how packages and
-/// Kubernetes install secrets.
+/// Whether the file's permissions are too open. Group read access is allowed if root owns the file
+/// and the reader is not root, because that is how packages and Kubernetes install secrets.
 fn is_open_to_others(mode: u32, owner: u32, reader: u32) -> bool {
     let others = match owner == ROOT && reader != ROOT {
         true => OTHERS_OF_ROOT,

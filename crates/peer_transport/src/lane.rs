@@ -1,14 +1,16 @@
-//! One of the two outbound connections to a peer, which one thread dials and writes.
+//! A *lane* is one of the two outbound connections to a peer: one carries append requests, and the
+//! other all remaining messages. Each lane has a writer thread that dials and writes.
 //!
 //! The caller writes a small batch on an idle connection directly, without blocking, which saves
 //! two thread switches per message. Everything else goes through the bounded queue to the writer
-//! thread, which drains it in one write. A second thread reads the ping replies, the only inbound
-//! traffic, and so detects a reset at once.
+//! thread, which sends the queued messages in batches. A watcher thread reads the ping replies,
+//! which are the only inbound traffic, and so detects a connection reset at once.
 //!
-//! Only the writer thread of the append connection compresses. The sending thread, which is the
-//! host's consensus thread, queues every batch that may be compressed.
+//! Compression runs only on the append lane's writer thread. To keep that work off the caller,
+//! which is the Raft thread, every batch that may be compressed goes through the queue.
 //!
-//! Messages are queued while dialing, but dropped during backoff, after which they would be stale.
+//! Messages are queued while the lane is dialing. During reconnection backoff they are dropped,
+//! because they would be stale by the time it ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,14 +33,15 @@ use crate::transport::{Shared, spawn};
 use crate::wire::{self, Purpose};
 use crate::{Limits, PeerAddress, codec, handshake};
 
-/// Batches up to this size are encoded and written by the sending thread.
+/// The maximum size of a batch that the caller encodes and writes directly, bypassing the queue.
 const DIRECT_BYTES_MAX: usize = 64 << 10;
-/// The most that the writer dequeues at once, so that it never copies the whole queue.
+/// The maximum number of bytes that the writer thread dequeues at once, so that it never copies the
+/// whole queue.
 const DRAIN_BYTES_MAX: usize = 4 << 20;
-/// The capacity to which the write buffer shrinks.
+/// The capacity to which the write buffer shrinks after a large write.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
 
-/// How often the message lane pings its peer.
+/// The interval between pings. The append lane sends none.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One outbound connection to a peer.
@@ -81,15 +84,16 @@ struct State {
     queued_bytes: usize,
     /// The unsent remainder of a direct write, already encrypted. It is sent before the queue.
     unsent: Vec<u8>,
-    /// The writer thread is writing, so a direct write would reorder messages.
+    /// Whether the writer thread is in the middle of a write. A direct write would then reorder
+    /// messages.
     writing: bool,
     direct_buffer: Vec<u8>,
     removed: bool,
-    /// The peer was heard from during backoff, so shorten it.
+    /// Whether the peer was heard from during the current backoff, which cuts the backoff short.
     dial_soon: bool,
     since: Instant,
     last_error: Option<String>,
-    /// From the latest handshake.
+    /// The peer's capabilities, from the latest handshake.
     peer: Option<Capabilities>,
 }
 
@@ -120,7 +124,7 @@ struct Counters {
     compression_output_bytes: AtomicU64,
     messages_sent: AtomicU64,
     messages_dropped: AtomicU64,
-    /// The round trip of the last answered ping; 0 before the first.
+    /// The round-trip time of the last answered ping; 0 if none was answered yet.
     round_trip_nanos: AtomicU64,
     pausing: AtomicBool,
 }
@@ -216,8 +220,8 @@ impl Lane {
                 }
             }
             Err(_) => {
-                // Leave the report to the watcher thread, because this may be the host's core
-                // thread.
+                // Let the watcher thread report the disconnection, because the caller may be the
+                // Raft thread.
                 self.count_dropped(count);
                 let _ = channel.stream().shutdown(Shutdown::Both);
             }
@@ -265,8 +269,8 @@ impl Lane {
         self.wake.notify_all();
     }
 
-    /// Closes the connection if the peer has not passed keyfile authentication. It is then
-    /// redialed.
+    /// Closes the connection if the peer has not passed keyfile authentication. The writer thread
+    /// then reconnects.
     pub fn end_unproven(&self) {
         if let Phase::Connected(channel) = &self.state.lock().phase
             && !channel.is_proven()
@@ -307,8 +311,8 @@ impl Lane {
         }
     }
 
-    /// The writer thread: dials, writes until the connection ends, and backs off, until the lane is
-    /// removed.
+    /// The writer thread's loop: dials, writes until the connection ends, backs off, and repeats
+    /// until the lane is removed.
     pub fn run(self: Arc<Self>, shared: Arc<Shared>) {
         let mut back_off = BackOff::new(self.limits.back_off_min, self.limits.back_off_max);
         while self.start_dialling() {
@@ -317,7 +321,8 @@ impl Lane {
                     if !self.connected(&channel, peer) {
                         return;
                     }
-                    // Enforcement may have started while this connection was being established.
+                    // Keyfile authentication may have become mandatory while this connection was
+                    // being established.
                     if shared.security.demands_proof() {
                         self.end_unproven();
                     }
@@ -327,7 +332,8 @@ impl Lane {
                         self.write_until_ended(&shared, &channel, peer);
                     }
                     let _ = channel.stream().shutdown(Shutdown::Both);
-                    // Joined so that an old connection's end is reported before the next one starts.
+                    // Join the watcher, so that it reports this disconnection before the next
+                    // connection is dialed.
                     if let Some(watcher) = watcher {
                         let _ = watcher.join();
                     }
@@ -427,7 +433,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Called once per connection, by its watcher thread.
+    /// Records and reports a disconnection. Called once per connection, by its watcher thread.
     fn ended(&self, shared: &Shared, channel: &Channel, error: &ConnectionError) {
         let removed = {
             let mut state = self.state.lock();
@@ -558,7 +564,7 @@ impl State {
 }
 
 impl BatchEncoder<'_> {
-    /// Encodes the batch as few frames: one per run of the same group, split at about
+    /// Encodes the batch into one frame per run of messages of the same Raft group, split at about
     /// [`BATCH_BYTES_TARGET`].
     fn encode(&mut self, buffer: &mut Vec<u8>, batch: &mut Vec<QueuedMessage>) -> io::Result<()> {
         buffer.reserve(batch.iter().map(|queued| queued.bytes).sum());

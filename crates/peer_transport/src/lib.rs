@@ -6,7 +6,8 @@
 //! is reported at once through [`Handler::disconnected`]. A peer that belongs to another cluster or
 //! fails authentication is refused with a readable reason.
 //!
-//! The host (Raft) must tolerate lost messages: a full queue and a broken connection drop them.
+//! The *host* is the Raft node that uses this transport. It must tolerate message loss, because
+//! messages are dropped when a queue is full or a connection breaks.
 //!
 //! The transport does not interpret terms or logs, and does not decide membership.
 //!
@@ -14,27 +15,29 @@
 //!
 //! Members may use TLS and may share a key file; [`Security`] holds this member's settings.
 //!
-//! - **TLS.** Both ends present a certificate signed by a CA in the CA file, with the same `O`,
-//!   `OU` and `DC` as the verifier's own; client certificates differ in those. The acceptor's must
-//!   also match the dialed host. If TLS is only allowed, a dialer falls back to plaintext only when
-//!   the peer closes the connection without answering the TLS handshake, never after a rejected
-//!   certificate. If TLS is required, plaintext connections are neither accepted nor made.
-//! - **Key file.** A member with a key file always offers a proof, and always refuses a wrong one.
-//!   It *requires* a proof unless the membership records another member without a key file
-//!   ([`Transport::demand_proof`]). Records are replicated, and each is changed only by its own
-//!   member, over a peer connection. So during a rolling introduction of key files, members without
-//!   one are still accepted. Enforcement starts with the last key file and cannot be disabled from
-//!   outside, because an unauthenticated node cannot get a record. A member that knows no others
-//!   requires a proof. (A joining member that replays the log from its start is briefly as open as
-//!   the cluster once was.)
+//! - **TLS.** Both ends present a certificate signed by a CA in the CA file. Its `O`, `OU` and `DC`
+//!   must equal those of the verifier's own certificate, which excludes client certificates. The
+//!   acceptor's certificate must also match the dialed host name. If TLS is allowed but not
+//!   required, a dialer falls back to plaintext only when the peer closes the connection without
+//!   answering the TLS handshake, never after a rejected certificate. If TLS is required, plaintext
+//!   connections are neither accepted nor made.
+//! - **Key file.** A member with a key file always offers a proof (an HMAC keyed by the secret),
+//!   and always refuses a wrong proof. It *requires* a proof unless the membership shows that
+//!   another member has no key file ([`Transport::demand_proof`]). So while key files are rolled
+//!   out, members without one are still accepted. Each member's record in the membership is
+//!   replicated, and only that member changes it, over a peer connection. Enforcement starts once
+//!   the last member has a key file. An outsider cannot disable it, because an unauthenticated node
+//!   cannot get a record. A member that knows no other members requires a proof. (A joining member
+//!   that replays the log from its start passes through old memberships, and may briefly accept
+//!   unauthenticated peers.)
 //!
 //! No cluster information is revealed, and no handler is called, before both checks pass. A key
 //! file alone excludes outsiders, but only TLS protects against a man in the middle.
 //!
-//! There are two connections per direction, one for append requests and one for the rest. The
-//! dialer writes messages; the acceptor reads them and answers pings. Each snapshot has its own
-//! connection. The format is documented in [`frame`] (header), [`codec`] (bodies), `opening` (TLS
-//! and authentication) and `compression`.
+//! A member dials two connections (*lanes*) to each peer, one for append requests and one for all
+//! other messages. The dialer writes messages; the acceptor reads them and answers pings. Each
+//! snapshot has its own connection. The format is documented in [`frame`] (header), [`codec`]
+//! (bodies), `opening` (TLS and authentication) and `compression`.
 #![forbid(unsafe_code)]
 
 mod back_off;
@@ -78,9 +81,9 @@ pub use transport::Transport;
 /// A cluster's permanent id, chosen at random when it is initialized.
 pub type ClusterId = [u8; 16];
 
-/// The oldest and newest peer protocol versions that this build supports.
+/// The oldest peer protocol version that this build supports.
 pub const PROTOCOL_VERSION_MIN: u32 = 2;
-/// See [`PROTOCOL_VERSION_MIN`].
+/// The newest peer protocol version that this build supports.
 pub const PROTOCOL_VERSION_MAX: u32 = 2;
 
 /// Where a peer listens: `HOST:PORT`.
@@ -102,23 +105,26 @@ impl From<&str> for PeerAddress {
 /// The limits of a [`Transport`]; the defaults suit members in one data center.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The limit on queued messages per lane; further ones are dropped and counted.
+    /// The limit on queued messages per outbound connection; further messages are dropped and
+    /// counted.
     pub queue_messages_max: usize,
-    /// The limit on queued bytes per lane; further messages are dropped and counted. An empty queue
-    /// accepts one larger message.
+    /// The limit on queued bytes per outbound connection; further messages are dropped and counted.
+    /// A single message above the limit is accepted if the queue is empty.
     pub queue_bytes_max: usize,
-    /// The limit on concurrent inbound connections. At the limit, the oldest incomplete handshake
-    /// is evicted, or else the new connection is closed.
+    /// The limit on concurrent inbound connections. At the limit, the oldest connection that is
+    /// still in its handshake is evicted. If there is none, the new connection is closed.
     pub inbound_connections_max: usize,
     /// The timeout for connecting and for each half of the handshake.
     pub connect_timeout: Duration,
-    /// A connection whose bytes stay unacknowledged this long is broken.
+    /// How long sent data may stay unacknowledged before the connection is considered broken
+    /// (`TCP_USER_TIMEOUT`).
     pub unacknowledged_timeout: Duration,
     /// The initial reconnection delay; doubles up to `back_off_max`.
     pub back_off_min: Duration,
     /// The maximum reconnection delay.
     pub back_off_max: Duration,
-    /// The rate limit of a snapshot transfer, which leaves disk, network and CPU for writes.
+    /// The rate limit of a snapshot transfer, which keeps the transfer from starving client writes
+    /// of disk, network and CPU.
     pub snapshot_bytes_per_second: u64,
 }
 
@@ -163,36 +169,36 @@ pub struct Config {
 /// The host's callbacks, called from the transport's threads. A call that blocks delays only that
 /// connection, and TCP applies backpressure to the peer.
 pub trait Handler: Send + Sync + 'static {
-    /// Messages from one peer, in the order sent on their connection. Small messages of one read
-    /// are delivered in one call.
+    /// Delivers messages from one peer, in the order in which they were sent on their connection.
+    /// Small messages that arrive in one socket read are delivered in one call.
     fn received(&self, group: GroupId, envelopes: Vec<Envelope>);
 
     /// A peer connected and announced its address. A host that does not know the peer yet can pass
-    /// it to [`Transport::set_peers`] in order to reply.
+    /// the address to [`Transport::set_peers`] in order to reply.
     fn introduced(&self, peer: NodeId, address: PeerAddress);
 
     /// A large message from this peer is still arriving, so the peer is alive.
     fn heard(&self, peer: NodeId);
 
-    /// A peer answered a ping after this long. Each peer is pinged when its connection is
+    /// Reports the round-trip time of a ping. Each peer is pinged when its connection is
     /// established, and then once a second.
     fn round_trip(&self, peer: NodeId, time: Duration);
 
-    /// A few bytes to send with the next ping, for the peer's [`Handler::pinged`].
+    /// Returns a small payload for the next ping, which the peer receives in [`Handler::pinged`].
     fn ping_payload(&self) -> Vec<u8>;
 
-    /// A peer's ping has arrived. The payload is empty if the peer is of an older version.
+    /// A peer's ping has arrived. The payload is empty if the peer runs an older version.
     fn pinged(&self, peer: NodeId, payload: &[u8]);
 
-    /// A connection from or to this peer broke, most likely because its process exited. Reported
-    /// once per connection, so several times for one failure.
+    /// A connection from or to this peer broke, most likely because its process exited. Called once
+    /// per connection, so one peer failure causes several calls.
     fn disconnected(&self, peer: NodeId);
 
     /// A peer sent a log entry that this build cannot decode and must not skip. The connection is
     /// closed.
     fn unreadable(&self, what: String);
 
-    /// Handles a data directory's request to join. Runs on its own thread and may block.
+    /// Handles a node's request to join the cluster. Runs on its own thread and may block.
     fn join(&self, request: JoinRequest) -> JoinReply;
 
     /// Handles a small request of `kind` (defined by the host); see [`peer_request`]. An `Err` is
@@ -208,12 +214,13 @@ pub trait Handler: Send + Sync + 'static {
     ) -> Result<Box<dyn SnapshotSink>, String>;
 }
 
-/// Receives one snapshot's chunks in order. Dropped without `finish` if the stream breaks; staged
-/// data may be kept to resume the same snapshot.
+/// Receives one snapshot's chunks in order. If the stream breaks, the sink is dropped without a
+/// call to `finish`. It may keep its staged data, so that a later transfer of the same snapshot can
+/// resume.
 pub trait SnapshotSink: Send {
     /// The resume point for the sender's [`SnapshotSource`]; empty if nothing is staged.
     fn progress(&self) -> Vec<u8>;
-    /// The next chunk; its checksum has been verified. `Err` ends the stream.
+    /// Receives the next chunk, whose checksum has been verified. An `Err` aborts the transfer.
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String>;
     /// Called after the last chunk. Returns `Ok` once the snapshot is durable, which is then
     /// reported to the sender.
@@ -230,20 +237,22 @@ pub type SnapshotSource = Box<dyn FnOnce(&[u8]) -> Result<SnapshotChunks, String
 /// A request to join the cluster, or to update an existing member's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
-    /// Generated once per data directory, so that a retry gets the same node id.
+    /// The id of the joining node's data directory. It is generated only once, so that a retry gets
+    /// the same node id.
     pub directory_id: [u8; 16],
     /// The member's addresses, in the host's encoding.
     pub context: Vec<u8>,
-    /// The expected cluster; a member of another one refuses the request. `None` accepts any.
+    /// The cluster that the node expects to join; a member of any other cluster refuses the
+    /// request. `None` accepts any cluster.
     pub cluster_id: Option<ClusterId>,
-    /// The directory's node id, if it is already a member.
+    /// The requester's node id, if it is already a member.
     pub member: Option<NodeId>,
-    /// A member that lost its data, to be removed in the same change.
+    /// A member that lost its data, to be removed in the same membership change.
     pub replaces: Option<NodeId>,
 }
 
 impl JoinRequest {
-    /// The request of a directory that has never belonged to a cluster.
+    /// The request of a node that has never belonged to a cluster.
     #[must_use]
     pub fn fresh(directory_id: [u8; 16], context: Vec<u8>) -> JoinRequest {
         JoinRequest {
@@ -259,7 +268,7 @@ impl JoinRequest {
 /// The answer to a [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinReply {
-    /// Admitted as a learner.
+    /// The node was admitted as a learner.
     Accepted {
         /// The cluster joined.
         cluster_id: ClusterId,
@@ -268,14 +277,14 @@ pub enum JoinReply {
         /// The members and their addresses, in the host's encoding.
         context: Vec<u8>,
     },
-    /// Retry at the leader.
+    /// The contacted member is not the leader; retry at the given address.
     Redirect {
         /// The leader's peer address.
         leader: PeerAddress,
     },
-    /// A temporary failure, such as no leader or a change in progress; retry.
+    /// A temporary failure, such as no leader or a membership change in progress; retry later.
     NotNow {
-        /// Shown if time runs out.
+        /// The cause, which is reported if the join times out.
         reason: String,
     },
     /// The request was rejected.
@@ -283,7 +292,7 @@ pub enum JoinReply {
         /// The cause and its remedy.
         reason: String,
     },
-    /// The directory's member was permanently removed from the cluster.
+    /// The requesting member was permanently removed from the cluster.
     Removed {
         /// The cause and its remedy.
         reason: String,

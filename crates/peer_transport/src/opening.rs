@@ -11,8 +11,9 @@
 //!   Hello, Join or Request             →
 //! ```
 //!
-//! A dialer without a key file begins with the last line. Older members that support neither step
-//! close the connection without a reply, which the dialer distinguishes from a refusal.
+//! A dialer without a key file skips the challenges and proofs. Members of older versions, which
+//! support neither TLS nor key files, close the connection without a reply, which the dialer
+//! distinguishes from a refusal.
 
 use std::io;
 use std::net::TcpStream;
@@ -96,7 +97,7 @@ pub fn dial(
         Ok(false) => {}
         Err(Failed::Unanswered) if is_encrypted => return Err(ConnectionError::Closed),
         Err(Failed::Unanswered) if security.demands_proof() => return Err(knows_nothing()),
-        // The peer runs an older version.
+        // The peer's version predates keyfile authentication, so reconnect without it.
         Err(Failed::Unanswered) => return Ok(plain(connect()?)),
         Err(Failed::Ended(error)) => return Err(error),
     }
@@ -135,7 +136,7 @@ fn encrypt_to(
     Ok(opened)
 }
 
-/// Runs the TLS handshake, on either end. There is no other I/O meanwhile.
+/// Runs the TLS handshake, on either end. No other thread uses the socket during the handshake.
 fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Result<Opened, Failed> {
     let mut early = BytesMut::new();
     let mut has_answered = false;
@@ -176,7 +177,8 @@ fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Resu
     })
 }
 
-/// Rejects client certificates, which the same CA signs.
+/// Checks that the peer's certificate has the same `O`, `OU` and `DC` as ours. This rejects client
+/// certificates, which the same CA may have signed.
 fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
     match channel.certificate_subject() {
         Some(subject) if subject.is_of_group(&own.subject) => Ok(()),
@@ -189,7 +191,7 @@ fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
     }
 }
 
-/// Exchanges proofs. Returns `false` if the peer has no key file.
+/// Runs the dialer's side of keyfile authentication. Returns `false` if the peer has no key file.
 fn prove_to(
     key_file: &KeyFile,
     opened: &mut Opened,
@@ -244,7 +246,8 @@ pub fn accept(
         },
     };
     let mut opening = opened.reader.next_before(deadline)?;
-    // Not earlier: the dialer can read the cause only after the TLS handshake.
+    // The source address is checked only now, because the dialer cannot read a refusal before the
+    // TLS handshake is complete.
     if let Err(rejected) = security.sources().check(source) {
         return Err(turn_away(&opened.channel, &rejected.to_string()));
     }

@@ -1,5 +1,5 @@
-//! The two outbound connections to one peer, which keep small messages from waiting behind large
-//! ones.
+//! The two outbound connections (*lanes*) to one peer. Using two keeps small messages from waiting
+//! behind large ones.
 //!
 //! All append requests use the bulk lane, which preserves their order. Votes, heartbeats,
 //! acknowledgements and reads use the message lane. Raft needs no order between the lanes, because
@@ -19,20 +19,21 @@ use crate::transport::{Shared, spawn};
 use crate::wire::Purpose;
 use crate::{Compression, Limits, PeerAddress, PeerHealth, PeerState};
 
-/// A connected peer that sends nothing for this long, not even ping replies, is partitioned or
-/// paused.
+/// How long a connected peer may send nothing, not even ping replies, before it is reported as
+/// silent (partitioned or paused).
 const SILENT_AFTER: Duration = Duration::from_secs(3);
 
-/// One peer.
+/// The outbound connections to one peer, and its health data.
 pub struct Peer {
     pub id: NodeId,
     pub address: PeerAddress,
     messages: Arc<Lane>,
     bulk: Arc<Lane>,
-    /// Milliseconds since the transport's start, plus one; 0 = never.
+    /// When the peer was last heard from, in milliseconds since the transport started, plus one. 0
+    /// means never.
     heard_ms: AtomicU64,
     snapshot_error: Mutex<Option<String>>,
-    /// One snapshot at a time.
+    /// Set while a snapshot is being sent to this peer, to prevent concurrent transfers.
     pub snapshot_in_flight: AtomicBool,
 }
 
@@ -109,7 +110,7 @@ impl Peer {
         *self.snapshot_error.lock() = error;
     }
 
-    /// `started` is the transport's start time.
+    /// The combined health of both lanes. `started` is the transport's start time.
     pub fn health(&self, started: Instant) -> PeerHealth {
         let (messages, bulk) = (self.messages.health(), self.bulk.health());
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! One-shot requests on a new connection: joins, and the host's small requests. The caller need not
-//! be a member.
+//! One-shot requests on a new connection: join requests, and small requests that the `Handler`
+//! defines. The caller need not be a member.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::thread;
@@ -21,16 +21,17 @@ use crate::{
 
 /// The connection is considered broken if data stays unacknowledged for this long.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(10);
-/// The initial timeout of one join attempt, after which the next member is tried. It doubles each
-/// round. It starts short because, when nodes are all configured to join each other, those that are
-/// not members yet accept connections but do not reply.
+/// The initial timeout of one join attempt, after which the next member is tried. It doubles after
+/// each pass over the addresses. It starts short because all nodes may be configured to join each
+/// other, and nodes that are not members yet accept connections but do not reply.
 const JOIN_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 const JOIN_ATTEMPT_MAX: Duration = Duration::from_secs(10);
-/// The pause between rounds of join attempts; an election may be in progress.
+/// The pause between passes over the join addresses, which gives an election time to finish.
 const JOIN_PAUSE: Duration = Duration::from_millis(200);
-/// Smaller replies fit the initial TCP congestion window, so compression saves no round trip.
+/// The minimum size of a reply to compress. A smaller reply fits the initial TCP congestion window,
+/// so compressing it saves no round trip.
 const COMPRESSED_REPLY_BYTES_MIN: usize = 12 << 10;
-/// Redirects followed in a row before starting over.
+/// The maximum number of redirects to follow in one pass over the join addresses.
 const REDIRECTS_MAX: usize = 8;
 
 /// Sends a join request to each address in turn, following redirects to the leader, until a member
@@ -92,10 +93,11 @@ pub fn request_join(
     }
 }
 
-/// Sends a small host-defined request to the member at `address`; see [`Handler::request`].
+/// Sends a small request to the member at `address`; see [`Handler::request`].
 ///
-/// `timeout` applies to each step: connecting, TLS, keyfile authentication and the reply. Together
-/// they take five round trips, which must not use up a timeout meant to detect a dead member.
+/// `timeout` applies to each step: connecting, TLS, keyfile authentication and the reply. A single
+/// timeout would not do: the steps take five round trips in total, which on a slow link could
+/// exceed a timeout meant to detect a dead member.
 pub fn peer_request(
     security: &Security,
     address: &PeerAddress,
@@ -126,7 +128,8 @@ pub fn peer_request(
     Ok(reply.body.to_vec())
 }
 
-/// Answers an opening frame of a one-shot connection. The caller closes the connection.
+/// Answers the request that is the first frame of a one-shot connection. The caller closes the
+/// connection.
 pub fn answer(
     channel: &Channel,
     opening: Frame,

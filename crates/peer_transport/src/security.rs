@@ -16,11 +16,13 @@ pub struct Security(Arc<Inner>, Sources);
 struct Inner {
     encryption: Option<Encryption>,
     key_file: Option<KeyFile>,
-    /// Not all members have a key file yet.
+    /// Whether unauthenticated peers are still accepted, because not all members have a key file
+    /// yet.
     is_lenient: AtomicBool,
 }
 
-/// The certificate cannot distinguish members from clients, and there is no key file.
+/// A configuration error: the certificate cannot distinguish members from clients, and there is no
+/// key file.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the certificate {subject} has no O, OU or DC attribute to distinguish members from clients; \
@@ -31,7 +33,7 @@ pub struct NothingTellsMembers {
 }
 
 impl Security {
-    /// TLS and the key file are each optional.
+    /// Combines the TLS settings and the key file, each of which is optional.
     pub fn new(
         encryption: Option<Encryption>,
         key_file: Option<KeyFile>,
@@ -83,7 +85,7 @@ impl Security {
         self.has_key_file() && !self.0.is_lenient.load(Ordering::Acquire)
     }
 
-    /// Returns whether the setting changed.
+    /// Sets whether unauthenticated peers are accepted, and returns whether the setting changed.
     pub(crate) fn set_lenient(&self, is_lenient: bool) -> bool {
         self.0.is_lenient.swap(is_lenient, Ordering::AcqRel) != is_lenient
     }

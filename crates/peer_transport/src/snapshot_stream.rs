@@ -1,9 +1,9 @@
 //! Snapshot transfer on a dedicated connection: a header, the receiver's resume point, checksummed
 //! chunks, an end frame, and the receiver's confirmation of durability.
 //!
-//! The receiver grants a window and acknowledges the chunks that it has processed. The sender stays
-//! within that window and its rate limit. Both ends run at a lower priority than the threads that
-//! serve clients. Raft messages use other connections and are not delayed.
+//! The receiver grants a flow control window and acknowledges the chunks that it has processed. The
+//! sender stays within that window and its rate limit. Both ends run at a lower priority than the
+//! threads that serve clients. Raft messages use other connections and are not delayed.
 
 use std::time::{Duration, Instant};
 
@@ -19,9 +19,10 @@ use crate::{SnapshotSink, SnapshotSource, codec, handshake};
 
 /// The limit on chunk bytes in flight. A larger chunk is sent alone.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// The receiver acknowledges about this often.
+/// The receiver sends an acknowledgement once it has processed this many more bytes.
 const ACKNOWLEDGE_BYTES: u64 = WINDOW_BYTES / 4;
-/// A receiver whose disk is busy may take this long for a window before the stream counts as broken.
+/// How long a transfer may make no progress before it fails. It is generous because the receiver's
+/// disk may be busy.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the receiver to find its resume point, and to make the complete snapshot
 /// durable.
@@ -37,7 +38,7 @@ pub fn send(
     meta: &SnapshotMeta,
     source: SnapshotSource,
 ) -> Result<(), ConnectionError> {
-    // If this fails, the rate limit still bounds the stream's impact.
+    // An error is ignored, because the rate limit still bounds the transfer's impact on clients.
     let _ = platform::lower_thread_priority(NICENESS);
     let timeout = shared.limits.connect_timeout;
     let mut opened = opening::dial(&shared.security, &peer.address, timeout, STALL_TIMEOUT)?;
@@ -82,7 +83,7 @@ struct Sender<'a> {
     group: GroupId,
     refusal: &'a dyn Fn(Frame) -> ConnectionError,
     limiter: RateLimiter,
-    /// Bytes of chunks.
+    /// The chunk bytes sent so far. `acknowledged` and `window` count chunk bytes too.
     sent: u64,
     acknowledged: u64,
     window: u64,
@@ -97,7 +98,8 @@ impl Sender<'_> {
         self.write(Kind::SnapshotBegin, |body| {
             codec::encode_snapshot_meta(body, meta)
         })?;
-        // The receiver may first have to reread its staged data.
+        // Use the long timeout: to find its resume point, the receiver may have to reread its
+        // staged data.
         let answer = self.expect(Kind::SnapshotResume, FINISH_TIMEOUT)?;
         let resume: wire::SnapshotResume = codec::decode_body(answer.kind, answer.body)?;
         self.window = resume.window_bytes;
@@ -128,9 +130,10 @@ impl Sender<'_> {
         Ok(self.channel.write_all(&buffer)?)
     }
 
-    /// Blocks until the window has room for `bytes`, or nothing is in flight.
+    /// Blocks until the window has room for `bytes`, or too little is in flight to be acknowledged.
     fn wait_for_window(&mut self, bytes: u64) -> Result<(), ConnectionError> {
-        // The receiver does not acknowledge less than this, so waiting for it would time out.
+        // With fewer than `ACKNOWLEDGE_BYTES` in flight the receiver sends no acknowledgement, so
+        // waiting for one would time out.
         while self.sent - self.acknowledged >= ACKNOWLEDGE_BYTES
             && self.sent + bytes > self.acknowledged.saturating_add(self.window)
         {
@@ -198,7 +201,7 @@ impl RateLimiter {
     }
 }
 
-/// The receiving half, after the handshake.
+/// Receives one snapshot on a connection that has completed its handshake.
 pub fn receive(
     channel: &Channel,
     mut reader: FrameReader,

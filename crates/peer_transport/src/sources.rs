@@ -12,7 +12,8 @@ pub enum Sources {
     #[default]
     Any,
     /// Loopback, link-local and private addresses (RFC 1918, RFC 4193). The shared address space of
-    /// RFC 6598 is excluded, because it can hold a carrier's other customers.
+    /// RFC 6598 is excluded, because carrier-grade NAT shares it with the carrier's other
+    /// customers.
     Private,
 }
 
@@ -48,8 +49,8 @@ mod tests {
     const PRIVATE: &str = "127.0.0.1 127.255.255.255 10.0.0.0 10.255.255.255 172.16.0.0 \
         172.31.255.255 192.168.0.0 192.168.255.255 169.254.1.2 ::1 fc00:: fdff:ffff::1 fe80::1 \
         febf::1 ::ffff:127.0.0.1 ::ffff:172.17.0.1";
-    /// The neighbors of each range, and IPv6 addresses that embed a private IPv4 address without
-    /// being mapped.
+    /// The addresses just outside each private range, and IPv6 addresses that embed a private IPv4
+    /// address but are not IPv4-mapped.
     const PUBLIC: &str = "0.0.0.0 9.255.255.255 11.0.0.0 126.255.255.255 128.0.0.0 172.15.255.255 \
         172.32.0.0 192.167.255.255 192.169.0.0 169.253.255.255 169.255.0.0 100.64.0.1 192.0.2.1 \
         :: ::2 fbff::1 fe00::1 fec0::1 2001:db8::1 ::ffff:192.0.2.1 ::10.0.0.1 64:ff9b::10.0.0.1 \

@@ -22,7 +22,7 @@ mod security;
 const PATIENCE: Duration = Duration::from_secs(60);
 const GROUP: GroupId = GroupId(3);
 
-/// Records everything; answers like a leader named "leader:1".
+/// Records the calls of a test's `Handler`, and controls how the handler replies.
 #[derive(Default)]
 struct Recorder {
     seen: Mutex<Seen>,
@@ -35,7 +35,7 @@ struct Recorder {
 #[derive(Default)]
 struct Seen {
     envelopes: Vec<Envelope>,
-    /// Calls of `received`.
+    /// The number of calls of `received`.
     deliveries: usize,
     heard: Vec<NodeId>,
     measured: Vec<NodeId>,
@@ -208,7 +208,7 @@ fn secured_node(
     })
 }
 
-/// Without compression, so that a test's byte counts do not depend on the measured round trip.
+/// Compression is off, so that a test's byte counts do not depend on the measured round trip.
 fn config(listener: TcpListener, cluster: u8, id: u64) -> Config {
     Config {
         cluster_id: [cluster; 16],
@@ -380,7 +380,7 @@ fn appends_arrive_in_order_and_so_does_the_rest() {
 
 #[test]
 fn a_peers_end_is_reported_at_once_on_both_kinds_of_connection() {
-    // 1 dials 2 and only writes; 3 is dialled by 2 and only reads. Both notice that 2 is gone.
+    // Node 1 only writes to node 2, and node 3 only reads from it. Both notice when it stops.
     let (one, two, three) = (node(1, 1), node(1, 2), node(1, 3));
     one.knows(2, &two.address);
     two.knows(3, &three.address);

@@ -1,4 +1,5 @@
-//! The host's handle to the transport: peers, listener, and the state that its threads share.
+//! The public handle to the transport: its peers, its listener, and the state that its threads
+//! share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -52,14 +53,14 @@ pub struct Shared {
 #[derive(Default)]
 struct Connections {
     next_id: u64,
-    /// Every connection that a thread may block on, except the lanes'. They are shut down by
-    /// `stop`.
+    /// The inbound and snapshot connections by id, which `stop` shuts down to unblock their
+    /// threads. Outbound message connections are not here; each `Peer` closes its own.
     open: BTreeMap<u64, TcpStream>,
     /// Connections that have passed keyfile authentication.
     proven: BTreeSet<u64>,
     /// Inbound connections that have not completed their handshake.
     handshaking: BTreeSet<u64>,
-    /// The newest connection of each kind from each peer.
+    /// The id of the newest inbound connection for each peer and purpose.
     latest: BTreeMap<(NodeId, Purpose), u64>,
 }
 
@@ -193,7 +194,7 @@ impl Transport {
                 }
                 Err(error) => {
                     peer.note_snapshot(Some(format!("sending a snapshot: {error}")));
-                    // Delay the report, because the host is likely to retry at once.
+                    // Delay the call of `done`, because the leader is likely to retry at once.
                     std::thread::sleep(SNAPSHOT_PAUSE);
                 }
             }
@@ -228,7 +229,7 @@ impl Transport {
     }
 
     /// Closes every connection and frees the port; the threads exit soon after. Does not wait for
-    /// running handler calls, so the host may call this from any thread.
+    /// running handler calls, so it is safe to call from any thread.
     pub fn stop(&self) {
         self.shared.stopping.store(true, Ordering::Release);
         for peer in std::mem::take(&mut *self.shared.peers.write()).into_values() {
@@ -238,7 +239,7 @@ impl Transport {
             let _ = stream.shutdown(Shutdown::Both);
         }
         if let Some((acceptor, address)) = self.acceptor.lock().take().zip(self.address) {
-            // The acceptor waits in `accept`: a connection wakes it.
+            // The accept thread is blocked in `accept`, so connect to the port to wake it.
             let _ = TcpStream::connect_timeout(&reachable(address), WAKE_TIMEOUT);
             let _ = acceptor.join();
         }
@@ -271,7 +272,8 @@ impl Shared {
         true
     }
 
-    /// Makes the connection evictable until [`Shared::check_proof`].
+    /// Marks the connection as still in its handshake, which lets `make_room` evict it until
+    /// [`Shared::check_proof`].
     pub fn begin_handshake(&self, registered: &Registration<'_>) {
         self.connections.lock().handshaking.insert(registered.id);
     }
@@ -289,8 +291,8 @@ impl Shared {
         Some(Registration { id, shared: self })
     }
 
-    /// Records whether the connection is authenticated. Fails if it has to be, because enforcement
-    /// may have started since it was opened.
+    /// Records whether the connection is authenticated. Fails for an unauthenticated connection if
+    /// keyfile authentication is enforced, which may have started after the connection was opened.
     pub fn check_proof(
         &self,
         registered: &Registration<'_>,
@@ -306,7 +308,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Closes the peer's older connection of this purpose, whose end is then not reported.
+    /// Records the peer's newest connection for this purpose and closes the previous one, which is
+    /// not reported as a disconnection.
     pub fn supersede(&self, peer: NodeId, purpose: Purpose, connection: u64) {
         let mut connections = self.connections.lock();
         if let Some(old) = connections.latest.insert((peer, purpose), connection)

@@ -37,10 +37,10 @@ pub enum Purpose {
     Bulk = 3,
 }
 
-/// Both ends send one first if the dialer has a key file.
+/// The first message of keyfile authentication. Both ends send one if the dialer has a key file.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Challenge {
-    /// Random for each connection; empty if the sender has no key file.
+    /// A random value for each connection; empty if the sender has no key file.
     #[prost(bytes = "bytes", tag = "1")]
     pub nonce: Bytes,
 }
@@ -52,13 +52,14 @@ pub struct Proof {
     pub codes: Vec<Bytes>,
 }
 
-/// Also the body of a `Pong`, which echoes it.
+/// The body of a `Ping` frame, and of the `Pong` that echoes it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Ping {
-    /// By the sender's clock.
+    /// When the ping was sent, by the sender's clock.
     #[prost(uint64, tag = "1")]
     pub sent_nanos: u64,
-    /// From the sender's host to the receiver's; older versions omit and ignore it.
+    /// Opaque bytes from the sender's `Handler` to the receiver's. Older versions neither send nor
+    /// read them.
     #[prost(bytes = "bytes", tag = "2")]
     pub payload: Bytes,
 }
@@ -74,7 +75,7 @@ pub struct HelloReply {
     pub version: u32,
     #[prost(uint32, tag = "4")]
     pub feature_level: u32,
-    /// The dialer may send `Compressed` frames.
+    /// Whether the dialer may send `Compressed` frames.
     #[prost(bool, tag = "5")]
     pub accepts_compression: bool,
 }
@@ -83,7 +84,7 @@ pub struct HelloReply {
 pub struct Refused {
     #[prost(string, tag = "1")]
     pub reason: String,
-    /// Set when the reason is that the two belong to different clusters.
+    /// The refusing node's cluster id. Set only if the refusal is due to a cluster id mismatch.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub cluster_id: Option<Bytes>,
 }
@@ -178,8 +179,8 @@ pub struct Entry {
     /// Absent for a no-op entry.
     #[prost(oneof = "EntryContent", tags = "3, 4")]
     pub content: Option<EntryContent>,
-    /// The feature level required to read it, if above the first, so that unknown content is not
-    /// mistaken for a no-op.
+    /// The feature level required to read the entry, or 0 for the first level. Without it, an older
+    /// member would mistake unknown content for a no-op.
     #[prost(uint32, tag = "5")]
     pub feature_level: u32,
 }
@@ -216,7 +217,7 @@ pub struct Member {
     pub id: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub context: Bytes,
-    /// The default priority when absent.
+    /// The member's election priority; absent if it is the default.
     #[prost(uint32, optional, tag = "3")]
     pub priority: Option<u32>,
 }
@@ -286,7 +287,8 @@ pub struct SnapshotBegin {
     pub membership: Membership,
     #[prost(uint64, tag = "5")]
     pub keys_estimated: u64,
-    /// Present if the chunks are those of a checkpoint, which requires feature level 9.
+    /// The total size of the files, if the snapshot is a checkpoint (a copy of the leader's
+    /// SSTables). Checkpoints require feature level 9.
     #[prost(uint64, optional, tag = "6")]
     pub file_bytes: Option<u64>,
 }
@@ -294,7 +296,7 @@ pub struct SnapshotBegin {
 /// The receiver's answer to `SnapshotBegin`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct SnapshotResume {
-    /// The resume point in the host's encoding; empty if nothing is staged.
+    /// The resume point, as encoded by the `SnapshotSink`; empty if nothing is staged.
     #[prost(bytes = "bytes", tag = "1")]
     pub progress: Bytes,
     /// The limit on chunk bytes in flight.
@@ -366,7 +368,7 @@ pub struct Request {
     pub kind: u32,
     #[prost(bytes = "bytes", tag = "2")]
     pub body: Bytes,
-    /// The reply may be a `Compressed` frame.
+    /// Whether the reply may be a `Compressed` frame.
     #[prost(bool, tag = "3")]
     pub accepts_compression: bool,
 }

@@ -9,7 +9,8 @@ use x509_cert::{Certificate, der};
 
 use crate::distinguished_name;
 
-/// Attributes that differ between an organisation's servers and its users (`O`, `OU`, `DC`).
+/// The object identifiers of `O`, `OU` and `DC`, the attributes that distinguish cluster members
+/// from clients.
 const GROUPING: [&str; 3] = ["2.5.4.10", "2.5.4.11", "0.9.2342.19200300.100.1.25"];
 
 /// A certificate's subject.
@@ -37,13 +38,14 @@ impl Subject {
         })
     }
 
-    /// In RFC 2253 form, most specific part first: `CN=ann,OU=people,O=Example`.
+    /// The subject in RFC 2253 form, most specific part first: `CN=ann,OU=people,O=Example`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The names under which the owner may be stored as a user, the preferred one first.
+    /// The user names under which the certificate's owner may be stored: the canonical spelling,
+    /// then the spelling of older releases.
     #[must_use]
     pub fn user_names(&self) -> [&str; 2] {
         [&self.text, &self.legacy_text]
@@ -80,11 +82,12 @@ pub(crate) fn valid_from_s(certificate: &CertificateDer<'_>) -> Result<u64, der:
     Ok(validity.not_before.to_unix_duration().as_secs())
 }
 
-/// Names the certificate's key, if it is of a common type.
+/// Describes the certificate's key type for an error message. `None` unless it is RSA or a
+/// well-known unsupported type.
 pub(crate) fn key_type(certificate: &CertificateDer<'_>) -> Option<String> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let key = certificate.tbs_certificate().subject_public_key_info();
-    // An elliptic curve is named by the algorithm's parameter.
+    // For an ECDSA key, the algorithm's parameter identifies the curve.
     let curve = key.algorithm.parameters.as_ref();
     let curve = curve.and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
     let name = match &*curve.unwrap_or(key.algorithm.oid).to_string() {

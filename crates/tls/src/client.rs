@@ -33,7 +33,7 @@ pub struct ClientOptions {
     pub allow_invalid_hostnames: bool,
 }
 
-/// A client's side of TLS, for any number of connections.
+/// A client's TLS configuration, which any number of connections can share.
 #[derive(Clone)]
 pub struct ClientTls(Arc<ClientConfig>);
 
@@ -119,7 +119,8 @@ impl ClientTls {
 #[derive(Debug)]
 struct Lenient {
     provider: Arc<CryptoProvider>,
-    /// Checks everything but the host; `None`: nothing is checked.
+    /// The verifier to apply, ignoring only a host name mismatch. If `None`, any certificate is
+    /// accepted.
     checked: Option<Arc<WebPkiServerVerifier>>,
 }
 
@@ -135,7 +136,7 @@ impl ServerCertVerifier for Lenient {
         let Some(checked) = &self.checked else {
             return Ok(ServerCertVerified::assertion());
         };
-        // rustls checks the host name last, so this error means that the rest is valid.
+        // rustls checks the host name last, so a name mismatch means that all other checks passed.
         match checked.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
         {
             Err(Error::InvalidCertificate(

@@ -43,17 +43,18 @@ pub struct Loaded {
     pub valid_until_s: u64,
 }
 
-/// Whom a server connects to.
+/// Whether a server connects to other members, which determines how its own certificate is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Peers {
-    /// Other members. Its certificate is verified when it is loaded, as they will verify it.
+    /// The server connects to other members. Its certificate is verified at load time, in the same
+    /// way as they will verify it.
     Members,
-    /// No other server. Its certificate need not be valid as a client certificate.
+    /// The server is standalone, so its certificate need not be valid as a client certificate.
     None,
 }
 
 impl Credentials {
-    /// [`Credentials::load_for`] a member with a CA file.
+    /// Calls [`Credentials::load_for`] for a cluster member that trusts the CAs in `ca_file`.
     pub fn load(
         certificate_key_file: &Path,
         ca_file: &Path,
@@ -63,8 +64,8 @@ impl Credentials {
         Self::load_for(Peers::Members, certificate_key_file, trust, tell)
     }
 
-    /// Loads the files. Problems with later reloads are reported to `tell`. The system trust store
-    /// is not watched, but is read again with the certificate.
+    /// Loads the files. Errors of later reloads are reported to the callback `tell`. The system
+    /// trust store is not watched, but is read again whenever the certificate is reloaded.
     pub fn load_for(
         peers: Peers,
         certificate_key_file: &Path,
@@ -122,7 +123,8 @@ fn load(
     let presented = Arc::new(SingleCertAndKey::from(presented));
     let own = chain[0].clone();
     let unusable = |error: Error| unusable(certificate_key_file, &own, &error);
-    // Clients would reject it, while they still accept its predecessor.
+    // Keep the old certificate until the renewed one becomes valid, because clients would reject
+    // the new one before then.
     if is_renewal && valid_from_s(&own).is_ok_and(|from| from > UnixTime::now().as_secs()) {
         return Err(unusable(CertificateError::NotValidYet.into()));
     }
@@ -131,7 +133,8 @@ fn load(
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider());
         match trust {
             Trust::File(_) => builder,
-            // The names of all public CAs would add about 16 KB to every handshake.
+            // Send no CA hints: the names of all public CAs would add about 16 KB to every
+            // handshake.
             Trust::System => builder.clear_root_hint_subjects(),
         }
     };
@@ -149,7 +152,8 @@ fn load(
         .map_err(unusable)?
         .with_client_cert_verifier(of_clients)
         .with_cert_resolver(presented.clone());
-    // Other members would reject it too, but this reports the error in the local log.
+    // Verify our own certificate as other members will, so that a problem shows up in the local
+    // log.
     if peers == Peers::Members {
         of_members
             .verify_client_cert(&own, &chain[1..], UnixTime::now())

@@ -47,7 +47,8 @@ const NAMES: &[(&str, &str)] = &[
     ("1.3.6.1.4.1.311.60.2.1.3", "jurisdictionC"),
 ];
 
-/// Those of [`NAMES`] that [`legacy`] uses instead of the library's upper-case names.
+/// The entries of [`NAMES`] that [`legacy`] uses. It writes other attribute types as `x509_cert`
+/// does, in upper case.
 const LEGACY_NAMES: [&str; 8] = [
     "emailAddress",
     "SN",
@@ -59,7 +60,8 @@ const LEGACY_NAMES: [&str; 8] = [
     "UID",
 ];
 
-/// All attributes in reverse order, with bytes outside printable ASCII in hexadecimal.
+/// Formats a name as MongoDB does: all attributes in reverse order, with bytes outside printable
+/// ASCII in hexadecimal.
 pub(crate) fn canonical(name: &Name) -> String {
     let parts = name
         .iter_rdn()
@@ -67,7 +69,8 @@ pub(crate) fn canonical(name: &Name) -> String {
     join_reversed(parts, ",")
 }
 
-/// The spelling of releases up to feature level 6, under which users may be stored.
+/// Formats a name as releases up to feature level 6 did. Existing users may be stored under this
+/// spelling.
 pub(crate) fn legacy(name: &Name) -> String {
     let parts = name.iter_rdn().map(|part| {
         let attributes: Vec<String> = part.iter().map(legacy_attribute).collect();
@@ -76,7 +79,7 @@ pub(crate) fn legacy(name: &Name) -> String {
     join_reversed(parts, ",")
 }
 
-/// `NAME=value`, escaped.
+/// Formats one attribute as `NAME=value`, with the value escaped.
 pub(crate) fn attribute(attribute: &AttributeTypeAndValue) -> String {
     let is_text = matches!(
         attribute.value.tag(),
@@ -88,7 +91,7 @@ pub(crate) fn attribute(attribute: &AttributeTypeAndValue) -> String {
             | Tag::VisibleString
     );
     if !is_text {
-        // The object identifier, and the encoded value in hexadecimal.
+        // A non-text value is written as the object identifier and the DER encoding in hexadecimal.
         return attribute.to_string();
     }
     let mut text = type_name(attribute).map_or_else(|| attribute.oid.to_string(), str::to_owned);

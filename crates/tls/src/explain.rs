@@ -9,7 +9,7 @@ use rustls::{AlertDescription, CertificateError, Error, InconsistentKeys};
 use crate::TlsError;
 use crate::certificate::{Subject, key_type};
 
-/// The keys that the crypto provider can sign with.
+/// The key types that the crypto provider can sign with.
 const KEYS: &str = "RSA (2,048 to 4,096 bits), ECDSA (P-256 or P-384) or Ed25519";
 
 /// Describes a TLS failure; other I/O errors are printed unchanged.
@@ -73,7 +73,8 @@ pub(crate) fn unusable(path: &Path, certificate: &CertificateDer<'_>, error: &Er
     }
 }
 
-/// The error for a private key that the crypto provider rejects. Its own error names no cause.
+/// The error for a private key that the crypto provider rejects. The provider's own error names no
+/// cause.
 pub(crate) fn unsupported_key(path: &Path, certificate: &CertificateDer<'_>) -> TlsError {
     let cause = match key_type(certificate) {
         Some(name) => {
@@ -90,7 +91,7 @@ pub(crate) fn unsupported_key(path: &Path, certificate: &CertificateDer<'_>) -> 
     }
 }
 
-/// Completes "the certificate …".
+/// Describes a certificate error as a phrase that follows "the certificate", such as "has expired".
 fn certificate_fault(error: &CertificateError) -> String {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {

@@ -91,7 +91,7 @@ pub enum TlsError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The key belongs to another certificate.
+    /// The private key does not match the certificate.
     #[error(
         "the private key in {path} does not match its first certificate, {subject}; put the leaf \
          certificate first, then the intermediates"

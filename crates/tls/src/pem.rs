@@ -31,7 +31,7 @@ pub fn read_keyed_chain(path: &Path) -> Result<KeyedChain, TlsError> {
     Ok(KeyedChain { chain, key })
 }
 
-/// Reads certificates, at least one.
+/// Reads the certificates of a PEM file, and fails if there are none.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     certificates(path, &read(path)?)
 }

@@ -33,7 +33,8 @@ pub(crate) fn load(
     Ok(presented)
 }
 
-/// rustls cannot parse an X.509 version 1 certificate, but it can send one, and peers that use
+/// Checks that the private key matches the leaf certificate. An X.509 version 1 certificate is
+/// compared here, because rustls cannot parse it. rustls can still send one, and peers that use
 /// OpenSSL accept it.
 fn check_key(presented: &CertifiedKey) -> Result<(), Error> {
     let leaf = Certificate::from_der(&presented.cert[0]).ok();
@@ -57,8 +58,8 @@ fn missing_intermediates(
         .filter_map(|der| Some((der, Certificate::from_der(der).ok()?)))
         .filter(|(der, parsed)| chain.contains(der) || is_valid_at(parsed, now))
         .collect();
-    // The chain's own choice comes first. Then a root, because it ends the path: a cross-signed
-    // copy of it would send the peer to another root.
+    // Prefer issuers that are already in the chain, then self-signed roots. A root ends the path,
+    // whereas a cross-signed copy of it would lead the peer to another root.
     candidates.sort_by_key(|(der, parsed)| (!chain.contains(der), !has_issued(parsed, parsed)));
 
     let mut missing = Vec::new();
@@ -78,7 +79,8 @@ fn missing_intermediates(
     missing
 }
 
-/// Key identifiers distinguish the old and the new certificate of a CA that has changed its key.
+/// Whether `issuer` issued `subject`, judging by name and key identifier. The key identifier
+/// distinguishes the old and the new certificate of a CA that has changed its key.
 fn has_issued(issuer: &Certificate, subject: &Certificate) -> bool {
     let (issuer, subject) = (issuer.tbs_certificate(), subject.tbs_certificate());
     let own = issuer.get_extension::<SubjectKeyIdentifier>();

@@ -17,7 +17,7 @@ const NEVER_TOO_LONG: &str = "memory takes any number of bytes";
 pub struct Session(Connection);
 
 impl Session {
-    /// The server side.
+    /// Starts the server side of a session.
     pub fn accept(config: Arc<ServerConfig>) -> Result<Session, TlsError> {
         let connection = ServerConnection::new(config).map_err(|error| TlsError::Refused {
             host: "a client".to_owned(),
@@ -26,8 +26,8 @@ impl Session {
         Ok(Session::of(connection.into()))
     }
 
-    /// The client side. The server's certificate must be valid for `host`, a name or an address
-    /// without a port.
+    /// Starts the client side of a session. The server's certificate must be valid for `host`, a
+    /// name or an address without a port.
     pub fn dial(config: Arc<ClientConfig>, host: &str) -> Result<Session, TlsError> {
         let connection = ClientConnection::new(config, server_name(host)?).map_err(|error| {
             TlsError::Refused {

@@ -151,7 +151,7 @@ fn who_is_refused_learns_why() {
         refused(&right, &right, "db1.example"),
         "its certificate is for localhost, 127.0.0.1, not for db1.example"
     );
-    // A client without a certificate is no member.
+    // A client without a certificate cannot connect as a member.
     let options = ClientOptions {
         ca_file: Some(files[0].directory.path().join("ca.pem")),
         ..ClientOptions::default()
@@ -271,7 +271,7 @@ fn a_renewed_certificate_is_used_once_it_becomes_valid() {
     );
     let mut waiting = vec![member.expect("valid"), standalone.expect("valid")];
 
-    // Certificates count whole seconds.
+    // Allow for rounding: a certificate's validity period has a resolution of one second.
     let earliest = SystemTime::now() + Duration::from_secs(1);
     let start = earliest + Duration::from_secs(1);
     files.write(

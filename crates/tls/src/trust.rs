@@ -19,7 +19,7 @@ pub enum Trust {
     System,
 }
 
-/// At least one trusted CA.
+/// The loaded set of trusted CAs, which is never empty.
 pub(crate) struct Authorities {
     pub roots: Arc<RootCertStore>,
     pub certificates: Vec<CertificateDer<'static>>,

@@ -2,7 +2,8 @@
 //!
 //! Each access checks the files with `stat`; there is no thread or timer. Unusable files, such as
 //! half-written ones, are reported once and leave the value unchanged. They are retried even if
-//! unchanged, because a certificate can become valid and a file readable.
+//! unchanged, because a certificate can reach its validity period and a file's permissions can be
+//! fixed.
 
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
@@ -12,9 +13,10 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 
-/// The coarsest assumed granularity of modification times.
+/// An upper bound on the granularity of file modification times.
 const TICK_MAX: Duration = Duration::from_millis(20);
-/// Keeps unusable files from being parsed for every connection.
+/// The interval between attempts to load unusable files, which keeps them from being parsed for
+/// every connection.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A callback that reports reload errors.
@@ -29,8 +31,8 @@ pub struct Watched<T> {
 }
 
 struct Held<T> {
-    /// The files' stamps at the last load attempt. `None` if they were so recent that another write
-    /// could leave them unchanged.
+    /// Each file's `Stamp` at the last load attempt. `None` if a file had been modified so recently
+    /// that another write might not change its stamp; the next access then reloads.
     stamps: Option<Vec<Option<Stamp>>>,
     value: Arc<T>,
     /// The last reported error, until a load succeeds.
@@ -38,7 +40,8 @@ struct Held<T> {
     last_attempt: Instant,
 }
 
-/// Changes when a file is modified or replaced, including by retargeting a symlink.
+/// A file's device, inode, size and modification time. It changes when the file is modified or
+/// replaced, including by retargeting a symlink.
 #[derive(PartialEq, Eq)]
 struct Stamp {
     file: (u64, u64),
@@ -85,8 +88,8 @@ impl<T> Watched<T> {
         &self.paths
     }
 
-    /// Reloads the value even if the files look unchanged. After an error, the last valid one stays
-    /// in use.
+    /// Reloads the value even if the files look unchanged. After an error, the last valid value
+    /// stays in use.
     pub fn reload(&self) -> Result<Arc<T>, String> {
         let mut held = self.held.lock();
         let stamps = settled(stamps(&self.paths));
@@ -95,7 +98,7 @@ impl<T> Watched<T> {
         Ok(Arc::clone(&held.value))
     }
 
-    /// Reloads the value if the files have changed, and returns the last valid one.
+    /// Reloads the value if the files have changed, and returns the last valid value.
     pub fn current(&self) -> Arc<T> {
         let now = stamps(&self.paths);
         let mut held = self.held.lock();
@@ -121,8 +124,8 @@ impl<T> Watched<T> {
     }
 }
 
-/// `None` if a file was modified within the last clock tick, where another write would go
-/// unnoticed.
+/// Returns the stamps, or `None` if a file was modified within the last `TICK_MAX`. Another write
+/// in that interval might not change the modification time, and would go unnoticed.
 fn settled(stamps: Vec<Option<Stamp>>) -> Option<Vec<Option<Stamp>>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let bound = now.unwrap_or_default().saturating_sub(TICK_MAX);

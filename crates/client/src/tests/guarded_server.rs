@@ -20,9 +20,9 @@ const ITERATIONS: u32 = 4096;
 pub(crate) struct GuardedServer {
     pub password: &'static str,
     pub mechanism: Mechanism,
-    /// Whether it ignores `skipEmptyExchange` and expects a final empty message.
+    /// Whether the server ignores `skipEmptyExchange` and expects a final empty message.
     pub wants_empty_exchange: bool,
-    /// Its TLS certificates; `None` for plaintext connections.
+    /// The server's TLS certificates; `None` for plaintext connections.
     pub certificates: Option<Arc<tls::Loaded>>,
     /// The names of the received commands, in order per connection.
     pub commands: Arc<Mutex<Vec<String>>>,
@@ -85,7 +85,7 @@ impl Certificates {
     }
 }
 
-/// One connection.
+/// The server's state for one connection.
 struct Session {
     server: GuardedServer,
     dialogue: Dialogue,

@@ -11,7 +11,8 @@ use super::super::{Client, ClientError};
 use super::{Certificates, GuardedServer, access};
 
 fn client(login: &str, address: &str) -> Client {
-    // Long enough that a test hangs if an authentication failure is retried.
+    // The timeout is so long that the test hangs if the client wrongly retries an authentication
+    // failure.
     let patience = Duration::from_secs(600);
     Client::new(&access(&format!("mongodb://{login}{address}"), patience))
 }

@@ -28,7 +28,8 @@ fn serve(
     })
 }
 
-/// The same, with a new `answer` for each connection, and encrypted if there are certificates.
+/// Like `serve`, but creates a new `answer` for each connection, and uses TLS if `certificates` is
+/// given.
 fn serve_each<A: FnMut(&RawDocument) -> Option<RawDocumentBuf> + Send + 'static>(
     certificates: Option<Arc<tls::Loaded>>,
     new_answer: impl Fn() -> A + Send + 'static,
@@ -138,7 +139,8 @@ fn a_write_is_repeated_with_the_same_number_after_a_lost_connection_and_a_state_
 #[test]
 fn a_retry_does_not_report_the_effect_of_the_first_attempt_as_a_failure() {
     const EXISTS: i32 = 51003;
-    // The first attempt fails with this code or loses its reply; the second finds the user.
+    // The first attempt fails with the code `first`, or loses its reply if that is `None`. The
+    // retry fails because the user exists.
     let create = |first: Option<i32>| {
         let first = std::sync::Mutex::new(Some(first));
         let address = serve(move |command| {

@@ -240,7 +240,7 @@ fn a_message_of_a_newer_version_is_an_error_not_a_default() {
     assert!(decode_messages(buffer.into()).is_err());
 }
 
-/// Treating it as a no-op would make this member diverge from the others.
+/// Treating an unknown entry as a no-op would make this member diverge from the others.
 #[test]
 fn an_entry_of_a_newer_version_is_an_error_not_an_empty_one() {
     let mut buffer = Vec::new();

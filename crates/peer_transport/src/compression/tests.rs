@@ -36,7 +36,7 @@ fn expand(frame: Frame) -> Result<Frame, FrameError> {
 fn each_frame_of_a_stream_expands_without_the_next() {
     let (mut compressor, mut decompressor) = (Compressor::default(), Decompressor::default());
     let step = EXPANSION_STEP_BYTES;
-    // Around the allocation steps, Zstandard's block size and the window.
+    // The sizes straddle the buffer's growth steps, Zstandard's block size and the window size.
     for size in [0, 1, step - 1, step, step + 1, 2 * step, 3 << 19, 7] {
         let body: Vec<u8> = (0..size).map(|at| (at % 251 + at / 999) as u8).collect();
         let frame = decompressor.expand(compressed(&mut compressor, &body), size);

@@ -41,7 +41,8 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] ^= 1 << bit;
         let mut buffer = BytesMut::from(&bytes[..]);
-        // A longer length waits for bytes that never come; everything else is an error.
+        // If the flipped bit increases the length, the decoder waits for more bytes. Any other flip
+        // is an error.
         prop_assert!(!matches!(decode(&mut buffer, 1 << 20), Ok(Some(_))));
     }
 

@@ -143,7 +143,7 @@ fn an_older_acceptor_receives_uncompressed_appends() {
     }
     a.wait_for_health(2, "connected", |health| health.connected);
     let appends = readers.get_mut(&Purpose::Bulk).expect("dialed");
-    // The larger one goes through the writer thread.
+    // The small append is written directly, and the large one goes through the writer thread.
     for bytes in [4000, 100_000] {
         a.transport.send(GROUP, vec![append(1, 2, bytes)]);
         let frame = appends.next().expect("a frame");

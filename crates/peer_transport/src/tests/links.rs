@@ -18,7 +18,7 @@ struct LinkState {
     /// The offset of the byte to corrupt in each connection.
     damaged: AtomicU64,
     changed: (Mutex<()>, Condvar),
-    /// Added in each direction.
+    /// The latency that the proxy adds in each direction.
     delay: Duration,
     accepted: Mutex<Vec<TcpStream>>,
 }
@@ -109,8 +109,8 @@ fn patient() -> Limits {
     }
 }
 
-/// The proxy stalls in the middle of the large message, so any heartbeat that arrives meanwhile did
-/// not wait for it.
+/// The proxy stalls in the middle of the large message, so a heartbeat that arrives during the
+/// stall cannot have been queued behind that message.
 #[test]
 fn heartbeats_pass_a_message_of_48_mib() {
     let (a, b) = (node_at("127.0.0.1:0", 1, 1, patient()), node(1, 2));
@@ -237,7 +237,8 @@ fn a_sender_stays_within_the_receivers_window() {
         Ok(vec![1; 1 << 20])
     });
     let told = stream_snapshot(&a, Box::new(chunks));
-    // The sink blocks in its first chunk: four fit the window, and the sender holds the fifth.
+    // The sink blocks on the first chunk. Four chunks fit the window, and the sender holds the
+    // fifth.
     wait_until("a full window", || {
         (produced.load(Ordering::Acquire) == 5).then_some(())
     });

@@ -25,7 +25,7 @@ impl Files {
         path
     }
 
-    /// A key file with these secrets, each of one letter.
+    /// A key file with one secret per letter; each secret is that letter repeated.
     fn secrets(&self, letters: &str) -> KeyFile {
         let path = self.write(&format!("key-{letters}"), &list_of(letters));
         KeyFile::load(&path, Arc::new(|_| ())).expect("right")
@@ -59,7 +59,8 @@ fn node_with(security: &Security, id: u64) -> Node {
     secured_node(listener, 1, id, Limits::default(), security.clone())
 }
 
-/// The error with which `from` fails to connect to `to`, whose handler must not be called.
+/// Returns the error with which `from` fails to connect to `to`, and asserts that the handler of
+/// `to` received nothing.
 fn refusal(from: &Node, to: &Node, id: u64) -> String {
     from.knows(id, &to.address);
     let health = from.wait_for_health(id, "an error", |health| health.last_error.is_some());
@@ -152,7 +153,7 @@ fn members_with_one_secret_hear_each_other_and_nobody_else() {
     );
     assert!(joined.is_err());
     assert!(three.recorder.seen.lock().joins.is_empty());
-    // Nor does a member dial a peer that cannot authenticate.
+    // A member with a key file also refuses to connect to a peer that has none.
     let refused = refusal(&three, &without, 1);
     assert!(refused.contains("has no key file"), "{refused}");
 }
@@ -176,7 +177,7 @@ fn the_door_closes_with_the_last_key_file() {
         !health.connected && error.is_some_and(|error| error.contains("requires keyfile"))
     });
     assert!(!health.connected);
-    // A wrong secret is refused even before enforcement.
+    // A wrong secret is refused even while keyfile authentication is not enforced.
     with.transport.demand_proof(false);
     let other = node_with(&knowing(files.secrets("b")), 3);
     other.transport.demand_proof(false);

@@ -1,5 +1,5 @@
-//! Certificate setups that come from mongod deployments. The fixtures are those that `rcgen` cannot
-//! create.
+//! Certificate setups that come from mongod deployments. Certificates that `rcgen` cannot create
+//! are checked in as fixtures.
 
 use super::*;
 
@@ -63,7 +63,7 @@ fn only_the_missing_issuers_are_added() {
     let (files, root) = (Files::new(), Authority::new("root"));
     let upper = root.intermediate("upper");
     let lower = upper.intermediate("lower");
-    // The same name with another key, as during a rotation.
+    // `namesake` has the name of `lower` but another key, as during a CA key rotation.
     let (namesake, unrelated) = (root.intermediate("lower"), root.intermediate("unrelated"));
     let all = [&namesake, &unrelated, &root, &upper, &lower];
     let (leaf, expected) = (

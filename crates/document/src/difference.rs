@@ -1,11 +1,13 @@
-//! The dotted paths of an update's change event: fields with new values, removed fields and
-//! truncated arrays.
+//! Computes an update's description for its change event: the dotted paths of updated fields,
+//! removed fields and truncated arrays.
 //!
-//! Log entries before the third edition compute them by comparing the two documents, as this module
-//! does. Later entries record what the update wrote, from which readers derive the same structure.
+//! For log entries before the third `Edition`, this module computes the description by comparing
+//! the old and new documents. Later entries record what the update wrote, and readers derive the
+//! same structure from that record.
 //!
-//! Time and size are linear in the two documents. A dotted path repeats the names above it, so paths
-//! have a budget; a difference that exceeds it reports the changed top-level fields whole.
+//! Time and output size are linear in the size of the two documents. Each dotted path repeats the
+//! names of its parents, so the total size of the paths has a budget. If the budget is exceeded,
+//! the changed top-level fields are reported whole.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -15,9 +17,9 @@ use bson::{RawArray, RawArrayBuf, RawBson, RawBsonRef, RawDocument, RawDocumentB
 
 use crate::{raw, steps, work};
 
-/// Bytes of paths for each byte of the two documents.
+/// The path budget grows by this many bytes for each byte of the two documents.
 const PATH_BYTES_PER_DOCUMENT_BYTE: usize = 4;
-/// Bytes of paths that even the smallest documents may use.
+/// The base path budget in bytes, regardless of document size.
 const PATH_BYTES_MIN: usize = 4 << 10;
 /// The BSON overhead of one part of an ambiguous path, rounded up.
 const PART_BYTES: usize = 10;
@@ -90,7 +92,7 @@ struct Walk<'d> {
     path: Vec<Part<'d>>,
     /// Bytes left for paths, including those that are discarded later.
     budget: usize,
-    /// Whether embedded documents and arrays are compared part by part.
+    /// Whether to recurse into embedded documents and arrays, rather than report them whole.
     descends: bool,
 }
 
@@ -116,7 +118,8 @@ impl<'d> Walk<'d> {
             self.path.push(Part::Name(name.0));
             match found {
                 Some(place) => {
-                    // A duplicate name reads the same old value again.
+                    // A duplicate field name compares the same old value again, so charge the
+                    // budget for the repeated work.
                     if !is_left[place] && self.descends {
                         self.spend(work::value_bytes(old[place].1))?;
                     }
@@ -167,7 +170,8 @@ impl<'d> Walk<'d> {
             if old == Some(new) {
                 continue;
             }
-            // A removal from the middle has shifted all later elements.
+            // The array has shrunk and an element differs. A removal from the middle shifts all
+            // later elements, so report the whole array.
             if is_cut {
                 return Ok(false);
             }
@@ -198,7 +202,7 @@ impl<'d> Walk<'d> {
         Ok(())
     }
 
-    /// The dotted path, which is also recorded with its parts if it is ambiguous.
+    /// Returns the current dotted path. An ambiguous path is also recorded with its components.
     fn name(&mut self) -> Result<String, OverBudget> {
         let parts: Vec<String> = self.path.iter().map(Part::text).collect();
         let name = parts.join(".");

@@ -5,7 +5,7 @@ use bson::spec::ElementType;
 
 use crate::raw::{elements, members};
 
-/// `{ a: 1, b: "x" }`.
+/// Formats a document: `{ a: 1, b: "x" }`.
 pub fn document(document: &RawDocument) -> String {
     let fields: Vec<String> = elements(document)
         .map(|field| element(field.name, field.value()))
@@ -16,13 +16,13 @@ pub fn document(document: &RawDocument) -> String {
     }
 }
 
-/// `a: 1`.
+/// Formats one field: `a: 1`.
 pub fn element(name: &str, shown: RawBsonRef<'_>) -> String {
     format!("{name}: {}", value(shown))
 }
 
-/// Like [`value`], but omits the contents of a large document or array, whose text can be many times
-/// as long.
+/// Like [`value`], but omits the contents of a large document or array, whose text can be many
+/// times the size of its BSON.
 pub fn excerpt(shown: RawBsonRef<'_>) -> String {
     const BYTES_MAX: usize = 1024;
     match shown {

@@ -1,8 +1,9 @@
 //! Finds where the elements of a document begin and end, and reads their values.
 //!
-//! A plain element has an ASCII name, a common type and valid framing, and is read here, inline.
-//! Every other element is left to the `bson` library, so that [`elements`] and the `sound_`
-//! functions return exactly what the library does, on corrupt bytes too. Apply depends on that.
+//! An element is *plain* if it has an ASCII name, a common type, and a valid length and terminator.
+//! Plain elements are decoded inline here. All others are left to the `bson` library, so that
+//! [`elements`] and the `sound_` functions return exactly what the library does, even on corrupt
+//! bytes. Applying the log depends on that to give the same results in every release.
 
 use bson::raw::{RawArray, RawBinaryRef, RawBsonRef, RawDocument, RawElement, RawIter};
 use bson::spec::{BinarySubtype, ElementType};
@@ -19,7 +20,7 @@ pub struct Element<'a> {
     /// Type byte, name and value.
     pub bytes: &'a [u8],
     kind: ElementType,
-    /// Set unless the element is plain.
+    /// The element as parsed by the `bson` library; `None` for a plain element.
     unusual: Option<RawElement<'a>>,
 }
 
@@ -52,7 +53,8 @@ pub struct Elements<'a> {
     document: &'a [u8],
     offset: usize,
     library: RawIter<'a>,
-    /// Plain elements that `library` has yet to pass. It only moves forward, so iteration is linear.
+    /// The number of plain elements that were consumed without advancing `library`. That iterator
+    /// catches up on demand and never restarts, so iteration stays linear.
     library_lag: usize,
 }
 
@@ -67,8 +69,8 @@ pub fn elements(document: &RawDocument) -> Elements<'_> {
     }
 }
 
-/// The first field of this name; `None` too if it, or the frame or name of a field before it, is
-/// corrupt.
+/// The value of the first field with this name. Also `None` if the value is corrupt, or if an
+/// earlier field has a corrupt name, length or terminator.
 pub fn sound_field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
     let mut elements = elements(document);
     while !elements.is_at_end() {
@@ -107,7 +109,7 @@ impl<'a> Elements<'a> {
         self.offset + 1 >= self.document.len()
     }
 
-    /// Consumes the next element and returns it with the bytes of its value, if it is plain.
+    /// If the next element is plain, consumes it and returns it with the bytes of its value.
     #[inline(always)]
     fn next_plain(&mut self) -> Option<(Span<'a>, &'a [u8])> {
         let span = Span::at(self.document, self.offset)?;
@@ -204,8 +206,9 @@ impl<'d> Span<'d> {
         self.end()
     }
 
-    /// The value; `None` if [`sound_field`] has to decide. For compatibility, some types are read
-    /// regardless of the preceding elements, the others only if those are well-formed.
+    /// Decodes the value; `None` if the caller must fall back to [`sound_field`]. For
+    /// compatibility, some types are decoded even after a corrupt element. The other types are
+    /// decoded only if `follows_plain`, which means that all preceding elements are plain.
     #[inline(always)]
     pub fn value(&self, follows_plain: bool) -> Option<RawBsonRef<'d>> {
         use ElementType as T;
@@ -312,7 +315,8 @@ fn plain_value(kind: ElementType, bytes: &[u8]) -> Option<RawBsonRef<'_>> {
     })
 }
 
-/// Deserialization is the library's only way to borrow an array in constant time.
+/// Borrows `bytes` as an array. Deserialization is the `bson` library's only way to do this in
+/// constant time.
 fn array_from_bytes(bytes: &[u8]) -> Option<&RawArray> {
     <&RawArray>::deserialize(BorrowedBytesDeserializer::<Error>::new(bytes)).ok()
 }

@@ -1,6 +1,5 @@
-//! The error type of this crate: deterministic, with MongoDB's error names and the messages that
-//! MongoDB clients expect. The server builds replies from [`ErrorKind::code`] and
-//! [`ErrorKind::name`].
+//! The error type of this crate: deterministic, with the codes, names and messages that MongoDB
+//! clients expect. The server builds a reply from [`ErrorKind::code`] and the message.
 
 /// A MongoDB error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -71,7 +70,7 @@ pub enum ErrorKind {
     Location(i32),
 }
 
-/// The errors that have a name.
+/// The named kinds that `ErrorKind::of_code` recognizes.
 const NAMED: [ErrorKind; 28] = [
     ErrorKind::BadValue,
     ErrorKind::NoSuchKey,
@@ -159,7 +158,7 @@ impl ErrorKind {
     }
 }
 
-/// A failed operation on documents. It is the same on every replica, except for
+/// The error of an operation on documents. Every replica produces the same error, except for
 /// [`ErrorKind::OutOfDiskSpace`], which only occurs in reads.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -170,7 +169,8 @@ pub struct DocumentError {
     pub message: String,
 }
 
-/// Messages quote values, and one command can fail once for each of thousands of statements.
+/// The length at which a message is truncated. Messages quote values, and one command can return an
+/// error for each of thousands of statements.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
 impl DocumentError {
@@ -186,17 +186,17 @@ impl DocumentError {
         DocumentError { kind, message }
     }
 
-    /// Code 2.
+    /// A `BadValue` error (code 2).
     pub fn bad_value(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::BadValue, message)
     }
 
-    /// Code 9.
+    /// A `FailedToParse` error (code 9).
     pub fn failed_to_parse(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::FailedToParse, message)
     }
 
-    /// Code 14.
+    /// A `TypeMismatch` error (code 14).
     pub fn type_mismatch(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::TypeMismatch, message)
     }

@@ -3,7 +3,8 @@
 //! numbers of different types have the same hash. Fields and array elements are hashed one by one,
 //! each with its name, and terminated by a zero.
 //!
-//! Not settled by MongoDB's documentation, and possibly different here: numbers of 2^63 and more.
+//! Hashes of numbers from 2^63 up may differ from MongoDB's, whose documentation does not specify
+//! them.
 
 use bson::raw::{RawBsonRef, RawDocument, cstr};
 use bson::{RawBson, RawDocumentBuf};
@@ -37,7 +38,8 @@ fn hash_with(value: RawBsonRef<'_>, decimals: Rounding) -> i64 {
     i64::from_le_bytes(first)
 }
 
-/// Recursion is bounded by the nesting of the document.
+/// Feeds a value, and its field name if any, into `digest`. Recursion is bounded by the nesting of
+/// the document.
 fn add(value: RawBsonRef<'_>, name: Option<&str>, decimals: Rounding, digest: &mut Md5) {
     digest.update(class_number(value).to_le_bytes());
     if let Some(name) = name {
@@ -123,8 +125,8 @@ mod tests {
         super::hash(value.as_raw_bson_ref())
     }
 
-    /// The first value is from MongoDB's manual, under `_hashBSONElement`; the others were returned
-    /// by its servers.
+    /// The first expected hash is from MongoDB's manual, under `_hashBSONElement`; the others were
+    /// returned by MongoDB servers.
     #[test]
     fn hashes_are_those_of_mongodb() {
         let date = bson::DateTime::from_millis(1_360_707_177_211);

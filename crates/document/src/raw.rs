@@ -1,4 +1,4 @@
-//! Reading BSON bytes element by element, without trees.
+//! Reads raw BSON element by element, without parsing it into a tree.
 //!
 //! Small functions are marked for inlining: filters and expressions, in another crate, call them
 //! for every element.
@@ -19,10 +19,11 @@ pub fn field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>
     find_field(document, name, |_| {})
 }
 
-/// Like [`field`], and charges the search to the [`work`] meter. Finds nothing once that is exceeded.
+/// Like [`field`], and charges the search to the [`work`] meter. Returns `None` once the meter's
+/// limit is exceeded.
 #[inline]
 pub fn metered_field<'d>(document: &'d RawDocument, name: &str) -> Option<RawBsonRef<'d>> {
-    /// The cost of skipping a field, in addition to its name.
+    /// The bytes charged for skipping a field, in addition to the length of its name.
     const FIELD_BYTES: usize = 16;
     if !work::is_metered() {
         return field(document, name);
@@ -117,7 +118,7 @@ pub fn first_values<'d, const N: usize>(
     values
 }
 
-/// The same bytes seen as a document whose names are indexes.
+/// Reinterprets an array as a document whose field names are the array indexes.
 #[inline]
 pub fn array_as_document(array: &RawArray) -> &RawDocument {
     RawDocument::from_bytes(array.as_bytes()).expect("an array has the frame of a document")
@@ -140,7 +141,7 @@ pub fn metered_members(array: &RawArray) -> impl Iterator<Item = RawBsonRef<'_>>
     })
 }
 
-/// Embedded document or array, as a document.
+/// Views an embedded document or array as a document; `None` for other types.
 #[inline]
 pub fn as_container(value: RawBsonRef<'_>) -> Option<&RawDocument> {
     match value {
@@ -238,7 +239,7 @@ pub(crate) fn append_value(value: RawBsonRef<'_>, bytes: &mut Vec<u8>) {
             bytes.push(binary.subtype.into());
             bytes.extend(binary.bytes);
         }
-        // Rare types with nested length prefixes: let the library encode them.
+        // These rare types have nested length prefixes, so let the `bson` library encode them.
         RawBsonRef::Binary(_)
         | RawBsonRef::DbPointer(_)
         | RawBsonRef::JavaScriptCodeWithScope(_) => {
@@ -269,7 +270,7 @@ mod tests {
             prop_assert!(field(&document, "no such name").is_none());
         }
 
-        /// Also holds for corrupt documents.
+        /// `first_values` agrees with `field`, even on corrupt documents.
         #[test]
         fn several_values_are_those_that_are_found_one_by_one(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(), is_damaged in any::<bool>(),

@@ -1,5 +1,5 @@
-//! Random BSON for property tests: few distinct parts, so that values collide, share prefixes and
-//! differ late.
+//! Random BSON for property tests. Values are built from few distinct parts, so that they are often
+//! equal or share long prefixes.
 
 use bson::oid::ObjectId;
 use bson::raw::{
@@ -19,7 +19,7 @@ pub(crate) fn raw_value(value: bson::Bson) -> RawBson {
     RawBson::try_from(value).expect("test values have valid names")
 }
 
-/// Sign, coefficient and exponent as decimal128 bits.
+/// Builds a decimal128 from its sign, coefficient and exponent.
 pub(crate) fn decimal(negative: bool, coefficient: u128, exponent: i32) -> Decimal128 {
     assert!(coefficient < 1 << 113);
     let biased = u128::try_from(exponent + 6176).expect("exponent in range");
@@ -32,7 +32,7 @@ pub(crate) fn decimal_text(text: &str) -> RawBson {
     RawBson::Decimal128(text.parse().expect("a decimal"))
 }
 
-/// A DBPointer, which the library offers no way to build.
+/// Builds a DBPointer from bytes, because the `bson` library has no constructor for it.
 pub(crate) fn db_pointer(namespace: &str, id: [u8; 12]) -> RawBson {
     let mut element = vec![0x0c, 0];
     element.extend_from_slice(&(namespace.len() as i32 + 1).to_le_bytes());
@@ -57,12 +57,12 @@ pub(crate) fn any_decimal() -> impl Strategy<Value = Decimal128> {
         (any::<bool>(), 0..10u128.pow(34), -400i32..400).prop_map(|(n, c, e)| decimal(n, c, e)),
         (any::<bool>(), 0..10u128.pow(34), -6176i32..=6111).prop_map(|(n, c, e)| decimal(n, c, e)),
         any::<[u8; 16]>().prop_map(Decimal128::from_bytes),
-        // Doubles written out to the last digit that fits, and their neighbours.
+        // Decimal approximations of doubles, and their neighbors in the last digit.
         (any_double(), -1i128..=1).prop_map(|(double, step)| near(double, step)),
     ]
 }
 
-/// The double to 17 digits, plus `step` in the last.
+/// `double` as a decimal of 21 significant digits, with `step` added to the last digit.
 fn near(double: f64, step: i128) -> Decimal128 {
     if !double.is_finite() {
         return decimal(false, 0, 0);

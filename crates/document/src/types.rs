@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn what_names_no_type_is_refused() {
         for (value, code) in [
-            // An alias of several types where one is required.
+            // "number" stands for several types, but a single type is required.
             (RawBson::from("number"), 2),
             (RawBson::from("Int"), 2),
             (RawBson::from(""), 2),

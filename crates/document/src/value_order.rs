@@ -10,7 +10,8 @@ use crate::collation::{CollatedValue, Collation, collated};
 use crate::key_encoding::{self, Direction};
 use crate::{order, raw};
 
-/// The order of all values under a collation, or by the bytes of strings. Cheap to clone.
+/// The total order of values, with strings compared under a collation or else bytewise. Cheap to
+/// clone.
 #[derive(Debug, Clone, Default)]
 pub struct ValueOrder {
     collation: Option<Collation>,
@@ -49,7 +50,7 @@ impl ValueOrder {
         key_encoding::encode(self.seen(value).as_ref(), Direction::Ascending, key);
     }
 
-    /// Returns the key in a new buffer.
+    /// Like `encode`, but returns the key in a new buffer.
     pub fn key(&self, value: RawBsonRef<'_>) -> Vec<u8> {
         let mut key = Vec::new();
         self.encode(value, &mut key);
@@ -95,7 +96,7 @@ pub struct ValueSet {
 }
 
 impl ValueSet {
-    /// The members of `array`, distinct in `order`.
+    /// Builds the set of the elements of `array`. Elements that are equal under `order` count once.
     pub fn new(array: &RawArray, order: &ValueOrder) -> ValueSet {
         let members = raw::members(array).map(|member| order.key(member));
         let mut members: Vec<_> = members.zip(0..).collect();

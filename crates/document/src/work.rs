@@ -1,18 +1,19 @@
-//! A deterministic meter for the time and memory of one evaluation.
+//! A deterministic meter that counts and limits the work and memory of one evaluation.
 //!
-//! A filter or update can cost the product of its own size and the document's, or more. Apply cannot
-//! use a timeout, so it runs the statements of the third [`crate::Edition`], partial filters and
-//! geospatial keys inside [`metered`]. Reads, and writes that the leader evaluates, have no such
-//! limit: their operation's deadline and memory bound them. They use the meter only to validate a
-//! geometry, to compare two in interruptible steps, and to cut short an explanation.
+//! A filter or update can cost the product of its own size and the document's, or more. Apply must
+//! be deterministic and cannot use a timeout, so it runs the statements of the third
+//! [`crate::Edition`], partial filters and geospatial keys inside [`metered`]. Reads, and writes
+//! that the leader evaluates, are bounded by their operation's deadline and memory limit instead.
+//! They use the meter only to validate a geometry, to compare two geometries in interruptible
+//! steps, and to limit the explanation of a validation failure.
 //!
-//! Evaluation code reports its work with [`charge`] and [`hold`], which do nothing outside a metered
-//! scope. Exceeding a limit is sticky: code that cannot return an error may stop early with any
-//! answer, because the scope discards it.
+//! Evaluation code reports its work with [`charge`] and [`hold`], which do nothing outside a
+//! metered scope. Once a limit is exceeded, the whole scope fails. Code that cannot return an error
+//! may then stop early with any result, because the scope discards that result.
 //!
-//! The charges decide which log entries fail, so those that a frozen edition can reach must never
-//! change. They depend on BSON sizes only, never on caches or `size_of`. Code that only the current
-//! edition reaches needs no charges.
+//! The charges decide which log entries fail, so a charge that a frozen edition can reach must
+//! never change. Charges depend on BSON sizes only, never on caches or `size_of`. Code that only
+//! the current edition reaches needs no charges.
 
 use std::cell::Cell;
 
@@ -26,15 +27,15 @@ pub const BASE_STEPS: u64 = 1 << 24;
 pub const STEPS_PER_INPUT_BYTE: u64 = 8;
 /// Bytes of intermediate values that an evaluation may hold at once.
 const HELD_BYTES_MAX: usize = 128 << 20;
-/// Bytes read or copied in one step.
+/// The number of bytes read or copied that count as one step.
 const BYTES_PER_STEP: usize = 64;
 
 /// The limits of a metered scope.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Steps in total.
+    /// The maximum total number of steps.
     pub steps: u64,
-    /// Bytes held at once.
+    /// The maximum number of bytes held at once.
     pub bytes: usize,
 }
 
@@ -51,12 +52,12 @@ impl Limits {
 /// The limit that an evaluation exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Exceeded {
-    /// [`Limits::steps`].
+    /// The step limit, [`Limits::steps`].
     #[error(
         "the write exceeds the work limit of {0} steps; simplify its filter, update or validator"
     )]
     Steps(u64),
-    /// [`Limits::bytes`].
+    /// The memory limit, [`Limits::bytes`].
     #[error("the write needs more than {0} bytes for intermediate values")]
     Bytes(usize),
 }
@@ -71,8 +72,8 @@ impl From<Exceeded> for DocumentError {
     }
 }
 
-/// Runs `evaluate` within `limits`. Also returns the steps taken, which are all that were allowed if
-/// a limit was exceeded. An enclosing scope is not charged.
+/// Runs `evaluate` within `limits`, and returns its result and the number of steps taken. If a
+/// limit was exceeded, that number is `limits.steps`. An enclosing scope is not charged.
 pub fn metered<T>(limits: Limits, evaluate: impl FnOnce() -> T) -> (Result<T, DocumentError>, u64) {
     let _restore = Restore(METER.replace(Some(Meter {
         limits,
@@ -100,7 +101,7 @@ pub fn charge(bytes: usize) -> Result<(), Exceeded> {
     charge_steps(1 + bytes / BYTES_PER_STEP)
 }
 
-/// Charges for `bytes` more in an operation that is charged separately.
+/// Charges for reading or copying `bytes`, without the base step of an operation.
 #[inline]
 pub fn charge_bytes(bytes: usize) -> Result<(), Exceeded> {
     charge_steps(bytes / BYTES_PER_STEP)
@@ -131,7 +132,7 @@ pub fn held() -> usize {
     METER.get().map_or(0, |meter| meter.bytes)
 }
 
-/// Releases all held memory but `bytes`.
+/// Releases held memory, so that only `bytes` remain held.
 #[inline]
 pub fn release_to(bytes: usize) -> Result<(), Exceeded> {
     update(|meter| meter.bytes = bytes)
@@ -149,7 +150,7 @@ pub fn value_bytes(value: RawBsonRef<'_>) -> usize {
         RawBsonRef::Binary(binary) => binary.bytes.len(),
         RawBsonRef::RegularExpression(regex) => regex.pattern.len() + regex.options.len(),
         RawBsonRef::JavaScriptCodeWithScope(code) => code.code.len() + code.scope.as_bytes().len(),
-        // The library does not expose its fields.
+        // The `bson` library does not expose a DBPointer's fields, so measure its encoding.
         RawBsonRef::DbPointer(_) => bson::RawArrayBuf::from_iter([value]).as_bytes().len(),
         _ => 0,
     }

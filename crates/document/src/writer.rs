@@ -15,7 +15,8 @@ use crate::steps;
 #[derive(Debug)]
 pub struct DocumentWriter {
     pub(crate) bytes: Vec<u8>,
-    /// Containers from `open_…`, each with the number of elements pushed onto it.
+    /// The stack of containers started by `open_…`, each with the number of elements pushed onto
+    /// it.
     open: Vec<(ContainerStart, usize)>,
 }
 
@@ -60,7 +61,8 @@ impl DocumentWriter {
         self.bytes.len() == 4
     }
 
-    /// Makes room for `bytes` more, by growing at once to `capacity` if there is none.
+    /// Ensures room for `bytes` more. If the buffer must grow, it grows to at least `capacity` in
+    /// one allocation.
     #[inline]
     pub fn make_room(&mut self, bytes: usize, capacity: usize) {
         if self.bytes.capacity() - self.bytes.len() < bytes {
@@ -153,7 +155,8 @@ impl DocumentWriter {
     }
 }
 
-/// Typed methods, for which the writer tracks open containers. Names are truncated at a NUL.
+/// Typed methods. With these, the writer tracks the open containers itself, and truncates a name at
+/// its first NUL.
 impl DocumentWriter {
     /// Writes any value.
     #[inline]

@@ -6,9 +6,9 @@
 //! need not know about collations. Each byte of a key becomes the character with that code point,
 //! so keys are valid strings and keep their order.
 //!
-//! The rules (CLDR, through ICU4X) are built into the program, so all members of one version agree.
-//! Sort keys of another version of the rules may differ, and indexes keep them: the version is
-//! pinned in the workspace's `Cargo.toml`, and is part of [`Collation::document`].
+//! The collation rules (CLDR, through ICU4X) are compiled in, so all members of one release agree.
+//! Indexes store sort keys, which may differ between versions of the rules. The version is
+//! therefore pinned in the workspace's `Cargo.toml`, and is part of [`Collation::document`].
 
 #[cfg(test)]
 mod tests;
@@ -23,13 +23,14 @@ use icu_locale_core::Locale;
 use crate::order::Number;
 use crate::{DocumentError, ErrorKind, raw};
 
-/// The version of the rules.
+/// The version of the collation rules, as reported in a collation's `version` field.
 const VERSION: &str = "icu4x-2.4";
 
-/// MongoDB's name of the collation that orders ASCII by code point. Indexes and log entries with this
-/// locale have the order of `en`, because its language tag does not select ICU4X's tailoring.
+/// MongoDB's name for the locale that orders ASCII by code point. Indexes and log entries that
+/// store this spelling sort like `en` instead, because the language tag built from it does not
+/// select ICU4X's POSIX tailoring.
 const POSIX: &str = "en_US_POSIX";
-/// The spelling that selects the tailoring, in every release.
+/// The spelling of the same locale that does select the POSIX tailoring, in every release.
 const TAILORED_POSIX: &str = "en_US_posix";
 
 /// Languages that MongoDB has collations for.
@@ -120,7 +121,7 @@ impl Collation {
         collated
     }
 
-    /// The sort key of a string, a character for each byte.
+    /// The sort key of a string, with each byte of the key stored as one character.
     fn key(&self, text: &str) -> String {
         let mut key: Vec<u8> = Vec::with_capacity(text.len() * 2 + 4);
         let Ok(()) = self.inner.collator.write_sort_key_to(text, &mut key);
@@ -128,11 +129,13 @@ impl Collation {
     }
 }
 
-/// A client's collation, spelled so that [`Collation::parse`] gives it MongoDB's order; `None` if it
-/// has that order already, or is a listed one, which includes its version.
+/// Rewrites a client's collation so that [`Collation::parse`] gives it MongoDB's order. Returns
+/// `None` if no rewrite is needed, or if the collation has a `version` field, which means that it
+/// was copied from a listing such as `listIndexes`.
 ///
-/// The meaning of a specification cannot change, because indexes and the log store it. Every release
-/// reads the result alike, so it needs no feature level.
+/// The parser itself cannot be corrected, because indexes and the log store specifications whose
+/// meaning must not change. Every release interprets the rewritten form in the same way, so it
+/// needs no feature level.
 pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
     let thai = [
         (cstr!("alternate"), RawBsonRef::String("shifted")),
@@ -164,8 +167,8 @@ pub fn respelled(given: &RawDocument) -> Option<RawDocumentBuf> {
     Some(respelled)
 }
 
-/// Makes a listed collation acceptable to other servers, which have another version of the rules
-/// and MongoDB's names for locales.
+/// Makes a collation from a listing such as `listIndexes` acceptable to other servers: removes the
+/// `version`, which differs there, and restores MongoDB's name for the locale.
 pub fn make_portable(listed: &mut bson::Document) {
     listed.remove("version");
     if listed
@@ -188,7 +191,7 @@ pub fn holds_strings(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// Applies `collation` to `value`, if there is one.
+/// Applies `collation` to `value`. Without a collation, the value is unchanged.
 #[inline]
 pub fn collated<'v>(collation: Option<&Collation>, value: RawBsonRef<'v>) -> CollatedValue<'v> {
     match collation {
@@ -202,7 +205,7 @@ pub fn collated<'v>(collation: Option<&Collation>, value: RawBsonRef<'v>) -> Col
 pub enum CollatedValue<'v> {
     /// The original value.
     Same(RawBsonRef<'v>),
-    /// With sort keys in place of strings.
+    /// A copy with sort keys in place of strings.
     Key(RawBson),
 }
 
@@ -364,7 +367,8 @@ impl<'d> Options<'d> {
         CollatorBorrowed::try_new((&locale).into(), options).map_err(|_| invalid())
     }
 
-    /// MongoDB's `de_AT@collation=phonebook` as a BCP 47 tag with the options that are part of one.
+    /// Converts a MongoDB locale such as `de_AT@collation=phonebook` to a BCP 47 language tag,
+    /// which also carries the `caseFirst` and `numericOrdering` options.
     fn language_tag(&self) -> Option<String> {
         let (name, keywords) = match self.locale.split_once('@') {
             Some((name, keywords)) => (name, Some(keywords)),

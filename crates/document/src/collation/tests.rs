@@ -61,7 +61,8 @@ fn languages_and_options_have_their_orders() {
     assert!(order_of(&collation(doc! { "locale": "fr" }), "côte", "coté").is_gt());
 }
 
-/// The orders of respelled collations are those of MongoDB 8.0; the others are in existing indexes.
+/// A respelled collation must sort as in MongoDB 8.0. The original spelling must keep its order,
+/// because existing indexes depend on it.
 #[test]
 fn thai_and_posix_need_another_spelling() {
     for (given, stored, mongodb) in [

@@ -1,9 +1,9 @@
 //! Decodes a key back to its value, where the encoding is lossless.
 //!
-//! It is lossy for distinct values that compare as equal: numbers (`1`, `1.0` and decimal `1.00`
-//! share a key), and null, which an index also stores for a missing field. It is also lossy for
-//! collated strings, which the caller must exclude. A symbol, a deprecated type, is decoded as the
-//! equal string.
+//! The encoding is lossy where distinct values share a key: numbers (`1`, `1.0` and decimal
+//! `1.00`), and null, which an index also stores for a missing field. Collated strings cannot be
+//! recovered either, and the caller must not pass their keys. A symbol (a deprecated type) is
+//! decoded as the equal string.
 
 use bson::oid::ObjectId;
 use bson::raw::RawBson;
@@ -67,7 +67,7 @@ fn text(encoded: &[u8]) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-/// Rejects the old binary subtype, whose key omits the inner length prefix.
+/// Decodes binary data. Rejects the old binary subtype, whose key omits the inner length prefix.
 fn binary(encoded: &[u8]) -> Option<RawBson> {
     let (length, rest) = encoded.split_first_chunk::<4>()?;
     let (&subtype, bytes) = rest.split_first()?;

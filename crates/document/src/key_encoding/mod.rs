@@ -1,18 +1,19 @@
-//! Keys: an encoding of BSON values whose byte order is `order::compare`.
+//! An order-preserving encoding of BSON values: keys compare bytewise as their values do under
+//! `order::compare`.
 //!
-//! Promises, for well-formed values:
+//! Guarantees for well-formed values:
 //! - `encode(a) < encode(b)` exactly when a sorts before b, and the encodings are equal exactly when the values
 //!   compare as equal (so `1`, `1.0` and decimal `1.00` share a key); descending reverses the order;
 //! - no encoding is a prefix of another, hence keys of several components compare component by component and
 //!   [`skip()`] finds the end of each;
 //! - no encoding starts with the byte 0x00 or 0xff, so both may bound a range.
 //!
-//! A value is a tag byte in the order of the types, then:
+//! An encoded value is a tag byte, which sorts in the order of the types, followed by:
 //!
 //! | type | bytes after the tag |
 //! |---|---|
-//! | NaN, infinities, zero, booleans, null, undefined, MinKey, MaxKey | none: the tag says it all |
-//! | number above zero | 8 bytes: bits of the magnitude cut down to a double, shifted left by one, lowest bit 1 if that lost something; then, only if so, 2 bytes of decimal exponent and 15 of 34 digits |
+//! | NaN, infinities, zero, booleans, null, undefined, MinKey, MaxKey | none |
+//! | number above zero | the magnitude in 8 or 25 bytes; see below |
 //! | number below zero | the same, all bits inverted |
 //! | string, symbol, code | the bytes, 0x00 written as 01 01 and 0x01 as 01 02, then 0x00 |
 //! | object | per field: tag of the value's class, name as a string, the value; then 0x00 |
@@ -24,6 +25,10 @@
 //! | regular expression | pattern and options, each as a string |
 //! | DBPointer | 4 bytes of length, namespace and id |
 //! | code with scope | code as a string, scope as an object without its tag |
+//!
+//! A magnitude is the bits of its value truncated to a double, shifted left by one. The lowest bit
+//! is 1 if the truncation was inexact. Only then do 2 bytes of decimal exponent follow, and 15
+//! bytes that hold 34 digits.
 //!
 //! Integers are big-endian. A descending component is the ascending one with all bits inverted.
 
@@ -75,7 +80,8 @@ mod tag {
     pub const MAX_KEY: u8 = 0xf0;
 }
 
-/// Ends a string, an object and an array: below every tag and every escaped byte.
+/// Terminates a string, an object or an array. It sorts below every tag and every byte of an
+/// escaped string, so a prefix sorts before a longer value.
 const END: u8 = 0x00;
 /// Escapes the bytes 0x00 and 0x01 in an encoded string.
 const ESCAPE: u8 = 0x01;
@@ -206,7 +212,7 @@ fn encode_fields(document: &RawDocument, key: &mut Vec<u8>) {
     key.push(END);
 }
 
-/// One tag for all values of a class.
+/// The tag that represents the type class of `value`. All numbers share one, as do both booleans.
 fn class_tag(value: RawBsonRef<'_>) -> u8 {
     use order::TypeClass;
     match order::type_class(value) {

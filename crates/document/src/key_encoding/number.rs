@@ -1,8 +1,8 @@
 //! The key encoding of numbers; see the table in the parent module.
 //!
-//! The magnitude is truncated, never rounded, to a double. Values that share the truncated double
-//! lie at or above it, so the exact one sorts first and the others follow in the order of their
-//! digits.
+//! The magnitude is truncated, never rounded, to a double, so all values that share a truncated
+//! double are at least that double. The value that equals the double sorts first. The others sort
+//! by the decimal exponent and digits that are appended to their keys.
 
 use super::tag;
 use crate::order::{CanonicalMagnitude, Decimal, Signum};
@@ -10,11 +10,11 @@ use bson::Decimal128;
 
 /// Integers up to this magnitude are exactly representable as doubles.
 const EXACT_INTEGER_MAX: u64 = 1 << 53;
-/// Makes every decimal exponent positive; the minimum is -6176.
+/// Added to a decimal exponent to make it positive; the smallest exponent is -6176.
 const EXPONENT_OFFSET: i32 = 1 << 14;
-/// 10^34 needs 113 bits.
+/// The size of the 34 encoded digits: 10^34 needs 113 bits.
 pub(super) const DIGIT_BYTES: usize = 15;
-/// The exponent and digits that follow the truncated double if it is inexact.
+/// The size of the exponent and digits that follow the truncated double if it is inexact.
 pub(super) const TAIL_BYTES: usize = 2 + DIGIT_BYTES;
 
 pub(super) fn encode_integer(integer: i64, key: &mut Vec<u8>) {

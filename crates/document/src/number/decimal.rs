@@ -1,6 +1,6 @@
 //! decimal128 arithmetic (IEEE 754-2008, round half to even, 34 digits) for `$inc`, `$mul`, sums,
 //! averages and arithmetic expressions. Intermediate results are exact decimal digits, rounded once
-//! at the end. The first operand that is a NaN is the result.
+//! at the end. If an operand is a NaN, the result is the first such operand.
 
 use bson::Decimal128;
 
@@ -8,7 +8,7 @@ use crate::Edition;
 
 use crate::order::Decimal;
 
-/// Digits of a significand.
+/// The maximum number of digits in a significand.
 const DIGITS_MAX: usize = 34;
 /// One above the greatest significand.
 const COEFFICIENT_END: u128 = 10u128.pow(DIGITS_MAX as u32);
@@ -17,7 +17,7 @@ const EXPONENT_MAX: i32 = 6111;
 /// If exponents differ by more than this, the smaller operand only affects the rounding direction.
 const ALIGNMENT_MAX: i32 = 2 * DIGITS_MAX as i32 + 4;
 
-/// The bits of `decimal`. A NaN is positive, as the frozen editions require.
+/// Encodes `decimal`. The sign of a NaN is cleared, as the frozen editions (see `Edition`) require.
 pub fn to_bits(decimal: Decimal) -> Decimal128 {
     to_signed_bits(if decimal.is_nan() {
         Decimal::NAN
@@ -26,7 +26,7 @@ pub fn to_bits(decimal: Decimal) -> Decimal128 {
     })
 }
 
-/// The bits of `decimal`, including the sign of a NaN.
+/// Encodes `decimal`, keeping the sign of a NaN.
 pub(super) fn to_signed_bits(decimal: Decimal) -> Decimal128 {
     let (negative, body) = match decimal {
         Decimal::NaN { negative } => (negative, 0x1f << 122),
@@ -174,7 +174,7 @@ pub fn multiply(left: Decimal, right: Decimal) -> Decimal {
     }
 }
 
-/// left ÷ right; a finite number by zero is infinite, zero by zero NaN.
+/// left ÷ right. A non-zero number divided by zero is infinite, and 0 ÷ 0 is NaN.
 pub fn divide(left: Decimal, right: Decimal) -> Decimal {
     divide_in(Edition::CURRENT, left, right)
 }
@@ -429,7 +429,8 @@ fn add_special(left: Decimal, right: Decimal) -> Decimal {
     }
 }
 
-/// Adds when one operand is zero: returns the other, with the lower exponent if its digits fit.
+/// Adds when one operand is zero. The result is the other operand, rescaled towards the `preferred`
+/// exponent as far as 34 digits allow.
 fn add_to_zero(left: Decimal, right: Decimal, preferred: i32) -> Decimal {
     let (nonzero, other) = if is_zero(left) {
         (right, left)
@@ -559,7 +560,7 @@ fn add_digits(sum: &mut Vec<u8>, addend: &[u8]) {
     }
 }
 
-/// `from` ≥ `subtrahend`.
+/// Subtracts in place. Requires `from` ≥ `subtrahend`.
 fn subtract_digits(from: &mut Vec<u8>, subtrahend: &[u8]) {
     let mut borrow = 0;
     for (place, digit) in from.iter_mut().enumerate() {

@@ -82,7 +82,7 @@ impl Numeric {
         }
     }
 
-    /// A zero of any type.
+    /// Whether the number is zero.
     #[inline]
     pub fn is_zero(self) -> bool {
         match self {
@@ -93,7 +93,7 @@ impl Numeric {
         }
     }
 
-    /// int32 or int64.
+    /// The value of an int32 or int64; `None` for the other types.
     #[inline]
     pub fn as_integer(self) -> Option<i64> {
         match self {
@@ -126,7 +126,7 @@ impl Numeric {
         }
     }
 
-    /// As a decimal; doubles keep 15 digits.
+    /// Converts to a decimal. A double keeps 15 significant digits.
     pub fn as_decimal(self) -> Decimal {
         match self {
             Numeric::Int32(integer) => Decimal::from_integer(i64::from(integer)),
@@ -136,7 +136,7 @@ impl Numeric {
         }
     }
 
-    /// As an integer when the value is a whole number in the range of int64, whatever the type.
+    /// Converts to an int64 if the value, of any numeric type, is a whole number in range.
     #[inline]
     pub fn as_whole(self) -> Option<i64> {
         match self {
@@ -155,8 +155,8 @@ impl Numeric {
         }
     }
 
-    /// The result of arithmetic in `edition`. The frozen editions drop the sign of a decimal NaN, as
-    /// the conversion with `From` does.
+    /// Converts an arithmetic result to BSON under the rules of `edition`. The frozen editions drop
+    /// the sign of a decimal NaN, as the `From` conversion does.
     #[inline]
     pub fn to_bson(self, edition: Edition) -> RawBson {
         match self {

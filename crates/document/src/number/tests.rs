@@ -1,4 +1,4 @@
-//! Number arithmetic: decimals against integers and against known roundings.
+//! Tests of arithmetic. Decimal results are checked against integer arithmetic and known roundings.
 
 use bson::Decimal128;
 use bson::raw::RawBson;

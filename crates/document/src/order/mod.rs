@@ -124,8 +124,8 @@ pub fn compare_missing_as_null(
     )
 }
 
-/// Field by field: class of the value, field name, value; the shorter of two equal prefixes is
-/// less.
+/// Compares field by field: first the value's type class, then the field name, then the value. A
+/// document that is a prefix of the other sorts first.
 pub fn compare_documents(left: &RawDocument, right: &RawDocument) -> Ordering {
     let mut lefts = left.iter().map_while(Result::ok);
     let mut rights = right.iter().map_while(Result::ok);
@@ -148,7 +148,7 @@ pub fn compare_documents(left: &RawDocument, right: &RawDocument) -> Ordering {
     }
 }
 
-/// Element by element; the shorter of two equal prefixes is less.
+/// Compares element by element. An array that is a prefix of the other sorts first.
 pub fn compare_arrays(left: &RawArray, right: &RawArray) -> Ordering {
     let mut lefts = crate::raw::sound_members(left);
     let mut rights = crate::raw::sound_members(right);
@@ -167,7 +167,7 @@ pub fn compare_arrays(left: &RawArray, right: &RawArray) -> Ordering {
     }
 }
 
-/// Both values are of `class`.
+/// Compares two values that both belong to `class`.
 fn compare_within(class: TypeClass, left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
     use RawBsonRef as V;
     crate::steps::add(1);
@@ -217,8 +217,9 @@ pub(crate) fn binary_length(binary: &bson::raw::RawBinaryRef<'_>) -> usize {
     binary.bytes.len() + inner_length
 }
 
-/// The namespace and ObjectId of a DBPointer. The library's fields are private, so this extracts
-/// them from the encoding. The type has been deprecated since 2010, so speed does not matter.
+/// The namespace and ObjectId of a DBPointer. The `bson` library keeps these fields private, so
+/// they are extracted from the encoded value. The type has been deprecated since 2010, so speed
+/// does not matter.
 pub(crate) fn db_pointer_bytes(value: RawBsonRef<'_>) -> Vec<u8> {
     const DOCUMENT_LENGTH: usize = 4;
     const TYPE_AND_EMPTY_NAME: usize = 2;

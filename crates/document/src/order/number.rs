@@ -10,14 +10,14 @@ use std::cmp::Ordering;
 
 /// The most decimal digits a decimal128 holds.
 const DIGITS_MAX: i32 = 34;
-/// Subtracted from the stored exponent.
+/// The bias that is subtracted from the stored exponent.
 const EXPONENT_BIAS: i32 = 6176;
 /// One above the greatest canonical significand.
 const COEFFICIENT_END: u128 = 10u128.pow(DIGITS_MAX as u32);
 /// 2^63, the least double above every int64.
 const I64_END: f64 = 9_223_372_036_854_775_808.0;
 
-/// A BSON number by value.
+/// The value of a BSON number, with int32 widened to int64.
 #[derive(Debug, Clone, Copy)]
 pub enum Number {
     /// int32 or int64.
@@ -84,7 +84,7 @@ impl Number {
         }
     }
 
-    /// The integral part, if it is an int64; None for NaN and infinities.
+    /// The integral part; `None` if it does not fit an int64, and for NaN and infinities.
     pub fn truncate_to_i64(&self) -> Option<i64> {
         match *self {
             Number::Integer(integer) => Some(integer),
@@ -95,7 +95,7 @@ impl Number {
         }
     }
 
-    /// By exact value. NaN equals NaN and is below everything; zeros are equal whatever their sign.
+    /// Compares by exact value. NaN equals NaN and sorts below all other numbers; -0 equals 0.
     pub fn compare(&self, other: &Number) -> Ordering {
         match (self, other) {
             (Number::Integer(l), Number::Integer(r)) => l.cmp(r),
@@ -150,8 +150,8 @@ impl Decimal {
         match combination {
             0x1f => Decimal::NaN { negative },
             0x1e => Decimal::Infinity { negative },
-            // The significand would have an implied leading 0b100, which is above 10^34: not
-            // canonical.
+            // The significand would have an implied leading 0b100 and exceed 10^34. Such a
+            // non-canonical value counts as zero.
             0x18..0x1e => Decimal::Finite {
                 negative,
                 coefficient: 0,
@@ -193,7 +193,7 @@ impl Decimal {
         })
     }
 
-    /// The integral part, if it is an int64; None for NaN and infinities.
+    /// The integral part; `None` if it does not fit an int64, and for NaN and infinities.
     pub fn truncate_to_i64(&self) -> Option<i64> {
         let Decimal::Finite {
             negative,
@@ -210,7 +210,7 @@ impl Decimal {
         let magnitude = if exponent >= 0 {
             coefficient.checked_mul(power?)?
         } else {
-            // A power that overflows exceeds every coefficient.
+            // If the power of ten overflows, it exceeds every coefficient, so the quotient is 0.
             power.map_or(0, |power| coefficient / power)
         };
         let magnitude = i128::try_from(magnitude).ok()?;
@@ -250,7 +250,7 @@ impl Decimal {
         }
     }
 
-    /// None for zero, infinities and NaN.
+    /// The absolute value in canonical form; `None` for zero, infinities and NaN.
     pub(crate) fn magnitude(&self) -> Option<CanonicalMagnitude> {
         match *self {
             Decimal::Finite {
@@ -282,7 +282,7 @@ impl Decimal {
         if coefficient == 0 {
             return None;
         }
-        // Correctly rounded to nearest, hence at most one step too high.
+        // Parsing rounds to the nearest double, so the result is at most one ULP too high.
         let nearest: f64 = format!("{coefficient}e{exponent}")
             .parse()
             .expect("digits, e and an integer form a float literal");
@@ -299,7 +299,7 @@ impl Decimal {
     }
 }
 
-/// Sign with NaN below everything; orders as numbers do.
+/// The sign of a number. The derived order is the numeric order, with NaN lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Signum {
     NaN,
@@ -309,7 +309,8 @@ pub(crate) enum Signum {
 }
 
 impl Signum {
-    /// The order of two values of this sign whose magnitudes order as given.
+    /// Converts the order of two magnitudes into the order of the values, which both have this
+    /// sign.
     fn apply(self, magnitudes: Ordering) -> Ordering {
         match self {
             Signum::Negative => magnitudes.reverse(),
@@ -330,13 +331,15 @@ fn signum_of_double(double: f64) -> Signum {
     }
 }
 
-/// coefficient × 10^exponent against a finite double ≥ 0, exactly; coefficient > 0.
+/// Compares coefficient × 10^exponent exactly with `double`. Requires a positive coefficient and a
+/// finite, non-negative double.
 fn compare_magnitude_to_double(coefficient: u128, exponent: i32, double: f64) -> Ordering {
     assert!(double >= 0.0 && double.is_finite() && coefficient > 0);
     if double == 0.0 {
         return Ordering::Greater;
     }
-    // Shortcut: the double lies within [10^-324, 10^309). This also keeps the integers below short.
+    // A positive double lies within [10^-324, 10^309), so a decimal outside that range needs no
+    // exact comparison. This also bounds the size of the big integers below.
     let leading_exponent = exponent + coefficient.ilog10() as i32;
     if leading_exponent > 309 {
         return Ordering::Greater;
@@ -345,8 +348,8 @@ fn compare_magnitude_to_double(coefficient: u128, exponent: i32, double: f64) ->
         return Ordering::Less;
     }
     let (mantissa, binary_exponent) = decompose(double);
-    // Scale both sides to integers by powers of two and five: coefficient·5^e·2^e against
-    // mantissa·2^b.
+    // Compare coefficient·5^e·2^e with mantissa·2^b. A negative power moves to the other side, so
+    // that both sides are integers.
     let mut left = Integer::new(coefficient);
     let mut right = Integer::new(u128::from(mantissa));
     if exponent >= 0 {
@@ -363,7 +366,7 @@ fn compare_magnitude_to_double(coefficient: u128, exponent: i32, double: f64) ->
     left.compare(&right)
 }
 
-/// `double` = mantissa × 2^exponent, for finite doubles above zero.
+/// Splits a positive finite `double` so that it equals mantissa × 2^exponent.
 fn decompose(double: f64) -> (u64, i32) {
     let bits = double.to_bits();
     let fraction = bits & ((1 << 52) - 1);

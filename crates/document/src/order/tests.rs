@@ -15,7 +15,7 @@ fn order(left: &RawBson, right: &RawBson) -> Ordering {
     compare(left.as_raw_bson_ref(), right.as_raw_bson_ref())
 }
 
-/// Each value is below all later ones.
+/// Asserts that each value sorts before all later ones.
 fn assert_ascending(values: &[RawBson]) {
     for (i, left) in values.iter().enumerate() {
         for (j, right) in values.iter().enumerate() {
@@ -69,7 +69,7 @@ fn types_order_by_class() {
         binary(BinarySubtype::Generic, &[9]),
         binary(BinarySubtype::Uuid, &[1]),
         binary(BinarySubtype::Generic, &[0, 0]),
-        // Its length on the wire is 5.
+        // The wire length of this value is 5, including the inner length prefix.
         binary(BinarySubtype::BinaryOld, &[0]),
         Bson::ObjectId(ObjectId::from_bytes([1; 12])),
         Bson::ObjectId(ObjectId::from_bytes([2; 12])),
@@ -150,7 +150,7 @@ fn equal_numbers_of_different_types_are_equal() {
             RawBson::Double(-0.0),
             decimal_text("-0"),
             decimal_text("0E+100"),
-            // Above the greatest significand: not canonical, hence zero.
+            // Significands above the maximum are non-canonical and count as zero.
             RawBson::Decimal128(decimal(false, 10u128.pow(34), 0)),
             RawBson::Decimal128(Decimal128::from_bytes((0x6u128 << 124).to_le_bytes())),
         ],
@@ -219,8 +219,8 @@ fn truncation_to_int64_keeps_the_integral_part() {
     }
 }
 
-/// The model: a number written out in full, as sign, integral digits and fraction, then compared as
-/// text.
+/// The reference model: a number written out in full as sign, integral digits and fraction, which
+/// are compared as text.
 #[derive(Debug)]
 enum Written {
     NaN,
@@ -261,7 +261,7 @@ impl Written {
         }
     }
 
-    /// Parses the library's formatting of a decimal: `-1.5E+3`.
+    /// Parses a decimal as the `bson` library formats it, for example `-1.5E+3`.
     fn of_decimal(text: &str) -> Written {
         match text {
             "NaN" | "-NaN" => return Written::NaN,
@@ -292,7 +292,7 @@ impl Written {
         Written::new(&written)
     }
 
-    /// NaN, then the sign, then the length and text of the magnitude.
+    /// Orders NaN first, then by sign, then by the length and digits of the magnitude.
     fn compare(&self, other: &Written) -> Ordering {
         let class = |written: &Written| match written {
             Written::NaN => 0,
@@ -334,7 +334,8 @@ impl Written {
 
 fn is_canonical(value: &RawBson) -> bool {
     match value {
-        // The library prints non-canonical significands unchanged, not as zero.
+        // The `bson` library prints a non-canonical significand unchanged instead of as zero, so
+        // the model cannot be used for it.
         RawBson::Decimal128(decimal) => {
             let bits = u128::from_le_bytes(decimal.bytes());
             bits & ((1 << 113) - 1) < 10u128.pow(34) && (bits >> 125) & 3 != 3

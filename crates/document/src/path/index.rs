@@ -1,8 +1,8 @@
 //! Generates the index keys of a document.
 //!
 //! Each path is followed to a value or to the first array. All paths of a compound index that reach
-//! an array must reach the same one; it is then expanded, and every path continues inside each
-//! element. Parallel arrays would need their cross product and are rejected.
+//! an array must reach the same array, which is then expanded: every path continues inside each of
+//! its elements. Parallel arrays are rejected, because they would need a cross product of keys.
 
 use super::{KeySet, LongKeyBudget, Path, array_position, field, member, split_first};
 use crate::collation::{Collation, collated};
@@ -13,11 +13,12 @@ use bson::raw::{RawArray, RawBsonRef, RawDocument};
 
 /// Tuples of up to this many fields are expanded without allocating.
 const STACK_SLOTS_MAX: usize = 4;
-/// Most keys are encoded without growing a buffer of this size.
+/// The initial capacity of a key's buffer, which is enough for most keys.
 const KEY_BYTES_TYPICAL: usize = 32;
 
-/// The index or sort values at one path, in document order, and whether an array was expanded: each
-/// element of an array, undefined for an empty array, null for a missing field. Never empty.
+/// Returns the values to index or sort by at `path`, in document order, and whether an array was
+/// expanded. An array yields each element, an empty array yields undefined and a missing field
+/// yields null, so there is always at least one value.
 pub fn index_values<'d>(
     document: &'d RawDocument,
     path: &Path,
@@ -30,8 +31,8 @@ pub fn index_values<'d>(
 /// Tuples of values, one per index entry, and whether an array was expanded.
 pub type IndexTuples<'d> = (Vec<Vec<RawBsonRef<'d>>>, bool);
 
-/// Like [`index_values`] for several paths at once, expanding an array they share together. Never
-/// empty.
+/// Like [`index_values`] for several paths at once. Paths through the same array take their values
+/// from the same element. There is always at least one tuple.
 pub fn index_tuples<'d>(
     document: &'d RawDocument,
     paths: &[&Path],
@@ -82,20 +83,21 @@ pub fn index_keys_in(
 /// Options and limits of key generation.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyRules<'c> {
-    /// No key for a document that lacks all fields.
+    /// Whether a document that lacks all indexed fields has no key.
     pub sparse: bool,
-    /// The order of strings.
+    /// The collation of strings; `None` compares their bytes.
     pub collation: Option<&'c Collation>,
-    /// The first edition rejects more documents.
+    /// Decides when a numeric path component is ambiguous: the first edition rejects more documents
+    /// than later ones.
     pub edition: Edition,
-    /// Longer keys are charged to `long_keys`. The first that does not fit stops key generation,
-    /// and is the only key in the result.
+    /// Keys longer than this are charged to `long_keys`. The first key that exceeds that budget
+    /// stops key generation, and is returned as the only key.
     pub key_bytes_max: usize,
-    /// `None` admits no long key.
+    /// The budget for keys longer than `key_bytes_max`; `None` allows no such key.
     pub long_keys: Option<&'c LongKeyBudget>,
     /// Key generation stops soon after the number of keys exceeds this.
     pub keys_max: usize,
-    /// The corresponding limit on the total bytes of distinct keys.
+    /// Key generation stops soon after the total size of the distinct keys exceeds this.
     pub total_bytes_max: usize,
 }
 
@@ -124,7 +126,8 @@ pub fn index_keys_by(
     let mut keys_until_count = rules.keys_max.saturating_mul(2);
     let mut too_many = false;
     let mut too_long = None;
-    // The walk continues past a limit, because its errors take precedence.
+    // The traversal continues after a limit is exceeded, because an error such as parallel arrays
+    // takes precedence over the limit.
     let multikey = expand(document, paths, rules.edition, &mut |tuple| {
         let is_omitted = rules.sparse && tuple.iter().all(|slot| matches!(slot, Slot::Missing));
         if is_omitted || too_many || too_long.is_some() || keys.is_full() {
@@ -212,6 +215,7 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
         self.fill(places)
     }
 
+    /// Resolves the open slots, expands the array that they reach, and visits each complete tuple.
     /// Recursion is bounded by the nesting of the document.
     fn fill(&mut self, slots: &mut [Slot<'d, 'p>]) -> Result<(), DocumentError> {
         for slot in &mut *slots {
@@ -271,8 +275,9 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
         }
     }
 
-    /// A numeric component means an array index or a field of the array's documents; if both exist,
-    /// it is an error. The first edition rejects the field even if the array has no such index.
+    /// Whether the numeric component `name` is an index into `array`, rather than a field of the
+    /// array's documents. Fails if both the index and such a field exist. The first edition fails
+    /// whenever the field exists.
     fn is_position(
         &self,
         array: &RawArray,
@@ -296,7 +301,8 @@ impl<'d, 'p> Expansion<'_, 'd, 'p> {
     }
 }
 
-/// The slots inside one member of the array (None: the array is empty).
+/// Advances the slots into `member` of the array that is being expanded. `member` is `None` if the
+/// array is empty.
 fn enter<'d, 'p>(
     slots: &[Slot<'d, 'p>],
     member: Option<RawBsonRef<'d>>,

@@ -5,7 +5,8 @@ use std::cell::Cell;
 /// Duplicates are not removed until the keys take this many bytes.
 const COMPACTION_BYTES_MIN: usize = 1 << 20;
 
-/// Encoded keys. Holds about twice the bytes of the distinct keys at most.
+/// A set of encoded keys that removes duplicates lazily. It uses at most about twice the size of
+/// the distinct keys.
 #[derive(Debug)]
 pub struct KeySet {
     keys: Vec<Vec<u8>>,

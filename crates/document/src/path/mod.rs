@@ -58,9 +58,9 @@ impl Path {
             .any(|component| array_position(component).is_some())
     }
 
-    /// Visits every value that matching considers at this path (`None` = missing) until `visit`
-    /// returns true, and returns whether it did. Visits nothing in an array that has no document in
-    /// which the path could continue.
+    /// Calls `visit` with each value that a filter tests at this path (`None` for a missing field),
+    /// and returns true as soon as `visit` does. An array in the middle of the path yields no value
+    /// if it has no element in which the path can continue.
     pub fn any<'d>(
         &self,
         document: &'d RawDocument,

@@ -72,7 +72,7 @@ fn a_number_names_a_member_or_a_field() {
     assert_eq!(traversed("a.01", doc! { "a": [5, 7] }), []);
     assert_eq!(traversed("a.2", doc! { "a": [5, 7] }), []);
     assert_eq!(traversed("a.1", doc! { "a": { "1": 7 } }), some([bson!(7)]));
-    // A member that is an array is not entered.
+    // An element that is selected by position is not expanded, even if it is an array.
     assert_eq!(
         traversed("a.0", doc! { "a": [[1, 2]] }),
         some([bson!([1, 2])])
@@ -193,7 +193,7 @@ fn two_arrays_in_one_key_are_refused() {
     let error = index_keys(&raw(doc! { "a": [1], "x": { "b": [2] } }), &fields, false).unwrap_err();
     assert_eq!(error.kind, ErrorKind::CannotIndexParallelArrays);
     assert_eq!(error.message, "cannot index parallel arrays [b] [a]");
-    // Equal arrays are not the same array.
+    // Two arrays with equal contents are still parallel arrays.
     assert!(index_keys(&raw(doc! { "a": [1], "x": { "b": [1] } }), &fields, false).is_err());
     let nested = [
         (Path::parse("a.b"), Direction::Ascending),
@@ -260,7 +260,8 @@ proptest! {
                 .collect();
             parts.sort();
             parts.dedup();
-            // A field is indexed whole if another field traverses the array that they share.
+            // A field has the same keys as in a single-field index, even if it shares an array with
+            // another field.
             for part in &parts {
                 prop_assert!(single.contains(part));
             }

@@ -15,16 +15,17 @@ pub struct Language(&'static KnownLanguage, StopWords, TextVersion);
 /// MongoDB's `textIndexVersion`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TextVersion {
-    /// Only ASCII characters delimit words or have a case, and diacritics are significant.
+    /// Version 2: only ASCII characters are delimiters or are case-folded, and diacritics are
+    /// significant.
     Ascii = 2,
-    /// The default.
+    /// Version 3, the default.
     Unicode = 3,
 }
 
 struct KnownLanguage {
-    /// MongoDB's name.
+    /// MongoDB's name for the language.
     name: &'static str,
-    /// ISO 639-1.
+    /// The ISO 639-1 code.
     code: &'static str,
     stemmer: Option<Algorithm>,
     nltk_stop_words: OnceLock<WordSet>,
@@ -41,7 +42,7 @@ const fn known(name: &'static str, code: &'static str, stemmer: Algorithm) -> Kn
     }
 }
 
-/// No stems and no stop words.
+/// The language `none`, which has no stemmer and no stop words.
 static NONE: KnownLanguage = KnownLanguage {
     name: "none",
     code: "none",
@@ -84,7 +85,7 @@ impl Language {
         Language::named("english").expect("it is in the table")
     }
 
-    /// MongoDB's name.
+    /// MongoDB's name for the language.
     pub fn name(self) -> &'static str {
         self.0.name
     }
@@ -99,17 +100,18 @@ impl Language {
         Language(self.0, self.1, version)
     }
 
-    /// The version of its index.
+    /// The version of the text index in which this language is used.
     pub fn version(self) -> TextVersion {
         self.2
     }
 
-    /// The same language in the index whose default language is `default`.
+    /// The same language with the stop word lists and index version of `default`, the index's
+    /// default language.
     pub(super) fn in_index_of(self, default: Language) -> Language {
         Language(self.0, default.1, default.2)
     }
 
-    /// Its lists of stop words.
+    /// The stop word lists in use.
     pub fn stop_words(self) -> StopWords {
         self.1
     }
@@ -126,7 +128,7 @@ impl Language {
         words.contains(word)
     }
 
-    /// Whether the word is stemmed.
+    /// Whether the stemmer applies to `word`.
     pub(super) fn stems(self, word: &str) -> bool {
         self.0.stemmer.is_some() && word.chars().all(|c| c.is_alphabetic() || c == '\'')
     }
@@ -142,8 +144,9 @@ impl Language {
         }
     }
 
-    /// Whether the stem of an ASCII word, apart from its last two letters, is a prefix of the word
-    /// with the same first letter. Leading apostrophes are the exception.
+    /// Whether stemming preserves the start of an ASCII word: the stem has the same first letter
+    /// and, apart from its last two letters, is a prefix of the word. Words with a leading
+    /// apostrophe are an exception.
     pub(super) fn keeps_beginnings(self) -> bool {
         matches!(self.0.stemmer, None | Some(Algorithm::English))
     }
@@ -170,7 +173,7 @@ impl Language {
         lower.into()
     }
 
-    /// Whether an apostrophe belongs to its word: "can't".
+    /// Whether an apostrophe is part of a word, as in "can't", rather than a delimiter.
     pub(super) fn keeps_apostrophes(self) -> bool {
         self.0.code == "en"
     }

@@ -2,10 +2,10 @@
 //!
 //! Follows MongoDB's text index version 3; see [`TextVersion`] for version 2.
 //!
-//! Text is split into words at delimiters; stop words are
-//! dropped and the others are stemmed; case and diacritics are ignored unless the search is
-//! sensitive to them. A search matches documents with any of its terms, all of its phrases, and
-//! none of its negations. Scores follow MongoDB's formula.
+//! Text is split into words at delimiters. Stop words are dropped, and the remaining words are
+//! stemmed. Case and diacritics are ignored unless the search is sensitive to them. A search
+//! matches documents with any of its terms, all of its phrases, and none of its negations. Scores
+//! follow MongoDB's formula.
 //!
 //! All of this is deterministic and part of the text index format: stemmers, stop words and Unicode
 //! tables come from crates whose versions are pinned in the workspace's `Cargo.toml`, and the
@@ -68,8 +68,9 @@ impl TextSearch {
             .unwrap_or(false)
     }
 
-    /// Like `matches`, for a document that is indexed under one of [`TextQuery::terms`]. Reads it
-    /// only for phrases, negations, case and diacritics.
+    /// Like `matches`, for a document that is known to be indexed under one of
+    /// [`TextQuery::terms`]. The document is read only if the search has phrases or negations, or
+    /// is sensitive to case or diacritics.
     pub fn matches_indexed(&self, document: &RawDocument) -> bool {
         self.query
             .matches(document, &self.rules, true)

@@ -21,11 +21,12 @@ pub struct TextExpression {
 /// The terms, phrases and negations of a search.
 #[derive(Debug)]
 pub struct TextQuery {
-    /// Terms without regard to case and diacritics: every match has one of them in the index.
+    /// The search terms with case and diacritics folded. Every matching document is indexed under
+    /// at least one of them.
     terms: BTreeSet<String>,
-    /// The same, for scoring.
+    /// `terms` as a lookup set, for scoring.
     pub(super) scored: TermSet,
-    /// The same, with the search's case and diacritic sensitivity.
+    /// The search terms under the search's case and diacritic sensitivity, for matching.
     wanted: TermSet,
     negated: BTreeSet<String>,
     negated_set: TermSet,
@@ -97,7 +98,7 @@ fn wrong_type(name: &str, expected: &str, found: RawBsonRef<'_>) -> DocumentErro
 /// A parsed search string.
 #[derive(Default)]
 struct Parts {
-    /// Words, with spaces between them.
+    /// The words that are not negated, separated by spaces.
     wanted: String,
     negated: String,
     phrases: Vec<String>,
@@ -111,7 +112,8 @@ impl TextQuery {
         let sensitivity = expression.sensitivity;
         let parts = Parts::of(&expression.search);
         let terms = |words: &str, sensitivity| {
-            // A long word has either of two terms, depending on the document that contains it.
+            // A long word is indexed either stemmed or unstemmed, depending on the document that
+            // contains it, so search for both forms.
             let long = tokens::words(words, language).filter(|it| tokens::is_long(it, language));
             let unstemmed =
                 long.flat_map(|it| tokens::terms(it, language, sensitivity, Stemming::ShortWords));
@@ -139,27 +141,29 @@ impl TextQuery {
         }
     }
 
-    /// Terms of which every match has one, without regard to case and diacritics.
+    /// The terms to look up in the index, with case and diacritics folded. Every matching document
+    /// contains at least one of them.
     pub fn terms(&self) -> &BTreeSet<String> {
         &self.terms
     }
 
-    /// Terms that no match has.
+    /// Terms that a matching document must not contain.
     pub fn negated_terms(&self) -> &BTreeSet<String> {
         &self.negated
     }
 
-    /// Phrases that every match has.
+    /// Phrases that a matching document must contain.
     pub fn phrases(&self) -> &[String] {
         &self.phrases
     }
 
-    /// Phrases that no match has.
+    /// Phrases that a matching document must not contain.
     pub fn negated_phrases(&self) -> &[String] {
         &self.negated_phrases
     }
 
-    /// `is_indexed`: the index has the document under one of [`TextQuery::terms`].
+    /// Whether `document` matches. `is_indexed` means that the document is known to be indexed
+    /// under one of [`TextQuery::terms`].
     pub(super) fn matches(
         &self,
         document: &RawDocument,
@@ -189,8 +193,9 @@ impl TextQuery {
 }
 
 impl Parts {
-    /// Parses `"a phrase"`, `-negated`, `-"a negated phrase"` and single words, which include the
-    /// words of phrases. A hyphen within a word is only a delimiter.
+    /// Parses `"a phrase"`, `-negated`, `-"a negated phrase"` and single words. The words of a
+    /// phrase that is not negated also count as single words. A hyphen within a word is only a
+    /// delimiter.
     fn of(search: &str) -> Parts {
         let mut parts = Parts::default();
         let mut phrase: Option<String> = None;

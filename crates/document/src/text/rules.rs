@@ -31,7 +31,7 @@ pub(super) struct Text<'d> {
     pub stemming: Stemming,
 }
 
-/// The boost of a term that equals its whole field.
+/// The score multiplier for a term that equals the entire string.
 const WHOLE_FIELD: f64 = 1.1;
 
 impl TextRules {
@@ -56,7 +56,7 @@ impl TextRules {
         self.default_language
     }
 
-    /// The paths of the text fields; `None` if every field is one.
+    /// The paths of the indexed fields; `None` for a wildcard index, which covers every field.
     pub fn paths(&self) -> Option<impl Iterator<Item = &str>> {
         let paths = self.weights.keys().map(String::as_str);
         self.others.is_none().then_some(paths)
@@ -67,12 +67,13 @@ impl TextRules {
         &self.language_field
     }
 
-    /// The lists of stop words, for every language that a document or search names.
+    /// The index's stop word lists, which also apply when a document or search overrides the
+    /// language.
     pub fn stop_words(&self) -> StopWords {
         self.default_language.stop_words()
     }
 
-    /// The same rules with other lists.
+    /// The same rules with different stop word lists.
     pub fn with_stop_words(mut self, lists: StopWords) -> TextRules {
         self.default_language = self.default_language.with_stop_words(lists);
         self
@@ -83,7 +84,8 @@ impl TextRules {
         self.terms_with(document, self.stemming(document))
     }
 
-    /// The same with a given rule for long words. [`Stemming::AllWords`] can take quadratic time.
+    /// Like `terms`, with an explicit stemming mode. [`Stemming::AllWords`] can take quadratic
+    /// time.
     pub fn terms_with(
         &self,
         document: &RawDocument,
@@ -94,13 +96,14 @@ impl TextRules {
         Ok(scores)
     }
 
-    /// The sum of the scores that [`TextRules::terms`] gives to the `wanted` terms, bit for bit.
+    /// The sum of the scores of the `wanted` terms. The result is bit-identical to adding up their
+    /// scores from [`TextRules::terms`].
     pub(super) fn score_of(
         &self,
         document: &RawDocument,
         wanted: &TermSet,
     ) -> Result<f64, DocumentError> {
-        // Terms by their positions in `wanted`, with one score for each text that has them.
+        // One (position in `wanted`, score) pair for each term and each string that contains it.
         let mut scores: Vec<(usize, f64)> = Vec::new();
         let mut found = Vec::new();
         self.each_text(document, self.stemming(document), &mut |text| {
@@ -130,7 +133,7 @@ impl TextRules {
             .sum())
     }
 
-    /// The stemming rule for `document`.
+    /// The stemming mode for `document`: long words stay unstemmed if stemming them costs too much.
     pub fn stemming(&self, document: &RawDocument) -> Stemming {
         if squared(document.as_bytes().len()) > STEMMING_COST_MAX
             && self
@@ -179,7 +182,8 @@ impl TextRules {
         )
     }
 
-    /// Recursion is bounded by the nesting of the document.
+    /// Visits the indexed strings of the embedded document at `path`. Recursion is bounded by the
+    /// nesting of the document.
     fn fields<'d>(
         &self,
         document: &'d RawDocument,
@@ -238,7 +242,8 @@ impl TextRules {
         if self.others.is_some() {
             return true;
         }
-        // Bounds the search below: one long path can be visited for each member of an array.
+        // No listed field can be below a path this long. Returning early bounds the cost of the
+        // lookup below, which can run once for each element of an array.
         if path.len() >= self.longest_path_bytes {
             return false;
         }
@@ -276,7 +281,7 @@ fn squared(bytes: usize) -> u64 {
 #[derive(Default)]
 struct Occurrences {
     count: f64,
-    /// One for the first, half for the second, a quarter for the third.
+    /// The weighted count: the first occurrence adds 1, the second 1/2, the third 1/4, and so on.
     frequency: f64,
     /// The contribution of the latest occurrence.
     last: f64,
@@ -292,7 +297,7 @@ impl Occurrences {
         self.count += 1.0;
     }
 
-    /// The score of `term` in a text that has `all` terms.
+    /// The score of `term` in `text`. `all` is the total number of terms in that text.
     fn score(&self, text: &Text<'_>, term: &str, all: f64) -> f64 {
         let share = 0.5 * self.count / all + 0.5;
         let is_whole = text.text.eq_ignore_ascii_case(term);

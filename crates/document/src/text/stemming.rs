@@ -1,28 +1,30 @@
-//! Which words of a document are stemmed.
+//! Decides which words of a document are stemmed.
 //!
-//! The stemmers copy a word for each letter that they replace, which is quadratic in its length. A
-//! document whose words are too long for that keeps its long words as they are. The rule is part of
-//! what text indexes store. It changes no term of a document within the limit, and command format 6
-//! rejects the others, so only documents of formats 1 to 5 can have other entries.
+//! The stemmers copy a word for each letter that they replace, so their cost is quadratic in the
+//! word's length. If a document exceeds `STEMMING_COST_MAX`, its long words are indexed unstemmed.
+//! This rule is part of the text index format. It does not affect documents within the limit, and
+//! command format 6 rejects documents above it. Only a document written by formats 1 to 5 can
+//! therefore have index entries that do not follow the rule.
 
-/// The greatest sum of the squared lengths of a document's stemmed words: one word of 64 KiB.
+/// The limit on the sum of the squared lengths of a document's stemmed words. It equals the cost of
+/// a single word of 64 KiB.
 pub const STEMMING_COST_MAX: u64 = 1 << 32;
-/// Words up to this length are always stemmed. The largest document full of them is within
-/// [`STEMMING_COST_MAX`].
+/// Words up to this length are always stemmed. Even a maximum-size document of such words stays
+/// within [`STEMMING_COST_MAX`].
 pub(super) const SHORT_WORD_BYTES_MAX: usize = 256;
-/// Ends the term of a word that was not stemmed. No word contains it, so that term equals no stem,
-/// and an index shows which rule wrote a document's entries.
+/// Appended to the term of a long word that was not stemmed. No word contains this character, so
+/// such a term never equals a stem, and index entries show which stemming mode produced them.
 pub(super) const UNSTEMMED_SUFFIX: char = ' ';
 
 const _: () = assert!(
     SHORT_WORD_BYTES_MAX as u64 * crate::validate::DOCUMENT_BYTES_MAX as u64 <= STEMMING_COST_MAX
 );
 
-/// The words that are reduced to their stems.
+/// A stemming mode: which words are reduced to their stems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stemming {
-    /// All of them.
+    /// Stem every word.
     AllWords,
-    /// Those of up to 256 bytes.
+    /// Stem only words of up to 256 bytes.
     ShortWords,
 }

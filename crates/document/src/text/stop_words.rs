@@ -1,20 +1,21 @@
 //! The lists of stop words. They decide which entries a text index has, so an index keeps the lists
 //! that it was created with.
 //!
-//! NLTK's lists come from the `stop-words` crate. MongoDB's were found by indexing candidates on
-//! MongoDB 8.0: the lists of NLTK, Stopwords ISO and the Snowball project, Snowball's vocabularies,
-//! dictionaries and misspellings. A stop word that was not a candidate is missing here.
+//! NLTK's lists come from the `stop-words` crate. MongoDB's lists were found by indexing candidate
+//! words on MongoDB 8.0. The candidates came from the lists of NLTK, Stopwords ISO and the Snowball
+//! project, Snowball's vocabularies, dictionaries and misspellings. A MongoDB stop word that was
+//! not among the candidates is missing here.
 
 use std::collections::BTreeSet;
 
 use crate::Edition;
 
-/// A set of lists, one for each language.
+/// Selects a set of stop word lists, one for each language.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StopWords {
     /// NLTK's lists. The English one includes "will", "just", "can", "now" and "won".
     Nltk,
-    /// For English, the words that MongoDB leaves out; NLTK's lists for the other languages.
+    /// MongoDB's list for English, and NLTK's lists for the other languages.
     MongoEnglish,
     /// MongoDB's lists for all languages.
     Mongo,
@@ -36,7 +37,7 @@ impl StopWords {
     }
 }
 
-/// Of 5,786 candidates, the 174 words that a search on MongoDB 8.0 does not find.
+/// MongoDB's English stop words: the 174 of 5,786 candidates that MongoDB 8.0 does not index.
 const ENGLISH: &str = "\
     a about above after again against all am an and any are aren't as at be because been before \
     being below between both but by can't cannot could couldn't did didn't do does doesn't doing \
@@ -57,8 +58,9 @@ struct Difference {
     removed: &'static str,
 }
 
-/// The misspellings are MongoDB's: its Russian words lack "п", "ч" and "щ", its Romanian words have
-/// no diacritics, and its Turkish words have "ý" and "þ" for "ı" and "ş".
+/// The differences by language. The misspellings are MongoDB's: its Russian words lack "п", "ч" and
+/// "щ", its Romanian words have no diacritics, and its Turkish words have "ý" and "þ" for "ı" and
+/// "ş".
 const DIFFERENCES: &[Difference] = &[
     Difference {
         code: "fi",
@@ -137,7 +139,7 @@ const DIFFERENCES: &[Difference] = &[
 ];
 
 fn nltk_words(code: &str) -> impl Iterator<Item = &'static str> {
-    // The lists call Norwegian by its own code.
+    // The `stop-words` crate lists Norwegian under "no", whereas MongoDB uses "nb".
     let words = stop_words::lookup(if code == "nb" { "no" } else { code });
     words.unwrap_or_default().iter().copied()
 }
@@ -156,7 +158,7 @@ impl WordSet {
         WordSet::new(nltk_words(code))
     }
 
-    /// MongoDB's list for that language.
+    /// MongoDB's list for the language with this ISO 639-1 code.
     pub fn mongo(code: &str) -> WordSet {
         if code == "en" {
             return WordSet::new(ENGLISH.split(' '));
@@ -193,7 +195,8 @@ mod tests {
 
     use super::WordSet;
 
-    /// The number and the MD5 of the sorted words that MongoDB 8.0 does not index.
+    /// Checks each list against the count and MD5 prefix of the sorted words that MongoDB 8.0 does
+    /// not index.
     #[test]
     fn the_lists_are_those_of_mongodb() {
         for (code, count, digest) in [

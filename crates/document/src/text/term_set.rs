@@ -1,7 +1,7 @@
 //! The terms of a search, and the lookup of a document's words among them.
 //!
-//! Stemming is most of the cost of matching and scoring, so a word is stemmed only if it begins
-//! like one of the terms.
+//! Stemming is most of the cost of matching and scoring, so a word is stemmed only if its prefix
+//! matches one of the terms.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ const PREFIXES_MAX: usize = 32;
 #[derive(Debug)]
 pub(super) struct TermSet {
     terms: Vec<String>,
-    /// One bit for the first character, in lower case, of each ASCII term.
+    /// A bitmap of the lowercased first characters of the ASCII terms.
     initials: u128,
     sensitivity: Sensitivity,
 }
@@ -43,7 +43,7 @@ impl TermSet {
         !self.terms.is_empty() && tokens::words(text.text, text.language).any(is_term)
     }
 
-    /// The position of the word's term, if it is one of these.
+    /// The position in this set of the term for `word`; `None` if the set does not contain it.
     pub fn position(&self, word: &str, language: Language, stemming: Stemming) -> Option<usize> {
         if self.excludes(word, language) {
             return None;

@@ -123,7 +123,7 @@ fn scores_follow_weight_frequency_and_share() {
         let search = search(doc! { "$search": text }, &rules);
         search.score(&raw(document)).expect("a score")
     };
-    // As in the manual: one of two terms.
+    // As in the manual: the search term is one of the field's two terms.
     assert_eq!(score("cake", doc! { "body": "Baking a cake" }), 0.75);
     assert_eq!(score("cake", doc! { "body": "cake" }), 1.1);
     assert_eq!(score("cake", doc! { "title": "Baking a cake" }), 7.5);
@@ -201,7 +201,7 @@ fn words_that_are_too_long_to_stem_are_found_as_they_are_written() {
         let expression = TextExpression::parse(operand.as_raw_bson_ref()).expect("valid");
         TextSearch::new(&expression, &rules)
     };
-    // The first is at the limit, with the other word.
+    // The first length is just within the stemming cost limit, counting the word "cups" too.
     for (stem_bytes, stemming) in [
         (65_532, Stemming::AllWords),
         (100_000, Stemming::ShortWords),
@@ -218,7 +218,8 @@ fn words_that_are_too_long_to_stem_are_found_as_they_are_written() {
             search(&stem).matches(&document),
             stemming == Stemming::AllWords
         );
-        // An index may have either term, depending on the format that wrote the document.
+        // The index may hold the stemmed or the unstemmed term, depending on the command format
+        // that wrote the document. The search must cover both.
         for stemming in [Stemming::AllWords, Stemming::ShortWords] {
             let terms = rules.terms_with(&document, stemming).expect("text");
             let is_searched = |term: &&String| found.query().terms().contains(*term);

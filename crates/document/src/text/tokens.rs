@@ -183,7 +183,7 @@ pub(super) fn term(
     })
 }
 
-/// Whether the term of `word` depends on the [`Stemming`].
+/// Whether `word` is long enough that its term depends on the [`Stemming`] mode.
 pub(super) fn is_long(word: &str, language: Language) -> bool {
     word.len() > SHORT_WORD_BYTES_MAX && language.stems(word)
 }

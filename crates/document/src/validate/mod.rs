@@ -1,7 +1,7 @@
 //! Validates untrusted bytes before the rest of this crate reads them.
 //!
-//! One pass over the bytes with an explicit stack: neither a wrong length nor deep nesting can make
-//! it read outside the document, recurse or allocate more than the stack's fixed bound.
+//! Validation is one pass with a bounded stack. Neither a wrong length nor deep nesting can cause a
+//! read outside the document, unbounded recursion or unbounded allocation.
 
 #[cfg(test)]
 mod tests;
@@ -83,8 +83,9 @@ pub(crate) fn well_formed_by_walk(
     walk::walk(document.as_bytes(), nesting_max, &mut |_| Ok(()))
 }
 
-/// The allocation-free fast path for documents with only plain elements; every row of a reply is
-/// checked. `bytes` must have a valid length prefix and terminator.
+/// The allocation-free fast path, which matters because every document of a reply is checked. It
+/// accepts only plain elements (see the `elements` module), so false means that the slow path must
+/// decide. `bytes` must have a valid length prefix and terminator.
 fn is_plain_and_sound(bytes: &[u8], nesting_max: usize) -> bool {
     let mut at = 4;
     while at + 1 < bytes.len() {
@@ -125,7 +126,7 @@ pub fn check_field_name(name: &str) -> Result<(), DocumentError> {
 /// Recognizes the leading fields of an `_id` that is a DBRef: `$ref`, `$id` and optionally `$db`.
 #[derive(Default)]
 struct Reference {
-    /// The fields of `_id` that the walk has passed.
+    /// The number of fields of `_id` visited so far.
     position: usize,
 }
 
@@ -138,7 +139,8 @@ impl Reference {
         if !field.name.starts_with(b"$") {
             return false;
         }
-        // The walk has not checked these bytes yet; the readers stop where they are malformed.
+        // The walk has not validated these bytes yet. Reading ahead is safe, because the `raw`
+        // functions stop at malformed bytes.
         let id = raw::field(document, "_id").and_then(|id| id.as_document());
         let mut fields = id.into_iter().flat_map(raw::elements);
         let mut next = || fields.next().map(|it| (it.name, it.kind()));
@@ -152,7 +154,7 @@ impl Reference {
     }
 }
 
-/// The rules for the fields of the document itself and for those directly inside its `_id`.
+/// Checks the storage rules for top-level fields and for the fields directly inside `_id`.
 fn stored_field(field: walk::Field<'_>, edition: Edition) -> Result<(), DocumentError> {
     if field.level == 0 && field.name == b"_id" {
         let refused = match field.element_type {
@@ -171,7 +173,7 @@ fn stored_field(field: walk::Field<'_>, edition: Edition) -> Result<(), Document
             return Err(DocumentError::new(ErrorKind::InvalidIdField, message));
         }
     }
-    // Since MongoDB 5.0 other fields may begin with a dollar sign.
+    // Since MongoDB 5.0, only the fields directly inside `_id` may not begin with `$`.
     if !(field.name.starts_with(b"$") && field.level == 1 && field.in_id) {
         return Ok(());
     }

@@ -21,7 +21,7 @@ fn nested(levels: usize) -> RawDocumentBuf {
             0 => outer.append(bson::raw::cstr!("a"), document),
             _ => {
                 let array = bson::raw::RawArrayBuf::from_iter([document]);
-                // An array is a level of its own; its one member replaces the document's.
+                // This adds two levels: the array, and the document inside it.
                 outer.append(bson::raw::cstr!("a"), array);
             }
         }
@@ -240,7 +240,8 @@ proptest! {
         prop_assert_eq!(well_formed(&document, NESTING_MAX), Ok(()));
     }
 
-    /// The library can read everything that validates; invalid bytes never cause a panic.
+    /// The `bson` library can read every document that validates, and invalid bytes never cause a
+    /// panic.
     #[test]
     fn damaged_bytes_are_refused_or_harmless(
         document in any_document(),

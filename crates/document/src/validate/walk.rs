@@ -72,7 +72,7 @@ pub(super) fn walk(
     Ok(())
 }
 
-/// A read position. It never passes the `end` argument, which must lie within `bytes`.
+/// A read position. No method reads past its `end` argument, which must lie within `bytes`.
 struct Cursor<'a> {
     bytes: &'a [u8],
     position: usize,
@@ -195,7 +195,8 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Total length, code, then a scope document that fills the rest.
+    /// Enters a code-with-scope value, and returns the offset of the scope's terminator. The layout
+    /// is the total length, the code, and a scope document that fills the rest.
     fn code_with_scope(&mut self, end: usize) -> Result<usize, DocumentError> {
         let start = self.position;
         let length = self.length(end)?;

@@ -1,7 +1,7 @@
 //! A static bounding volume hierarchy over numbered items: the edges or the parts of a shape.
 //!
-//! Searches charge their work. Once the meter is exhausted they find nothing, so that loops around
-//! them end quickly.
+//! Searches charge their steps to the work meter (`document::work`). Once its limit is exceeded
+//! they find nothing, so that the caller's loops end quickly.
 
 use document::work;
 
@@ -12,7 +12,7 @@ const ITEMS_PER_STEP: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct BoxTree {
-    /// In preorder: an inner node is followed by its first child.
+    /// The nodes in preorder, so an inner node is followed by its first child.
     nodes: Vec<Node>,
     items: Vec<u32>,
 }
@@ -22,7 +22,8 @@ struct Node {
     bounds: Bounds,
     /// The range of `items` in a leaf; empty in an inner node.
     items: std::ops::Range<u32>,
-    /// The first node after this subtree.
+    /// The index of the first node after this subtree, where a search continues if it skips the
+    /// subtree.
     next: usize,
 }
 
@@ -92,8 +93,9 @@ impl BoxTree {
         self.items[self.nodes[position].items.start as usize] as usize
     }
 
-    /// Splits at the median of the widest axis. The order is total and leaves are sorted, so the
-    /// tree does not depend on the standard library's selection algorithm.
+    /// Appends the subtree for `centers`, split at the median of the widest axis, and returns its
+    /// bounds. Ties are broken by item number and leaves are sorted, so the tree does not depend on
+    /// the standard library's selection algorithm.
     fn add_subtree(
         &mut self,
         centers: &mut [(Vector, u32)],

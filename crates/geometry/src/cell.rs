@@ -10,14 +10,14 @@ use crate::edge::Edge;
 use crate::point::Point;
 use crate::vector::{Bounds, Vector};
 
-/// Exceeds the diagonal of every leaf cell, in radians.
+/// An upper bound on the diagonal of a leaf cell, in radians.
 pub(crate) const LEAF_DIAMETER_MAX: f64 = 3e-9;
 
 const FACE_SHIFT: u32 = 2 * CellId::LEVEL_MAX as u32 + 1;
 
-/// For each orientation of the curve, the position of each quadrant (2i + j) along it.
+/// For each orientation of the Hilbert curve, the position of each quadrant (2i + j) along it.
 const POSITIONS: [[u8; 4]; 4] = [[0, 1, 3, 2], [0, 3, 1, 2], [2, 3, 1, 0], [2, 1, 3, 0]];
-/// How the orientation changes inside the quadrant at each position.
+/// For each position along the curve, the XOR mask that gives the orientation within that quadrant.
 const TURNS: [u8; 4] = [1, 0, 0, 3];
 
 const X: Vector = Vector([1.0, 0.0, 0.0]);
@@ -29,7 +29,7 @@ const MINUS_Z: Vector = Vector([0.0, 0.0, -1.0]);
 
 /// The centers of the faces.
 pub(crate) const AXES: [Vector; 6] = [X, Y, Z, MINUS_X, MINUS_Y, MINUS_Z];
-/// The directions of u and v on each face.
+/// The directions of the face coordinates u and v, for each face.
 const FRAMES: [[Vector; 2]; 6] = [
     [Y, Z],
     [MINUS_X, Z],
@@ -39,8 +39,9 @@ const FRAMES: [[Vector; 2]; 6] = [
     [Y, X],
 ];
 
-/// A cell: 3 bits for the face, 2 bits for each level, a 1, and zeros. The ids of a cell and its
-/// descendants, and no others, lie between [`CellId::range_min`] and [`CellId::range_max`].
+/// The id of a cell: 3 bits for the face, 2 bits for each level, a 1 bit, and then zeros. The range
+/// from [`CellId::range_min`] to [`CellId::range_max`] contains exactly the ids of the cell and its
+/// descendants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CellId(u64);
 
@@ -48,14 +49,14 @@ impl CellId {
     /// The level of leaf cells. Faces have level 0.
     pub const LEVEL_MAX: u8 = 30;
 
-    /// The cell with this id, if there is one.
+    /// The cell with this id; `None` if `bits` is not a valid id.
     pub fn from_bits(bits: u64) -> Option<CellId> {
         let zeros = bits.trailing_zeros();
         (bits >> FACE_SHIFT < 6 && zeros < FACE_SHIFT && zeros.is_multiple_of(2))
             .then_some(CellId(bits))
     }
 
-    /// The id as a number, which orders as the cell does.
+    /// The id as a number. Numbers sort in the same order as `CellId`s.
     pub fn bits(self) -> u64 {
         self.0
     }
@@ -103,8 +104,8 @@ impl CellId {
         (marker > 0).then(|| [1, 3, 5, 7].map(|odd| CellId(start + odd * marker)))
     }
 
-    /// A lower bound in radians, tight to within rounding, of the distance from `point` to anything
-    /// in this cell of the sphere.
+    /// A lower bound on the distance in radians from `point` to any point in this cell of the
+    /// sphere. The bound is tight except for rounding.
     pub fn distance(self, point: Point) -> f64 {
         Patch::padded(Cell::of(self)).distance(point.0)
     }
@@ -196,7 +197,8 @@ impl Cell {
     }
 }
 
-/// The column or row at `level` that contains a fraction of the face.
+/// The index of the column or row at `level` that contains `fraction`, a position across the face
+/// from 0 to 1.
 pub(crate) fn index_at(fraction: f64, level: u8) -> u32 {
     let count = 1_u32 << level;
     ((fraction * f64::from(count)) as u32).min(count - 1)
@@ -207,7 +209,7 @@ pub(crate) struct Patch {
     face: usize,
     u: [f64; 2],
     v: [f64; 2],
-    /// The patch is the intersection of the hemispheres around these.
+    /// The poles of four hemispheres whose intersection is the patch.
     pub poles: [Vector; 4],
 }
 
@@ -216,8 +218,9 @@ impl Patch {
         Patch::new(cell, 0.0)
     }
 
-    /// The leaf cell of `point`. Rounding can assign a point to a cell that it just misses, as on
-    /// the antimeridian; the patch is then widened to include it.
+    /// The patch of the leaf cell of `point`. Rounding can assign a point to a cell that it lies
+    /// just outside of, for example on the antimeridian. The patch is then widened to include the
+    /// point.
     pub fn around(point: Vector) -> Patch {
         let leaf = Cell::leaf(point);
         match Patch::exact(leaf) {
@@ -226,7 +229,7 @@ impl Patch {
         }
     }
 
-    /// Slightly larger than the cell, so that rounding cannot make a covering miss a match.
+    /// A patch slightly larger than the cell, so that rounding cannot make a covering miss a match.
     pub fn padded(cell: Cell) -> Patch {
         Patch::new(cell, 1e-12)
     }
@@ -254,7 +257,7 @@ impl Patch {
         self.poles.iter().all(|pole| pole.dot(point) >= 0.0)
     }
 
-    /// False only if the patch has no point in `bounds`.
+    /// A conservative intersection test: false only if the patch has no point in `bounds`.
     #[inline]
     pub fn may_enter(&self, bounds: &Bounds) -> bool {
         self.poles.iter().all(|pole| bounds.reach(*pole) >= 0.0)
@@ -285,7 +288,9 @@ impl Patch {
                 farthest = corner;
             }
         }
-        // Up to a hemisphere, a cap is convex and contains the patch if it contains the corners.
+        // A cap around `point` that is smaller than a hemisphere is convex, so it contains the
+        // patch if it contains the corners. Otherwise the farthest point is the one nearest to the
+        // antipode.
         match point.angle(farthest) {
             distance if distance < FRAC_PI_2 => distance,
             _ => PI - self.distance(-point),
@@ -302,7 +307,7 @@ impl Patch {
     }
 }
 
-/// From a coordinate on the cube, in [-1, 1], to a fraction of the face.
+/// Maps a face coordinate in `[-1, 1]` to a fraction of the face, with S2's quadratic projection.
 fn warp(coordinate: f64) -> f64 {
     if coordinate >= 0.0 {
         0.5 * (1.0 + 3.0 * coordinate).sqrt()

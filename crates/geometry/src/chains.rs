@@ -1,4 +1,4 @@
-//! Indexed chains of edges: a line, or the rings of a polygon.
+//! Chains of edges with a spatial index: a line, or the rings of a polygon.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -8,18 +8,19 @@ use crate::cell::Patch;
 use crate::edge::{Edge, Probe};
 use crate::vector::{Bounds, Vector};
 
-/// An edge has the number of its first vertex.
+/// One or more chains of edges. An edge is identified by its number, which is the index of its
+/// first vertex in `vertices`.
 #[derive(Debug)]
 pub(crate) struct Chains {
     vertices: Vec<Vector>,
-    /// The edges of each chain.
+    /// The range of edge numbers of each chain.
     ranges: Vec<Range<usize>>,
     tree: BoxTree,
 }
 
 impl Chains {
-    /// Each chain needs two vertices or more, and adjacent ones must differ. A ring repeats its
-    /// first vertex at the end.
+    /// Each chain needs at least two vertices, and adjacent vertices must differ. A ring repeats
+    /// its first vertex at the end.
     pub fn new(chains: Vec<Vec<Vector>>) -> Chains {
         let mut vertices = Vec::with_capacity(chains.iter().map(Vec::len).sum());
         let mut ranges = Vec::with_capacity(chains.len());
@@ -67,12 +68,13 @@ impl Chains {
         self.vertices[self.tree.near(point)]
     }
 
-    /// Whether `test` holds for an edge, of which those outside `bounds` may be skipped.
+    /// Whether `test` holds for any edge. Edges outside `bounds` may be skipped.
     pub fn any_within(&self, bounds: &Bounds, test: impl FnMut(usize) -> bool) -> bool {
         self.tree.any(|node| node.overlaps(bounds), test)
     }
 
-    /// Whether `test` holds for an edge, of which those that do not meet `edge` may be skipped.
+    /// Whether `test` holds for any edge. Edges that have no point in common with `edge` may be
+    /// skipped.
     pub fn any_meeting(&self, edge: Edge, mut test: impl FnMut(usize, Edge) -> bool) -> bool {
         let probe = Probe::new(edge);
         self.tree.any(
@@ -84,7 +86,7 @@ impl Chains {
         )
     }
 
-    /// Whether the chains cross or share a vertex.
+    /// Whether these chains cross `other` or share a vertex with it.
     pub fn meets(&self, other: &Chains) -> bool {
         self.any_within(&other.bounds(), |number| {
             let edge = self.edge(number);

@@ -1,12 +1,13 @@
-//! Approximates an area from outside by a few cells.
+//! Coverings: small sets of cells that together contain an area.
 
 use std::collections::VecDeque;
 
 use crate::cell::{Cell, CellId, Patch};
 use crate::point::Point;
 
-/// The points whose distance from `center` is between `min` and `max`, inclusive: radians around a
-/// [`Point`], coordinate units around a [`crate::FlatPoint`]. With `min` 0 it is a cap or a disk.
+/// The points whose distance from `center` is between `min` and `max`, inclusive. Distances are in
+/// radians around a [`Point`], and in coordinate units around a [`crate::FlatPoint`]. If `min` is
+/// 0, this is a spherical cap or a disk.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Annulus<Center = Point> {
     /// The point that distances are measured from.
@@ -26,8 +27,8 @@ pub(crate) enum Overlap {
 }
 
 impl Annulus {
-    /// Disjoint cells, ascending, that contain the annulus: at most `cells_max`, or one for each
-    /// face that it touches.
+    /// Returns disjoint cells, in ascending order, that cover the annulus. There are at most
+    /// `cells_max`, or one for each cube face that the annulus touches if that is more.
     pub fn cover(&self, cells_max: usize) -> Vec<CellId> {
         cover(Cell::faces(), CellId::LEVEL_MAX, cells_max, |cell| {
             let patch = Patch::padded(cell);
@@ -40,7 +41,7 @@ impl Annulus {
 }
 
 impl<Center> Annulus<Center> {
-    /// The overlap with a cell whose points are between these distances from the center.
+    /// The overlap with a cell whose points lie between `nearest` and `farthest` from the center.
     pub(crate) fn overlap(&self, nearest: f64, farthest: f64) -> Overlap {
         if nearest > self.max || farthest < self.min {
             Overlap::None
@@ -77,7 +78,7 @@ pub(crate) fn cover(
     merge_siblings(cells)
 }
 
-/// Replaces each four children by their parent.
+/// Replaces each complete set of four siblings with their parent. `cells` must be sorted.
 fn merge_siblings(cells: Vec<CellId>) -> Vec<CellId> {
     let mut merged = Vec::with_capacity(cells.len());
     for mut cell in cells {

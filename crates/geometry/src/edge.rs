@@ -3,7 +3,7 @@
 use crate::orientation::is_left;
 use crate::vector::{Bounds, Vector};
 
-/// Exceeds the rounding error of a few operations on unit vectors.
+/// An upper bound on the rounding error of a few operations on unit vectors.
 const ROUNDING: f64 = 1e-14;
 
 /// The shorter arc between two distinct unit vectors.
@@ -13,17 +13,17 @@ pub(crate) struct Edge {
     pub end: Vector,
 }
 
-/// An edge prepared for a search among many others.
+/// An edge with its bounds and normal precomputed, for testing it against many other edges.
 pub(crate) struct Probe {
     bounds: Bounds,
     normal: Vector,
-    /// The error of a dot product with `normal`.
+    /// An upper bound on the rounding error of a dot product with `normal`.
     error: f64,
 }
 
 impl Edge {
-    /// A normal of the great circle, pointing to its left. Unlike `start × end`, it keeps its
-    /// precision when the ends are close together or almost antipodal.
+    /// A normal of the edge's great circle, pointing to the left of the edge. Unlike `start × end`,
+    /// this formula stays precise when the ends are close together or almost antipodal.
     #[inline]
     pub fn normal(self) -> Vector {
         (self.start + self.end).cross(self.end - self.start)
@@ -36,7 +36,8 @@ impl Edge {
 
     #[inline]
     pub fn bounds(self) -> Bounds {
-        // The arc rises above its chord by 1 - cos(length / 2), here in a stable form.
+        // The arc rises above its chord by 1 - cos(length / 2), computed here in a numerically
+        // stable form.
         let sine_squared = (self.end - self.start).length_squared() / 4.0;
         let cosine = (self.end + self.start).length() / 2.0;
         let chord = Bounds::of(self.start).union(Bounds::of(self.end));
@@ -44,8 +45,8 @@ impl Edge {
     }
 
     pub fn middle(self) -> Vector {
-        // Of these two directions, the first is precise for short edges and the second for long
-        // ones.
+        // Both formulas give the midpoint. The first is precise for short edges, and the second for
+        // long edges.
         if self.start.dot(self.end) > 0.0 {
             (self.start + self.end).normalized()
         } else {
@@ -53,7 +54,7 @@ impl Edge {
         }
     }
 
-    /// The edge without a tiny `angle` at each end; None if too little of it would remain.
+    /// The edge with a tiny `angle` trimmed off each end; `None` if the edge is too short for that.
     pub fn shortened(self, angle: f64) -> Option<Edge> {
         ((self.end - self.start).length() > 4.0 * angle).then(|| {
             let axis = self.normal().normalized() * angle;
@@ -78,7 +79,8 @@ impl Edge {
             return false;
         }
         let side = is_left(self.start, self.end, other.end);
-        // The last condition excludes arcs that meet the same diameter at opposite ends.
+        // The last condition excludes arcs that each cross the other's great circle, but at
+        // antipodal points.
         is_left(self.start, self.end, other.start) != side
             && is_left(other.start, other.end, self.end) != side
             && is_left(other.start, other.end, self.start) == side
@@ -89,7 +91,8 @@ impl Edge {
         if self.start.dot(self.end) >= -0.5 {
             return chord_enters(self.start, self.end, poles);
         }
-        // A chord that passes close to the center projects onto the sphere imprecisely.
+        // A chord that passes close to the sphere's center projects onto the sphere imprecisely, so
+        // split a long edge in two.
         let middle = self.middle();
         chord_enters(self.start, middle, poles) || chord_enters(middle, self.end, poles)
     }
@@ -122,7 +125,7 @@ impl Probe {
         }
     }
 
-    /// False only if the edge has no point in `bounds`.
+    /// A conservative intersection test: false only if the edge has no point in `bounds`.
     #[inline]
     pub fn may_enter(&self, bounds: &Bounds) -> bool {
         self.bounds.overlaps(bounds)
@@ -130,7 +133,7 @@ impl Probe {
             && bounds.reach(-self.normal) >= -self.error
     }
 
-    /// False only if the edges have no point in common.
+    /// A conservative intersection test: false only if the edges have no point in common.
     #[inline]
     pub fn may_meet(&self, other: Edge) -> bool {
         let (start, end) = (self.normal.dot(other.start), self.normal.dot(other.end));
@@ -138,7 +141,7 @@ impl Probe {
     }
 }
 
-/// Clips the straight segment against each half-space (Liang and Barsky).
+/// Whether the straight segment has a point in all four half-spaces (Liang-Barsky clipping).
 fn chord_enters(start: Vector, end: Vector, poles: &[Vector; 4]) -> bool {
     let (mut first, mut last) = (0.0_f64, 1.0_f64);
     for pole in poles {

@@ -35,7 +35,7 @@ pub(crate) enum FlatShape {
 /// A ring that may cross itself; the even-odd rule defines its interior.
 #[derive(Debug)]
 pub(crate) struct FlatPolygon {
-    /// The first vertex is repeated at the end.
+    /// The vertices, with the first one repeated at the end.
     vertices: Vec<FlatPoint>,
     tree: BoxTree,
 }
@@ -112,7 +112,7 @@ impl Rectangle {
         annulus.overlap(nearest, farthest)
     }
 
-    /// Bounds on the distance from `center` to a point of the rectangle.
+    /// Lower and upper bounds on the distance from `center` to any point of the rectangle.
     pub fn distances(&self, center: FlatPoint) -> [f64; 2] {
         let (below, above) = (
             self.min.vector() - center.vector(),
@@ -120,7 +120,7 @@ impl Rectangle {
         );
         let nearest = |axis: usize| below.0[axis].max(above.0[axis]).max(0.0);
         let farthest = |axis: usize| below.0[axis].abs().max(above.0[axis].abs());
-        // `length` is monotonic only to within rounding.
+        // Widen the bounds slightly, because rounding makes `length` not exactly monotonic.
         [
             length(nearest(0), nearest(1)) * (1.0 - 1e-14),
             length(farthest(0), farthest(1)) * (1.0 + 1e-14),
@@ -151,7 +151,7 @@ impl Rectangle {
 }
 
 impl FlatShape {
-    /// Two opposite corners. As in MongoDB, further values are ignored.
+    /// Parses the two opposite corners of a `$box`. As in MongoDB, further values are ignored.
     pub fn parse_box(corners: &RawDocument) -> Result<FlatShape, DocumentError> {
         let mut corners = values(corners);
         let first = FlatPoint::parse_pair(corners.next())?;
@@ -199,9 +199,9 @@ impl FlatShape {
 }
 
 impl FlatPolygon {
-    /// Counts the edges at or to the right of `point`. As in MongoDB, vertices and horizontal and
-    /// vertical edges belong to the polygon, and a slanted edge does if the interior is to its
-    /// left.
+    /// Tests `point` by ray casting: counts the edges at or to the right of it. As in MongoDB,
+    /// vertices and horizontal and vertical edges belong to the polygon. A slanted edge belongs to
+    /// it only if the interior is to the left of that edge.
     fn contains(&self, point: FlatPoint) -> bool {
         let ray = Bounds {
             min: point.vector(),
@@ -222,7 +222,7 @@ impl FlatPolygon {
         is_on_boundary || is_inside
     }
 
-    /// False only if no edge has a point in `cell`.
+    /// A conservative intersection test: false only if no edge has a point in `cell`.
     fn may_cut(&self, cell: &Rectangle) -> bool {
         let bounds = cell.bounds();
         self.tree.any(
@@ -230,7 +230,8 @@ impl FlatPolygon {
             |edge| {
                 let (a, b) = (self.vertices[edge], self.vertices[edge + 1]);
                 let span = Rectangle::spanning(a, b);
-                // `x_at` is monotonic in y, so these bound what `contains` computes in the cell.
+                // `x_at` is monotonic in y, so `low` and `high` bound every crossing that
+                // `contains` computes for a point in the cell.
                 let low = x_at(a, b, cell.min.y.max(span.min.y));
                 let high = x_at(a, b, cell.max.y.min(span.max.y));
                 let passes = (low < cell.min.x && high < cell.min.x)
@@ -281,12 +282,13 @@ pub(crate) fn point_container(
     container.ok_or_else(|| wrong_type("Point must be an array or object", value))
 }
 
-/// Where the line through `a` and `b` is at height `y`; not finite if the line is horizontal.
+/// The x coordinate of the line through `a` and `b` at `y`; not finite if the line is horizontal.
 fn x_at(a: FlatPoint, b: FlatPoint, y: f64) -> f64 {
     (y - a.y) * (b.x - a.x) / (b.y - a.y) + a.x
 }
 
-/// Exact along an axis, and free of overflow and underflow.
+/// The length of the vector (x, y). It is exact along an axis, and avoids intermediate overflow and
+/// underflow.
 fn length(x: f64, y: f64) -> f64 {
     let squared = x * x + y * y;
     if x != 0.0 && y != 0.0 && squared.is_normal() {

@@ -14,7 +14,7 @@ use crate::polygon::{Polygon, Winding};
 use crate::shapes::{Shape, Shapes};
 use crate::vector::Vector;
 
-/// Converting a position and adding it to a tree.
+/// The work steps charged for converting one position and adding it to a `BoxTree`.
 const VERTEX_STEPS: usize = 16;
 
 pub(crate) enum Parsed {
@@ -31,8 +31,8 @@ pub(crate) fn is_pair(value: RawBsonRef<'_>) -> bool {
     }
 }
 
-/// Validation has a work limit of its own, so that it is bounded in reads too, and the same objects
-/// are valid there as in apply.
+/// Parses and validates a GeoJSON object. Validation runs under its own work limit, so it is
+/// bounded in reads too, and reads accept exactly the objects that apply accepts.
 pub(crate) fn parse(object: &RawDocument) -> Result<Parsed, DocumentError> {
     if type_of(object) == Some("Point") {
         return point(object).map(Parsed::Point);
@@ -74,7 +74,7 @@ fn point(object: &RawDocument) -> Result<FlatPoint, DocumentError> {
     Ok(point)
 }
 
-/// The `crs` of the collection itself is ignored, as in MongoDB.
+/// Adds the parts of a `GeometryCollection`. As in MongoDB, the collection's own `crs` is ignored.
 fn add_collection(object: &RawDocument, parts: &mut Vec<Shape>) -> Result<(), DocumentError> {
     let members = raw::field(object, "geometries");
     for (index, member) in non_empty(members, "GeometryCollection geometries")?.enumerate() {
@@ -87,7 +87,7 @@ fn add_collection(object: &RawDocument, parts: &mut Vec<Shape>) -> Result<(), Do
     Ok(())
 }
 
-/// Adds the parts of anything that a collection can hold.
+/// Adds the parts of a geometry of any type that a `GeometryCollection` may contain.
 fn add_member(object: &RawDocument, parts: &mut Vec<Shape>) -> Result<(), DocumentError> {
     type Part = fn(Option<RawBsonRef<'_>>) -> Result<Shape, DocumentError>;
     let name = type_of(object).unwrap_or_default();
@@ -153,7 +153,7 @@ fn ring(coordinates: RawBsonRef<'_>) -> Result<Vec<Vector>, DocumentError> {
     Err(DocumentError::bad_value(format!("{fault}: {shown}")))
 }
 
-/// An array of positions, without immediate repetitions.
+/// Parses an array of positions, and drops consecutive duplicates.
 fn chain(coordinates: Option<RawBsonRef<'_>>) -> Result<Vec<Vector>, DocumentError> {
     let rule = "GeoJSON coordinates must be an array of coordinates";
     let mut vertices: Vec<Vector> = Vec::new();

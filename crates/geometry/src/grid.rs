@@ -6,8 +6,9 @@ use crate::flat::{FlatPoint, Rectangle};
 use crate::point::{Point, RADIANS_PER_DEGREE};
 use crate::region::{Area, Region};
 
-/// The square from `min` to `max` on both axes, with 2^bits cells on each. Coverings are ascending
-/// and disjoint, and the cell of a matching point is in the range of one of their cells.
+/// The square from `min` to `max` on both axes, divided into 2^bits cells along each axis. The
+/// cells of a covering are disjoint and ascending, and one of them contains the cell of each
+/// matching point.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Grid {
     level: u8,
@@ -16,8 +17,8 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// None unless `bits` is in 1..=32 and `max - min` is positive and finite. More than 30 bits
-    /// give the cells of 30, which changes no result.
+    /// Returns `None` unless `bits` is in 1..=32 and `max - min` is positive and finite. More than
+    /// 30 bits are treated as 30, which changes no query result.
     pub fn new(bits: u8, min: f64, max: f64) -> Option<Grid> {
         let level = bits.min(CellId::LEVEL_MAX);
         let is_valid = (1..=32).contains(&bits) && min < max && (max - min).is_finite();
@@ -65,7 +66,7 @@ impl Grid {
         })
     }
 
-    /// `min` and `max`.
+    /// The coordinate range of both axes, as `[min, max]`.
     pub fn bounds(&self) -> [f64; 2] {
         [self.min, self.max]
     }
@@ -74,7 +75,7 @@ impl Grid {
         self.level
     }
 
-    /// The area of `cell`, with a margin that exceeds the rounding errors here and in `cell`.
+    /// The area of `cell`, with a margin that exceeds the rounding errors here and in `Grid::cell`.
     pub(crate) fn rectangle(&self, cell: Cell) -> Rectangle {
         let margin = self.min.abs().max(self.max.abs()) * 1e-14;
         let at = |fraction: f64| self.min + fraction * (self.max - self.min);
@@ -98,13 +99,15 @@ impl Grid {
 }
 
 impl Rectangle {
-    /// Bounds on the distance from `center` to its longitudes and latitudes; None if it has none.
+    /// Lower and upper bounds on the great-circle distance from `center` to the rectangle, read as
+    /// longitudes and latitudes. `None` if the rectangle is entirely outside their valid range.
     pub(crate) fn spherical_distances(&self, center: Point) -> Option<[f64; 2]> {
         let (west, east) = (self.min.x.max(-180.0), self.max.x.min(180.0));
         let (south, north) = (self.min.y.max(-90.0), self.max.y.min(90.0));
         let middle = Point::from_degrees((west + east) / 2.0, (south + north) / 2.0);
         let middle = middle.filter(|_| west <= east && south <= north)?;
-        // Any point is reached from the middle along a meridian and then along a parallel.
+        // The radius is bounded by a path from the middle along a meridian and then along a
+        // parallel, which can reach any point of the rectangle.
         let widest = libm::cos(south.max(-north).max(0.0) * RADIANS_PER_DEGREE);
         let degrees = (north - south + (east - west) * widest) / 2.0;
         let radius = degrees * RADIANS_PER_DEGREE + LEAF_DIAMETER_MAX;

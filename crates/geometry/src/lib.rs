@@ -7,9 +7,10 @@
 //! # Indexing
 //!
 //! A geometry is indexed under [`Geometry::cells`]. If it matches a region, one of those cells
-//! overlaps one of [`Region::cover`]: it lies in that cell's range or is one of its ancestors. The
-//! same holds for [`Annulus::cover`] and a geometry whose distance is in the annulus. A [`Grid`]
-//! does this for points in the plane. Coverings are approximate, so every candidate is rechecked.
+//! overlaps a cell of [`Region::cover`]: it is that cell, a descendant or an ancestor. The same
+//! holds for [`Annulus::cover`] and a geometry whose distance is in the annulus. A [`Grid`] gives
+//! the same guarantee for points in the plane. Coverings are approximate, so every candidate is
+//! rechecked.
 //!
 //! # Boundaries
 //!
@@ -23,9 +24,10 @@
 //!
 //! # Determinism
 //!
-//! Results are the same bits on every platform: only IEEE 754 basic operations and the pinned
-//! `libm` are used. Work is charged to [`document::work`]. Validity, predicates, the cells of
-//! stored geometries and the charges are part of the log and index formats.
+//! Results are bit-identical on every platform, because only IEEE 754 basic operations and the
+//! pinned `libm` are used. Work is charged to [`document::work`]. The validity rules, predicate
+//! results, cells of stored geometries and work charges are all part of the log and index formats,
+//! and must not change.
 #![forbid(unsafe_code)]
 
 mod box_tree;

@@ -1,23 +1,23 @@
 //! Exact orientation of points on the sphere, on which all topological decisions rest.
 //!
-//! Three distinct points are never collinear here. A tie is broken as if the center of the sphere
-//! were moved by an infinitesimal -(ε, ε², ε³). All answers thus describe one real configuration
-//! and cannot contradict each other. On the equator and the prime meridian, where ties are common,
-//! this also gives the answers that MongoDB gives.
+//! Three distinct points are never reported as collinear. Ties are broken by symbolic perturbation,
+//! as if the center of the sphere were moved by an infinitesimal -(ε, ε², ε³). All answers thus
+//! describe one real configuration and cannot contradict each other. On the equator and the prime
+//! meridian, where ties are common, this also gives the same answers as MongoDB.
 
 use document::work;
 use robust::{Coord, Coord3D, orient2d, orient3d};
 
 use crate::vector::Vector;
 
-/// A tie runs the exact arithmetic to its end.
+/// The work steps charged for a tie, which needs the full exact arithmetic.
 const TIE_STEPS: usize = 8;
 
 /// Whether `c` is to the left of the great circle from `a` to `b`. The points must be distinct.
 pub(crate) fn is_left(a: Vector, b: Vector, c: Vector) -> bool {
     let spatial = |Vector([x, y, z])| Coord3D { x, y, z };
-    // The last argument is subtracted from the others. For nearby points, that keeps the error
-    // bound of the fast path small.
+    // `orient3d` subtracts its last argument from the other three. Passing `c` last, rather than
+    // the center, keeps the error bound of its fast path small for nearby points.
     let center = spatial(Vector([0.0; 3]));
     let volume = orient3d(center, spatial(a), spatial(b), spatial(c));
     if volume != 0.0 {
@@ -34,7 +34,8 @@ pub(crate) fn is_left(a: Vector, b: Vector, c: Vector) -> bool {
             return area > 0.0;
         }
     }
-    // Only rounding puts three points of a sphere on a straight line.
+    // The points are on one straight line, which only rounding can cause on a sphere. Break the tie
+    // by their lexicographic order.
     is_majority(a < b, b < c, c < a)
 }
 

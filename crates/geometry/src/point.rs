@@ -10,7 +10,8 @@ pub const EARTH_RADIUS_METERS: f64 = 6_378_100.0;
 
 pub(crate) const RADIANS_PER_DEGREE: f64 = PI / 180.0;
 
-/// Smaller components become zero, so that exact predicates cannot underflow.
+/// Vector components smaller than this are flushed to zero, so that the exact predicates cannot
+/// underflow.
 const COMPONENT_MIN: f64 = 1e-50;
 
 /// A point on the sphere.
@@ -18,7 +19,8 @@ const COMPONENT_MIN: f64 = 1e-50;
 pub struct Point(pub(crate) Vector);
 
 impl Point {
-    /// The point at these coordinates; None unless they are within ±180 and ±90.
+    /// The point at these coordinates; `None` unless the longitude is within ±180 and the latitude
+    /// within ±90.
     pub fn from_degrees(longitude: f64, latitude: f64) -> Option<Point> {
         if !Point::is_in_range(longitude, latitude) {
             return None;

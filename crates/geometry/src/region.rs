@@ -78,7 +78,8 @@ impl Region {
         matches!(self.0, Area::Cap(_))
     }
 
-    /// Whether a query may ask for `relation`: `Within` needs an area, `Intersects` a sphere.
+    /// Whether a query may use `relation` with this region. `Within` needs a region with an area,
+    /// and `Intersects` needs a region on the sphere.
     pub fn supports(&self, relation: Relation) -> bool {
         match (&self.0, relation) {
             (Area::OutOfRange, _) | (Area::Flat(_), Relation::Intersects) => false,
@@ -116,21 +117,23 @@ impl Region {
         }
     }
 
-    /// Whether polygons of this region contain every part of `other`, so that whatever matches
-    /// `other` matches this region too. False if either is not a `$geometry`.
+    /// Whether every part of `other` is contained in a polygon of this region, so that any geometry
+    /// that matches `other` also matches this region. False if either is not a `$geometry`.
     pub fn encloses(&self, other: &Region) -> bool {
         let (Area::Shapes(own), Area::Shapes(other)) = (&self.0, &other.0) else {
             return false;
         };
-        // Points and lines on a boundary match more than the polygon that contains them.
+        // Only polygons qualify. A point or line on this region's boundary counts as contained, but
+        // also matches geometries that do not match this region.
         let is_enclosed = |part: &Shape| {
             matches!(part, Shape::Polygon(polygon) if !polygon.is_big()) && own.contains(part)
         };
         other.parts().iter().all(is_enclosed)
     }
 
-    /// Disjoint cells of the sphere, ascending, that contain the region: at most `cells_max`, or
-    /// one for each face that it touches. None for a flat region.
+    /// Returns disjoint cells of the sphere, in ascending order, that cover the region. There are
+    /// at most `cells_max`, or one for each cube face that the region touches if that is more.
+    /// `None` for a flat region.
     pub fn cover(&self, cells_max: usize) -> Option<Vec<CellId>> {
         match &self.0 {
             Area::Flat(_) | Area::OutOfRange => None,

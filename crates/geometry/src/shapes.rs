@@ -1,4 +1,4 @@
-//! Points, lines and polygons on the sphere, and the indexed unions that GeoJSON objects become.
+//! Points, lines and polygons on the sphere, and `Shapes`, the parsed form of a GeoJSON object.
 
 use std::f64::consts::PI;
 
@@ -17,7 +17,7 @@ pub(crate) enum Shape {
     Polygon(Box<Polygon>),
 }
 
-/// One shape or more, which may overlap.
+/// The union of one or more shapes, which may overlap, with a spatial index over them.
 #[derive(Debug)]
 pub(crate) struct Shapes {
     parts: Vec<Shape>,
@@ -57,7 +57,7 @@ impl Shape {
         }
     }
 
-    /// Only polygons contain anything.
+    /// Whether this shape contains `other`. Always false for a point or a line.
     fn contains(&self, other: &Shape) -> bool {
         match (self, other) {
             (Shape::Polygon(_), Shape::Point(point)) => self.touches(*point),
@@ -109,7 +109,8 @@ impl Shapes {
         &self.parts
     }
 
-    /// Whether a single part contains `shape`. As in MongoDB, parts are not joined.
+    /// Whether a single part contains `shape`. As in MongoDB, it is not enough that several parts
+    /// cover it together.
     pub fn contains(&self, shape: &Shape) -> bool {
         self.any_near(shape, |part| part.contains(shape))
     }

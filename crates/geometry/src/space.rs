@@ -1,6 +1,6 @@
-//! The cells of either kind of index as a nearest-neighbor search sees them: a tree, with bounds on
-//! the distance from a center to each node. The bounds serve only queries and are not part of any
-//! format.
+//! Presents the cells of a `2d` or `2dsphere` index to a nearest-neighbor search as a tree, with
+//! bounds on the distance from the search center to each cell. Only queries use these bounds, so
+//! they are not part of the log or index formats.
 
 use std::f64::consts::FRAC_PI_2;
 
@@ -21,8 +21,8 @@ pub enum Space {
     Plane(Grid),
 }
 
-/// A point that distances are measured from: in radians on the sphere, or in coordinate units in the
-/// plane. [`Space::Sphere`] has nothing near a center in the plane.
+/// A point that distances are measured from: in radians on the sphere, or in coordinate units in
+/// the plane. A search of [`Space::Sphere`] from a center in the plane finds nothing.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Center {
     coordinates: FlatPoint,
@@ -30,7 +30,7 @@ pub struct Center {
 }
 
 impl Center {
-    /// Measures Euclidean distances.
+    /// A center for Euclidean distances.
     pub fn in_plane(coordinates: FlatPoint) -> Center {
         Center {
             coordinates,
@@ -38,7 +38,8 @@ impl Center {
         }
     }
 
-    /// Measures great-circle distances; None unless `coordinates` are a longitude and a latitude.
+    /// A center for great-circle distances; `None` unless `coordinates` are a valid longitude and
+    /// latitude.
     pub fn on_sphere(coordinates: FlatPoint) -> Option<Center> {
         Some(Center {
             coordinates,
@@ -46,12 +47,14 @@ impl Center {
         })
     }
 
-    /// Whether it measures great-circle distances.
+    /// Whether distances from this center are great-circle distances.
     pub fn is_on_sphere(self) -> bool {
         self.on_sphere.is_some()
     }
 
-    /// None for a line or polygon in the plane, and for a pair that is not on the sphere.
+    /// The distance to `geometry`. `None` if the center is in the plane and `geometry` is not a
+    /// point, or if the center is on the sphere and `geometry` is a legacy pair that is out of
+    /// range.
     pub fn distance(self, geometry: &Geometry) -> Option<f64> {
         match self.on_sphere {
             Some(point) => geometry.distance(point),
@@ -94,10 +97,12 @@ impl Space {
         root / f64::from(1_u32 << level)
     }
 
-    /// A lower bound of the distance to anything in `cell`; None if nothing in it has a distance.
+    /// A lower bound on the distance from `center` to any point in `cell`; `None` if that distance
+    /// is undefined for the whole cell.
     pub fn nearest(self, cell: CellId, center: Center) -> Option<f64> {
         match self {
-            // Most cells that are measured are leaves, whose middle is cheaper and near enough.
+            // Most calls are for leaf cells, where the distance to the middle of the cell is
+            // cheaper to compute and gives a tight enough bound.
             Space::Sphere if cell.level() == CellId::LEVEL_MAX => {
                 let middle = Patch::exact(Cell::of(cell)).center();
                 Some((center.on_sphere?.0.angle(middle) - LEAF_DIAMETER_MAX).max(0.0))
@@ -107,7 +112,7 @@ impl Space {
         }
     }
 
-    /// An upper bound of the distance to anything in `cell`.
+    /// An upper bound on the distance from `center` to any point in `cell`.
     pub fn farthest(self, cell: CellId, center: Center) -> f64 {
         let farthest = match self {
             Space::Sphere => center
@@ -118,7 +123,7 @@ impl Space {
         farthest.unwrap_or(f64::INFINITY)
     }
 
-    /// [`Region::cover`] or [`Grid::cover`].
+    /// Covers `region` with cells of this space; see [`Region::cover`] and [`Grid::cover`].
     pub fn cover(self, region: &Region, cells_max: usize) -> Option<Vec<CellId>> {
         match self {
             Space::Sphere => region.cover(cells_max),

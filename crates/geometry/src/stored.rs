@@ -1,4 +1,4 @@
-//! Geometries in documents.
+//! Geometries stored in documents, and their index keys.
 
 use bson::RawBsonRef;
 use document::{DocumentError, display, raw, work};
@@ -10,12 +10,13 @@ use crate::point::Point;
 use crate::polygon::Winding;
 use crate::shapes::Shapes;
 
-/// Index keys for each part of a geometry, and for all parts together.
+/// The budget of index keys for each part of a geometry. `CELLS_MAX` limits the total.
 const CELLS_PER_PART: usize = 8;
 const CELLS_MAX: usize = 64;
-/// Cells of this level are about a meter wide. Smaller ones would not make a search more selective.
+/// The finest level in the covering of a stored shape. Its cells are about a meter wide, and
+/// smaller cells would not make a search more selective.
 const LEVEL_MAX: u8 = 23;
-/// Converting a pair to a point on the sphere and locating it.
+/// The work steps charged for converting a pair to a point on the sphere and finding its cell.
 const POINT_STEPS: usize = 4;
 
 /// A valid legacy pair or GeoJSON object.
@@ -29,9 +30,10 @@ pub(crate) enum Stored {
 }
 
 impl Geometry {
-    /// Parses one geometry. An array, or an object that starts with a number, is a legacy pair, of
-    /// which further values are ignored; any other object is GeoJSON. An array of geometries is an
-    /// error, so the caller tries its members. Errors are `BadValue` and name the fault.
+    /// Parses one geometry. An array, or an object that starts with a number, is a legacy pair, and
+    /// any values after the first two are ignored. Any other object is GeoJSON. An array of
+    /// geometries is an error, so the caller must try its elements itself. Errors are `BadValue`,
+    /// with a message that describes the problem.
     pub fn parse_stored(value: RawBsonRef<'_>) -> Result<Geometry, DocumentError> {
         work::charge_steps(POINT_STEPS)?;
         let Some(object) = raw::as_container(value) else {
@@ -69,15 +71,15 @@ impl Geometry {
             Stored::Shapes(shapes) => {
                 let cells_max = (shapes.parts().len() * CELLS_PER_PART).min(CELLS_MAX);
                 let cells = shapes.cover(LEVEL_MAX, cells_max);
-                // Fails if the meter ran out, which leaves the covering incomplete.
+                // Fails if the work limit was exceeded, because the covering is then incomplete.
                 work::charge_steps(cells.len())?;
                 Ok(cells)
             }
         }
     }
 
-    /// The distance in radians from `from` to the nearest point, which is 0 inside a polygon. None
-    /// for a legacy pair that is out of range.
+    /// The distance in radians from `from` to the nearest point of the geometry; 0 if `from` is
+    /// inside a polygon. `None` for a legacy pair that is out of range.
     pub fn distance(&self, from: Point) -> Option<f64> {
         match &self.0 {
             Stored::Point(point) => Some(from.distance(Point::from_degrees(point.x, point.y)?)),

@@ -50,8 +50,8 @@ impl Vector {
         libm::atan2(self.cross(other).length(), self.dot(other))
     }
 
-    /// tan²(angle / 2) between unit vectors: orders like the angle, needs no trigonometry, and
-    /// stays precise near 0 and π.
+    /// tan²(angle / 2) for the angle between two unit vectors. It grows with the angle, so it can
+    /// replace the angle in comparisons. It needs no trigonometry, and stays precise near 0 and π.
     #[inline]
     pub fn separation(self, other: Vector) -> f64 {
         (self - other).length_squared() / (self + other).length_squared()
@@ -115,7 +115,8 @@ impl Bounds {
 
     #[inline]
     pub fn union(self, other: Bounds) -> Bounds {
-        // `f64::min` leaves the sign of a zero result to the platform.
+        // Avoids `f64::min` and `f64::max`, whose choice between 0.0 and -0.0 depends on the
+        // platform.
         Bounds {
             min: self.min.zip(other.min, |a, b| if a < b { a } else { b }),
             max: self.max.zip(other.max, |a, b| if a > b { a } else { b }),

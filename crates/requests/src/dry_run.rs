@@ -130,7 +130,7 @@ impl DryRunCollection {
 }
 
 /// Checks a document of `admin.system.users` or `admin.system.roles`. Returns the `_id`s of the
-/// roles that it holds and that are not built in.
+/// user-defined roles that are granted to that user or role.
 pub fn dry_run_account(document: &RawDocument) -> Result<Vec<String>, DryRunError> {
     let held = held_roles(document).map_err(rejected)?;
     let custom = held.iter().filter(|role| !role.is_built_in());
@@ -152,7 +152,8 @@ fn rejected(failure: impl Into<Failure>) -> DryRunError {
     DryRunError(failure.into().message)
 }
 
-/// The roles that a stored user or role holds. Fails if the merge would reject the document.
+/// The roles granted to a stored user or role. Fails if a restore would reject the document when it
+/// merges users and roles.
 fn held_roles(document: &RawDocument) -> Result<Vec<RoleName>, Failure> {
     if document.get("user")?.is_some() {
         Ok(users::imported(document)?.roles)

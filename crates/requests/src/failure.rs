@@ -23,7 +23,8 @@ pub const NON_RESUMABLE_CHANGE_STREAM: &str = "NonResumableChangeStreamError";
 pub const TRANSIENT_TRANSACTION: &str = "TransientTransactionError";
 pub(crate) const RETRYABLE: &str = "RetryableError";
 
-/// MongoDB's text, which retry loops match. The cause follows it.
+/// MongoDB's message for a write conflict, which applications match in their retry loops. The
+/// actual cause is appended to it.
 const WRITE_CONFLICT: &str = "Caused by :: Write conflict during plan execution and yielding is \
     disabled. :: Please retry your operation or multi-document transaction.";
 
@@ -34,14 +35,14 @@ pub struct Failure {
     pub code: Code,
     /// `errmsg`.
     pub message: String,
-    /// Nothing of the command took effect, as far as this member knows.
+    /// Whether the command had no effect, as far as this member knows.
     pub nothing_written: bool,
     /// Error labels in addition to those derived from the code and the request.
     pub labels: Vec<&'static str>,
-    /// Set by a fail point: the labels that replace the computed ones, if it names any. Nothing
-    /// changed here, so such a failure carries no `topologyVersion`.
+    /// `Some` if a fail point injected this failure. The inner value, if any, replaces the computed
+    /// labels. The member's state did not change, so the reply carries no `topologyVersion`.
     pub injected: Option<Option<Vec<String>>>,
-    /// A unique index's key pattern and value.
+    /// The key pattern and value of a duplicate key error.
     pub duplicate: Option<Box<Duplicate>>,
     /// `errInfo`: why a document failed validation.
     pub info: Option<Box<RawDocumentBuf>>,
@@ -109,7 +110,8 @@ impl Failure {
         Failure { message, ..self }
     }
 
-    /// Replaces the message if the error has `code`. MongoDB words some errors for each command.
+    /// Replaces the message if the error has `code`. For some errors, MongoDB's wording depends on
+    /// the command.
     pub fn reworded(self, code: Code, message: impl FnOnce() -> String) -> Self {
         if self.code != code {
             return self;
@@ -206,9 +208,9 @@ pub struct WriteConcernError {
     pub message: String,
     /// `errInfo`: the write concern that was not satisfied.
     pub info: Option<RawDocumentBuf>,
-    /// From a fail point: the reply's labels in place of the computed ones.
+    /// Set by a fail point: the labels that replace the reply's computed labels.
     pub labels: Option<Vec<String>>,
-    /// From a fail point: the error document to return verbatim.
+    /// Set by a fail point: the error document to return verbatim.
     pub injected: Option<RawDocumentBuf>,
 }
 

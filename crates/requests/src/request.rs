@@ -22,30 +22,32 @@ mod types;
 pub use concern::{write_concern, write_tag_counts, write_w};
 pub use types::Type;
 
-/// Maximum nesting depth of a command: that of a stored document, plus the command around it.
+/// Maximum nesting depth of a command. It leaves room for the levels that a command wraps around a
+/// stored document.
 pub const COMMAND_NESTING_MAX: usize = 180;
 
 /// A command as it was received.
 pub struct Request<'a> {
     /// The name of the first field.
     pub name: &'a str,
-    /// The command's own value: usually the collection's name.
+    /// The value of the first field: usually the collection's name.
     pub target: RawBsonRef<'a>,
     /// The database that the command addresses.
     pub database: &'a str,
     /// The command document.
     pub body: &'a RawDocument,
-    /// The body's fields in order, parsed once because a command looks up many absent ones.
+    /// The body's fields in order. They are parsed once, because a command looks up many optional
+    /// fields and each miss would scan the whole body.
     fields: Vec<(&'a str, RawBsonRef<'a>)>,
     /// OP_MSG's document sequences.
     pub sequences: &'a [Sequence<'a>],
-    /// Set by [`Request::check_fields`].
+    /// The generic arguments, set by [`Request::check_fields`].
     pub options: Options<'a>,
-    /// OP_MSG's exhaustAllowed.
+    /// Whether OP_MSG's `exhaustAllowed` flag is set.
     pub exhaust_allowed: bool,
-    /// The client reads no reply (`w: 0`).
+    /// Whether the client expects no reply (`w: 0`).
     pub is_silent: bool,
-    /// A fail point's limit on the number of write statements that run.
+    /// The maximum number of write statements to run. Only a fail point sets a limit.
     pub statements_max: usize,
     /// The member that runs the command; `None` until it is dispatched, and in a dry run.
     pub member: Option<&'a Database>,
@@ -55,9 +57,10 @@ pub struct Request<'a> {
 
 /// Initial capacity of the field list, enough for most commands.
 const FIELDS_USUAL: usize = 12;
-/// No command has this many fields. Bounds the field list, which is larger than the encoded fields.
+/// A limit far above the field count of any command. It bounds the memory of the parsed field list,
+/// which can be larger than the encoded fields.
 const FIELDS_MAX: usize = 1_000;
-/// `bulkWrite` has two.
+/// The maximum number of document sequences in a message. `bulkWrite` needs two.
 const SEQUENCES_MAX: usize = 2;
 
 /// The generic arguments, which any command accepts. Those that `Options::read` does not handle
@@ -97,9 +100,9 @@ pub struct Options<'a> {
     pub lsid: Option<&'a [u8]>,
     /// The number of a retryable write or a transaction.
     pub txn_number: Option<i64>,
-    /// False in a transaction.
+    /// `autocommit`, which is `Some(false)` in a transaction.
     pub autocommit: Option<bool>,
-    /// True in the first command of a transaction.
+    /// `startTransaction`, which is `Some(true)` in the first command of a transaction.
     pub start_transaction: Option<bool>,
     /// The time limit of the command.
     pub max_time_ms: Option<u64>,
@@ -113,19 +116,21 @@ pub struct Options<'a> {
     pub at_cluster_time: Option<Timestamp>,
     /// The given or default write concern.
     pub write_concern: WriteConcern,
-    /// The request has a `readConcern`, even an empty one.
+    /// Whether the request has a `readConcern`, even an empty one.
     pub names_read_concern: bool,
-    /// The request has a `writeConcern`, even an empty one.
+    /// Whether the request has a `writeConcern`, even an empty one.
     pub names_write_concern: bool,
-    /// The `writeConcern` is not empty, so it overrides the cluster-wide default.
+    /// Whether the request has a non-empty `writeConcern`, which overrides the cluster-wide
+    /// default.
     pub has_own_write_concern: bool,
     /// `$readPreference.mode`, if present.
     pub read_preference: Option<&'a str>,
-    /// Commands outside API version 1 are rejected.
+    /// `apiStrict`: whether commands outside API version 1 are rejected.
     pub api_strict: bool,
-    /// `apiVersion` was given, and is 1.
+    /// Whether `apiVersion` was given. The only accepted value is "1".
     api_version: bool,
-    /// `apiStrict` or `apiDeprecationErrors`, if present; both require `apiVersion`.
+    /// The name `apiStrict` or `apiDeprecationErrors`, if either is present. Both require
+    /// `apiVersion`.
     api_option: Option<&'a str>,
 }
 
@@ -135,7 +140,7 @@ impl<'a> Options<'a> {
         self.autocommit == Some(false)
     }
 
-    /// The session and number of a retryable write.
+    /// The session id and `txnNumber` of a retryable write; `None` in a transaction.
     pub fn stamp(&self) -> Option<SessionStamp> {
         if self.is_in_transaction() {
             return None;
@@ -232,7 +237,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// `BSON field 'command.field' is an unknown field.`
+/// The error `BSON field 'command.field' is an unknown field.`
 pub fn unknown_field(command: &str, field: &str) -> Failure {
     values::unknown_field(command, field).into()
 }
@@ -292,7 +297,8 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// See [`state_machine::Catalog::resolve_collation`].
+    /// Chooses the spelling of `collation` that agrees with existing collections and indexes; see
+    /// [`state_machine::Catalog::resolve_collation`].
     pub fn resolve_collation(&self, namespace: &Namespace, collation: &mut Option<RawDocumentBuf>) {
         if let Some(member) = self.member
             && let Some(given) = collation.take()
@@ -301,8 +307,8 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Parses the generic arguments, and rejects other fields that are not in `fields`. `None`
-    /// accepts any field.
+    /// Parses the generic arguments, and rejects any other field that is not in `fields`. If
+    /// `fields` is `None`, any field is accepted.
     pub fn check_fields(
         &mut self,
         command: &str,
@@ -320,7 +326,8 @@ impl<'a> Request<'a> {
             {
                 return Err(unknown_field(command, name));
             }
-            // Only known names get here, which bounds this quadratic search.
+            // The duplicate check is quadratic, but bounded, because unknown names were rejected
+            // above.
             if fields.is_some() && first(&self.fields[..position], name).is_some() {
                 return Err(Failure::new(
                     Code::IDLDuplicateField,
@@ -329,8 +336,8 @@ impl<'a> Request<'a> {
             }
         }
         self.check_types(command, types)?;
-        // Checked in table order, which lists the option that enables a feature before its
-        // parameters.
+        // Check in the order of `refused`, which lists the option that enables a feature before its
+        // parameters, so that the error names the feature.
         let refused = fields.map_or(&[][..], |fields| fields.refused);
         for name in refused {
             if first(&self.fields, name).is_some_and(|value| !says_nothing(value)) {
@@ -419,8 +426,8 @@ impl<'a> Request<'a> {
         Ok(self.typed(name, values::boolean)?.unwrap_or(false))
     }
 
-    /// Rejects a read concern level other than `local`, which `what` would not honour. A
-    /// cluster-wide default is not the client's request, and passes.
+    /// Rejects an explicit read concern level other than `local`, which the operation `what` does
+    /// not support. A cluster-wide default is accepted, because the client did not ask for it.
     pub fn check_local_read(&self, what: &str) -> Result<(), Failure> {
         if !self.options.names_read_concern {
             return Ok(());
@@ -456,7 +463,7 @@ impl<'a> Request<'a> {
         self.typed(name, values::documents)
     }
 
-    /// Parses a field. As in MongoDB, the error for a wrong type names it `command.field`.
+    /// Parses a field. As in MongoDB, a type error refers to the field as `command.field`.
     fn typed<T>(
         &self,
         name: &str,
@@ -504,7 +511,7 @@ impl<'a> Request<'a> {
         namespace.push_str(bounded_name(collection));
     }
 
-    /// The collection that the command's own value names.
+    /// The collection name in the command's first field.
     pub fn collection(&self) -> Result<&'a str, Failure> {
         match self.target {
             RawBsonRef::String("") => Err(Failure::new(
@@ -537,8 +544,8 @@ impl<'a> Request<'a> {
     }
 }
 
-/// Rejects a name that is too long to keep, or that would make `database.name` ambiguous. Apply
-/// checks the other rules when it creates a database.
+/// Rejects a database name that is too long, or that contains a dot and would make a namespace
+/// ambiguous. Apply checks the other naming rules when it creates a database.
 pub fn check_database(name: &str) -> Result<(), Failure> {
     let reason = if name.len() > DATABASE_NAME_BYTES_MAX {
         format!("database names are at most {DATABASE_NAME_BYTES_MAX} bytes long")
@@ -550,8 +557,9 @@ pub fn check_database(name: &str) -> Result<(), Failure> {
     Err(Failure::new(Code::InvalidNamespace, reason))
 }
 
-/// The start of a name that a client sent, for diagnostics. They outlive the message and are outside
-/// the memory budget. The names of existing collections are not cut.
+/// Truncates a name that a client sent, for use in diagnostics. Diagnostics outlive the message and
+/// are outside the memory budget, so their size must be bounded. The name of an existing collection
+/// is never truncated.
 pub fn bounded_name(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAMESPACE_BYTES_MAX)]
 }

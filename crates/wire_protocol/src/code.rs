@@ -1,4 +1,4 @@
-//! MongoDB's error names and numbers: the one table in this program.
+//! MongoDB's error codes and their names, shared by the server and the clients.
 
 macro_rules! codes {
     ($($name:ident = $number:literal,)*) => {
@@ -6,12 +6,12 @@ macro_rules! codes {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub enum Code {
             $(#[doc = concat!("Error ", stringify!($number), ".")] $name,)*
-            /// Known by number only.
+            /// An error that has a number but no name in this table.
             Location(i32),
         }
 
         impl Code {
-            /// The code of this number.
+            /// The code with this number; `Location` if the table has no name for it.
             pub fn from_number(number: i32) -> Self {
                 match number {
                     $($number => Code::$name,)*
@@ -173,7 +173,7 @@ impl Code {
         )
     }
 
-    /// Whether the error says that this member's state changed; such replies carry
+    /// Whether the error indicates that this member's state changed. Such replies carry
     /// `topologyVersion`.
     pub fn is_state_change(self) -> bool {
         matches!(

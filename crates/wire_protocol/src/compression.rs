@@ -1,8 +1,10 @@
-//! OP_COMPRESSED with snappy, zlib or zstd. Expanded messages are bounded like plain ones.
+//! OP_COMPRESSED with snappy, zlib or zstd. A decompressed message has the same size limit as an
+//! uncompressed one.
 //!
 //! As in MongoDB, a client may use any of the three without negotiating it, and the `noop`
-//! compressor is rejected. A message is expanded in one call into a buffer of its declared size,
-//! which also serves as the window: a decoder needs only its fixed-size tables besides.
+//! compressor is rejected. A message is decompressed in one call into a buffer of its declared
+//! size. That buffer also serves as the decoder's window, so the decoder allocates only its
+//! fixed-size tables.
 
 use std::io::Write as _;
 
@@ -10,8 +12,9 @@ use flate2::{Decompress, FlushDecompress, Status};
 
 use super::frame::{self, Compressed, FrameError, HEADER_BYTES, Header};
 
-/// Replies are compressed on the thread that serves the connection, so both levels favor speed.
-/// Level 1 of zlib would use fixed Huffman codes.
+/// Replies are compressed on the thread that serves the connection, so the zlib and zstd levels
+/// favor speed. zlib uses level 2 because level 1 has only fixed Huffman codes, which compress
+/// worse.
 const ZLIB_LEVEL: u32 = 2;
 const ZSTD_LEVEL: i32 = 1;
 
@@ -42,11 +45,11 @@ impl Compressor {
     /// The format's highest ratio of expanded to compressed size.
     pub const fn expansion_max(self) -> usize {
         match self {
-            // 64 bytes in 3.
+            // At best, 3 bytes encode 64.
             Self::Snappy => 22,
-            // 258 bytes in 2 bits.
+            // At best, 2 bits encode 258 bytes.
             Self::Zlib => 1032,
-            // 128 KiB in 4 bytes.
+            // At best, 4 bytes encode 128 KiB.
             Self::Zstd => 32_768,
         }
     }
@@ -64,7 +67,8 @@ impl Compressor {
         }
     }
 
-    /// The number of bytes written; `None` if `data` is corrupt or does not fit.
+    /// Decompresses `data` into `out`, and returns the number of bytes written; `None` if `data` is
+    /// corrupt or does not fit.
     fn decompress(self, data: &[u8], out: &mut [u8]) -> Option<usize> {
         match self {
             Self::Snappy => snap::raw::Decoder::new().decompress(data, out).ok(),
@@ -73,13 +77,14 @@ impl Compressor {
                 let status = decoder.decompress(data, out, FlushDecompress::Finish);
                 (status.ok()? == Status::StreamEnd).then(|| decoder.total_out() as usize)
             }
-            // The streaming decoder would allocate the window that the sender asks for.
+            // Use the bulk API: the streaming decoder would allocate a window of whatever size the
+            // sender declares.
             Self::Zstd => zstd::bulk::decompress_to_buffer(data, out).ok(),
         }
     }
 }
 
-/// What an OP_COMPRESSED declares.
+/// The compressor and uncompressed size that an OP_COMPRESSED declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Declared {
     /// The algorithm, which the reply uses too.
@@ -88,8 +93,9 @@ pub struct Declared {
     pub length: usize,
 }
 
-/// Reads the declaration from the `start` of a message, so that memory can be reserved for it.
-/// Rejects a size that no message of `header.length` bytes can expand to.
+/// Reads the compressor and uncompressed size from `start`, the first bytes of a message, so that
+/// the caller can reserve memory for it. Rejects a size that no message of `header.length` bytes
+/// can expand to.
 pub fn declared(header: Header, start: &[u8]) -> Result<Declared, FrameError> {
     let shell = frame::parse_compressed(start)?;
     let compressor = Compressor::ALL
@@ -106,7 +112,8 @@ pub fn declared(header: Header, start: &[u8]) -> Result<Declared, FrameError> {
     })
 }
 
-/// Expands `message` into `expanded` as the plain message it stands for, header included.
+/// Decompresses `message` into `expanded` as the equivalent uncompressed message, including its
+/// header.
 pub fn expand(
     header: Header,
     message: &[u8],
@@ -134,7 +141,8 @@ pub fn expand(
     Header::parse(expanded)
 }
 
-/// Appends `message`, a plain OP_MSG with its header, compressed.
+/// Compresses `message`, an OP_MSG with its header, and appends it to `out` as an OP_COMPRESSED. If
+/// compression fails, the message is appended unchanged.
 pub fn compress(
     out: &mut Vec<u8>,
     compressor: Compressor,

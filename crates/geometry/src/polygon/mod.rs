@@ -1,8 +1,9 @@
 //! Polygons on the sphere.
 //!
-//! Rings are oriented so that the interior is on their left. A chain that crosses no edge of a
-//! polygon can change sides only at a vertex that they share. The predicates therefore look for
-//! crossings, examine shared vertices, and locate a vertex of each chain.
+//! Rings are oriented so that the interior is on their left. A chain (a line or a ring) that
+//! crosses no edge of a polygon can pass between inside and outside only at a vertex that it shares
+//! with the polygon. The predicates therefore search for crossings, examine shared vertices, and
+//! test whether one vertex of each chain is inside.
 
 mod validate;
 
@@ -17,7 +18,8 @@ use crate::edge::Edge;
 use crate::orientation::{is_left, is_swept_in_order};
 use crate::vector::{Bounds, Vector};
 
-/// A ring along a great circle keeps its direction despite rounding.
+/// The rounding tolerance of `curvature`. A ring along a great circle has a curvature of zero, and
+/// rounding must not reverse its direction.
 const CURVATURE_ERROR: f64 = 1e-14;
 /// How far a line's vertex may be beyond a ring that it is meant to touch, in radians (6 µm).
 const LINE_END_TOLERANCE: f64 = 1e-12;
@@ -26,17 +28,17 @@ const LINE_END_TOLERANCE: f64 = 1e-12;
 pub(crate) struct Polygon {
     /// The exterior ring, then the holes.
     rings: Chains,
-    /// Encloses the interior as well as the rings.
+    /// A bounding box of the rings and the interior.
     bounds: Bounds,
     winding: Winding,
 }
 
-/// Which side of a ring it encloses.
+/// Which of the two areas that a ring bounds is its interior.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Winding {
-    /// The smaller one.
+    /// The smaller area, regardless of the ring's direction.
     Any,
-    /// The left one, even if it exceeds a hemisphere: MongoDB's "big polygon".
+    /// The area on the left, even if it exceeds a hemisphere: MongoDB's "big polygon".
     Strict,
 }
 
@@ -45,9 +47,9 @@ pub(crate) enum Winding {
 enum Side {
     Inside,
     Outside,
-    /// It is an edge of the polygon.
+    /// The edge coincides with an edge of the polygon, in the same direction.
     Along,
-    /// It is an edge of the polygon in reverse.
+    /// The edge coincides with an edge of the polygon, in the opposite direction.
     Against,
     Crossing,
 }
@@ -60,7 +62,8 @@ struct Trace {
 }
 
 impl Polygon {
-    /// Each ring is closed, has three edges or more, and no two adjacent vertices are equal.
+    /// Builds and validates a polygon. Each ring must be closed, and have at least three edges and
+    /// no two equal adjacent vertices.
     pub fn new(mut rings: Vec<Vec<Vector>>, winding: Winding) -> Result<Polygon, DocumentError> {
         let mut reversed = Vec::with_capacity(rings.len());
         let mut exceeds_hemisphere = false;
@@ -80,7 +83,8 @@ impl Polygon {
             winding,
         };
         validate::check(&polygon, &reversed)?;
-        // A coordinate has its extremes on the rings or where its axis pierces the interior.
+        // Extend the bounds to the interior. Each coordinate has its extremes either on the rings,
+        // or where its axis passes through the interior.
         let outline = polygon.bounds;
         let diameter_squared = (outline.max - outline.min).length_squared();
         let is_small = !exceeds_hemisphere && diameter_squared < 1.0;
@@ -157,7 +161,8 @@ impl Polygon {
         })
     }
 
-    /// The side of an edge of another polygon; None if it stays on the side of its predecessor.
+    /// The side of edge `number` of another polygon's `rings`; `None` if it is on the same side as
+    /// the previous edge of its ring.
     fn side_of_ring(&self, rings: &Chains, number: usize) -> Option<Side> {
         let edge = rings.edge(number);
         match self.trace(edge, 0..0) {
@@ -169,7 +174,8 @@ impl Polygon {
         }
     }
 
-    /// A line that ends or turns on a ring does not cross it, whichever way its vertex was rounded.
+    /// The side of one edge of a line. A line that ends or turns on a ring does not count as
+    /// crossing it, whichever way its vertex was rounded.
     fn side_of_line(&self, edge: Edge) -> Side {
         let trace = self.trace(edge, 0..0);
         if trace.crossings == 0 {
@@ -196,7 +202,8 @@ impl Polygon {
         self.is_reached_inside(self.rings.vertex_near(point), point, 0..0)
     }
 
-    /// Locates `end` by the parity of the crossings on the way from the vertex `start`.
+    /// Whether `end` is inside the polygon, decided by the parity of the crossings on the way from
+    /// `start`, a vertex of the polygon. The `ignored` edges do not count.
     fn is_reached_inside(&self, start: Vector, end: Vector, ignored: Range<usize>) -> bool {
         if start == end {
             return true;
@@ -205,12 +212,14 @@ impl Polygon {
         (trace.departure == Some(Side::Outside)) != trace.crossings.is_multiple_of(2)
     }
 
-    /// Follows `edge` through the edges of the rings other than `ignored`.
+    /// Counts the ring edges that `edge` crosses, and finds the side on which it starts. Skips the
+    /// `ignored` edges.
     fn trace(&self, edge: Edge, ignored: Range<usize>) -> Trace {
         let mut crossings = 0;
         let mut shared = None;
-        // Of the edges at `edge.start`, the first one clockwise from `edge` decides its side. This
-        // is the far end of that edge, and the side.
+        // Among the ring edges that touch `edge.start`, the first one clockwise from `edge` decides
+        // on which side `edge` starts. `clockwise` holds the far end of the best candidate so far,
+        // and the side that it implies.
         let mut clockwise: Option<(Vector, Side)> = None;
         self.rings.any_meeting(edge, |number, own| {
             if ignored.contains(&number) {
@@ -240,8 +249,8 @@ impl Polygon {
     }
 }
 
-/// The sum of the left turns of a closed ring. By the Gauss-Bonnet theorem, the area on its left is
-/// 2π minus this.
+/// The sum of the turning angles of a closed ring, with left turns positive. By the Gauss-Bonnet
+/// theorem, the area on the ring's left is 2π minus this sum.
 fn curvature(ring: &[Vector]) -> f64 {
     let mut incoming = Edge {
         start: ring[ring.len() - 2],

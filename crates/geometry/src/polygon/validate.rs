@@ -8,7 +8,8 @@ use document::{DocumentError, work};
 use super::{Polygon, Side};
 use crate::chains::Chains;
 
-/// `reversed` marks the rings that were reversed; the messages use the numbering of the input.
+/// Validates the rings of `polygon`. `reversed` marks the rings whose direction was reversed, so
+/// that error messages can number edges and vertices as in the input.
 pub(super) fn check(polygon: &Polygon, reversed: &[bool]) -> Result<(), DocumentError> {
     let rings = &polygon.rings;
     let mut checker = Checker {
@@ -59,7 +60,8 @@ struct Checker<'a> {
     starts_at_contact: Vec<bool>,
 }
 
-/// An edge and its first vertex, numbered as in the input without repeated vertices.
+/// The position of an edge and its first vertex, for error messages. They are numbered as in the
+/// input, without counting consecutive duplicate vertices.
 struct Position {
     ring: usize,
     edge: usize,

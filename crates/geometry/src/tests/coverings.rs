@@ -7,7 +7,8 @@ use crate::cell::Cell;
 use crate::{Annulus, CellId, Grid, Point};
 
 const SEEDS: u64 = 100;
-/// The poles, the antimeridian, a corner and an edge of the cube, and an ordinary place.
+/// Centers for the scenes: the origin, the antimeridian, the poles, a corner and an edge of the
+/// cube, and an ordinary place.
 const CENTERS: [Position; 7] = [
     [0., 0.],
     [180., 0.],
@@ -18,7 +19,8 @@ const CENTERS: [Position; 7] = [
     [13.4, 52.5],
 ];
 
-/// Shapes take their vertices from a few positions, so that they often share vertices and edges.
+/// A generator of random shapes. They take their vertices from a few positions, so that they often
+/// share vertices and edges.
 struct Scene {
     random: Random,
     positions: Vec<Position>,
@@ -179,8 +181,8 @@ fn cell_ids_nest() {
     }
 }
 
-/// Indexes store these cells, and log entries depend on these answers and charges. A change needs a
-/// new edition; do not just accept the new fingerprint.
+/// Indexes store these cells, and log entries depend on these results and work charges. A change
+/// needs a new `document::Edition`; do not just accept the new fingerprint.
 #[test]
 fn fingerprint() {
     let mut digest = 0;

@@ -1,4 +1,5 @@
-//! Work grows about linearly with the size of a shape, and logarithmically for a prepared one.
+//! Checks that work grows about linearly with the size of a shape, and that a test against an
+//! already parsed shape takes logarithmic work.
 
 use std::f64::consts::TAU;
 

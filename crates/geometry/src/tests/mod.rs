@@ -36,7 +36,7 @@ fn line(vertices: &[Position]) -> RawBson {
     object("LineString", positions(vertices))
 }
 
-/// Closes each ring.
+/// The coordinates of a polygon. Closes each ring by repeating its first vertex.
 fn rings(rings: &[&[Position]]) -> RawBson {
     array(rings.iter().map(|it| positions(&[it, &it[..1]].concat())))
 }
@@ -55,7 +55,7 @@ fn collection(members: impl IntoIterator<Item = RawBson>) -> RawBson {
     rawbson!({ "type": "GeometryCollection", "geometries": array(members) })
 }
 
-/// Counterclockwise from the south-west corner.
+/// The corners of a rectangle, counterclockwise from the south-west.
 fn rectangle(west: i32, south: i32, east: i32, north: i32) -> [Position; 4] {
     [[west, south], [east, south], [east, north], [west, north]].map(|it| it.map(f64::from))
 }

@@ -203,8 +203,10 @@ impl Actions {
         Ok(actions)
     }
 
-    /// The set to store in a role of a cluster at `feature_level`. An older member fails every
-    /// command of a user whose role names an action that it does not know.
+    /// The actions to store in a role while the cluster is at `feature_level`. An older member
+    /// fails every command of a user whose role names an action that the member does not know.
+    /// Below the required level, the newer actions are therefore removed from `anyAction`, and
+    /// rejected if they are named explicitly.
     pub fn for_feature_level(self, feature_level: u32) -> Result<Actions, Failure> {
         const NEEDED: u32 = 7;
         let older = self.without(action_set!("querySettings", "setClusterParameter"));

@@ -6,7 +6,7 @@ use super::privileges::{Grants, Privilege, Resource};
 use super::{CONFIGURATION, PROFILE, VERSION};
 use super::{ROLES, USERS};
 
-/// MongoDB stores JavaScript functions here; its tools read the collection.
+/// The collection in which MongoDB stores JavaScript functions. MongoDB's tools read it.
 const SCRIPTS: &str = "system.js";
 
 const FIND: Actions = actions!("find");
@@ -214,7 +214,7 @@ pub(super) fn grants(role: &str, database: &str) -> Option<Grants> {
     Some(grants)
 }
 
-/// An empty name is a wildcard; see [`Resource::Collections`].
+/// A privilege on a collection. An empty name is a wildcard; see [`Resource::Collections`].
 fn on(database: &str, collection: &str, actions: Actions) -> Privilege {
     let resource = Resource::collection(database, collection);
     Privilege { resource, actions }

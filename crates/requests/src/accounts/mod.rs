@@ -10,7 +10,7 @@ pub mod users;
 
 pub use crate::action_set as actions;
 
-/// The location of users and roles.
+/// The database that stores users and roles.
 pub const DATABASE: &str = "admin";
 /// The collection of users.
 pub const USERS: &str = "system.users";

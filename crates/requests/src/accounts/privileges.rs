@@ -1,4 +1,4 @@
-//! Actions on resources, as roles grant them and commands need them.
+//! Privileges (actions on resources): those that roles grant, and those that commands require.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use database::values;
@@ -38,9 +38,9 @@ pub enum Target {
     Database(String),
     /// One collection.
     Collection {
-        /// Its database.
+        /// The collection's database.
         database: String,
-        /// Its name.
+        /// The collection's name.
         collection: String,
     },
 }
@@ -101,7 +101,7 @@ impl Need {
         Need::collection(namespace, actions!("find"))
     }
 
-    /// See [`Need::CannotRead`].
+    /// Requires that the user cannot read a collection; see [`Need::CannotRead`].
     pub fn cannot_read(namespace: &Namespace) -> Need {
         Need::CannotRead(Target::collection(
             &namespace.database,
@@ -114,12 +114,12 @@ impl Need {
         Need::All(needs.into_iter().collect())
     }
 
-    /// Requires both.
+    /// Requires both this condition and `other`.
     pub fn and(self, other: Need) -> Need {
         Need::All(vec![self, other])
     }
 
-    /// Requires either.
+    /// Requires this condition or `other`.
     pub fn or(self, other: Need) -> Need {
         Need::Any(vec![self, other])
     }
@@ -191,7 +191,7 @@ impl Resource {
         match self {
             Resource::Any => true,
             Resource::Cluster => false,
-            // A view cannot have a reserved name.
+            // A view's name cannot start with `system.`.
             Resource::Collections { collection, .. } => {
                 !collection.starts_with("system.")
                     && self.covers(&Target::collection(database, collection))
@@ -278,7 +278,7 @@ impl Privilege {
         listed.into_iter().map(Privilege::parse).collect()
     }
 
-    /// Writes it as an element of an open array.
+    /// Appends `{resource, actions}` to the open array.
     pub fn push(&self, fields: &mut DocumentWriter) {
         fields.push_open_document();
         self.resource.write(fields);

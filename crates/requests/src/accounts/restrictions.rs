@@ -1,8 +1,9 @@
 //! `authenticationRestrictions`: the addresses from and to which a user may connect.
 //!
-//! A connection meets a list if it meets any one restriction in it, and a restriction if each of its
-//! fields has a range with the connection's address. A user's connection must meet the user's own
-//! list and the list of every role that the user holds or inherits.
+//! A connection satisfies a list if it satisfies any one restriction in it. It satisfies a
+//! restriction if each field that is present has a range that contains the corresponding address. A
+//! user's connection must satisfy the user's own list, and the list of every role that the user
+//! holds or inherits.
 
 use std::net::IpAddr;
 
@@ -30,7 +31,7 @@ pub struct Endpoints {
 #[derive(Debug, Clone, Default)]
 pub struct Restrictions(Vec<Restriction>);
 
-/// At least one field is present. A field without ranges matches no address.
+/// One restriction, with at least one field present. A field with an empty list matches no address.
 #[derive(Debug, Clone, Default)]
 struct Restriction {
     client: Option<Vec<Range>>,
@@ -40,14 +41,15 @@ struct Restriction {
 /// An address, or a network in CIDR notation.
 #[derive(Debug, Clone)]
 struct Range {
-    /// As the user wrote it.
+    /// The original text, which is stored and shown unchanged.
     text: String,
     address: IpAddr,
     prefix_bits: u32,
 }
 
 impl Restrictions {
-    /// Parses the field's value; `path` names it in errors.
+    /// Parses the value of `authenticationRestrictions`. `path` is the field's name in error
+    /// messages.
     pub fn parse(path: &str, value: RawBsonRef<'_>) -> Result<Restrictions, Failure> {
         let mut list = Vec::new();
         for (position, item) in values::array(path, value)?.into_iter().enumerate() {
@@ -70,8 +72,8 @@ impl Restrictions {
         self.0.is_empty()
     }
 
-    /// A connection over a Unix domain socket has no endpoints. As in MongoDB, it meets no
-    /// restriction.
+    /// Whether a connection with these endpoints is allowed. A Unix domain socket has no endpoints,
+    /// so, as in MongoDB, it is allowed only if the list is empty.
     pub fn allow(&self, endpoints: Option<Endpoints>) -> bool {
         self.is_empty() || endpoints.is_some_and(|ends| self.0.iter().any(|it| it.allows(ends)))
     }
@@ -152,7 +154,7 @@ impl Restriction {
 }
 
 impl Range {
-    /// The errors are MongoDB's.
+    /// Parses an address with an optional prefix length. The error messages are MongoDB's.
     fn parse(text: &str) -> Result<Range, &'static str> {
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => (address, Some(prefix)),
@@ -172,7 +174,8 @@ impl Range {
         })
     }
 
-    /// A dual-stack socket reports IPv4 addresses as mapped; they count as IPv4.
+    /// Whether `address` is in the range. An IPv4-mapped IPv6 address, as a dual-stack socket
+    /// reports it, counts as IPv4.
     fn contains(&self, address: IpAddr) -> bool {
         let common_bits = match (self.address, address.to_canonical()) {
             (IpAddr::V4(own), IpAddr::V4(it)) => (own.to_bits() ^ it.to_bits()).leading_zeros(),

@@ -26,11 +26,11 @@ pub struct RoleName {
 /// A user-defined role.
 #[derive(Debug, Clone, Default)]
 pub struct RoleRecord {
-    /// Its own privileges, without inherited ones.
+    /// The role's own privileges, without inherited ones.
     pub privileges: Vec<Privilege>,
-    /// The roles that it inherits from directly.
+    /// The roles that this role inherits from directly.
     pub roles: Vec<RoleName>,
-    /// Its own `authenticationRestrictions`.
+    /// The role's own `authenticationRestrictions`, without inherited ones.
     pub restrictions: Restrictions,
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Display for RoleName {
 }
 
 impl RoleName {
-    /// Does not check that the role exists.
+    /// Builds a role name, without checking that the role exists.
     pub fn new(role: &str, database: &str) -> RoleName {
         RoleName {
             role: role.to_owned(),
@@ -49,12 +49,12 @@ impl RoleName {
         }
     }
 
-    /// The `_id` of its document.
+    /// The `_id` of the role's document.
     pub fn id(&self) -> String {
         format!("{}.{}", self.database, self.role)
     }
 
-    /// Parses a role name in `database`, or `{role, db}`.
+    /// Parses `{role, db}`, or a plain name, which means a role of `database`.
     pub fn parse(value: RawBsonRef<'_>, database: &str) -> Result<RoleName, Failure> {
         if let RawBsonRef::String(role) = value {
             return Ok(RoleName::new(role, database));
@@ -93,7 +93,8 @@ impl RoleName {
 
     /// Fails if the role does not exist.
     pub fn check(&self, snapshot: &Snapshot) -> Result<(), Failure> {
-        // An empty database name is a wildcard, which would turn `read` into `readAnyDatabase`.
+        // Reject an empty database name: it acts as a wildcard, and would turn `read` into
+        // `readAnyDatabase`.
         if self.database.is_empty() {
             return Err(self.not_found());
         }
@@ -170,7 +171,7 @@ impl RoleRecord {
     }
 }
 
-/// The user-defined roles of one database, or of all.
+/// The user-defined roles of `database`, or of all databases if it is `None`.
 pub fn made_in(snapshot: &Snapshot, database: Option<&str>) -> Result<Vec<RoleName>, Failure> {
     let mut names = Vec::new();
     for document in all_stored(snapshot, ROLES)? {
@@ -211,7 +212,7 @@ pub fn resolve(
     Ok((grants, seen))
 }
 
-/// The restrictions of each user-defined role among `roles` and those that they inherit.
+/// The restrictions of each user-defined role among `roles`, including inherited roles.
 pub fn restrictions(snapshot: &Snapshot, roles: &[RoleName]) -> Result<Vec<Restrictions>, Failure> {
     let mut lists = Vec::new();
     for name in resolve(snapshot, roles)?.1 {
@@ -220,7 +221,7 @@ pub fn restrictions(snapshot: &Snapshot, roles: &[RoleName]) -> Result<Vec<Restr
     Ok(lists)
 }
 
-/// Parses a role of a dump.
+/// Parses a role document from a dump.
 pub fn imported(document: &RawDocument) -> Result<(RoleName, RoleRecord), Failure> {
     let name = RoleName::new(document.get_str("role")?, document.get_str("db")?);
     let record = RoleRecord::parse(document, &name.database)?;

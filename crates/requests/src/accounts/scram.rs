@@ -9,8 +9,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 pub use wire_protocol::scram::Mechanism;
 
 const NONCE_BYTES: usize = 24;
-/// An exchange keeps several copies of the first message, before authentication and outside the
-/// memory budget. A user name has at most 2 KiB.
+/// The size limit of the client-first message. An exchange keeps several copies of it, for a client
+/// that is not yet authenticated and outside the memory budget. The limit leaves room for the
+/// longest user name, 2 KiB.
 const FIRST_MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// A failed SCRAM exchange.
@@ -78,7 +79,7 @@ impl Credentials {
     }
 }
 
-/// An exchange after its first message.
+/// The server's state of a SCRAM exchange, between the client-first and client-final messages.
 #[derive(Debug)]
 pub struct Exchange {
     /// The user name that the client sent.
@@ -113,8 +114,8 @@ fn field<'t>(text: &'t str, name: &str) -> Option<&'t str> {
 }
 
 impl Exchange {
-    /// Replies to the client-first message. `credentials` is `None` if the user does not exist or
-    /// has none for `mechanism`.
+    /// Starts an exchange, and returns it with the server-first message. `credentials` is `None` if
+    /// the user does not exist or has no credentials for `mechanism`.
     pub fn begin(
         mechanism: Mechanism,
         first: &[u8],
@@ -146,7 +147,7 @@ impl Exchange {
         Ok((exchange, answer))
     }
 
-    /// Whether the proof is checked against one of these credentials.
+    /// Whether the credentials that this exchange checks the proof against are among `credentials`.
     pub fn uses_one_of(&self, credentials: &[Credentials]) -> bool {
         credentials.contains(&self.credentials)
     }
@@ -181,7 +182,7 @@ impl Exchange {
 mod tests {
     use super::*;
 
-    /// RFC 7677, section 3, with its salt and nonces.
+    /// The example exchange of RFC 7677, section 3, with its salt and nonces.
     #[test]
     fn the_exchange_of_the_rfc_succeeds_and_a_wrong_proof_does_not() {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");

@@ -30,15 +30,15 @@ pub struct UserName {
 /// A stored user.
 #[derive(Debug, Clone)]
 pub struct User {
-    /// Unique among the current users.
+    /// The name and database, which are unique among existing users.
     pub name: UserName,
     /// A random id that distinguishes this user from an earlier one of the same name.
     pub id: [u8; 16],
-    /// One for each SCRAM mechanism.
+    /// The stored credentials, one set for each of the user's SCRAM mechanisms.
     pub credentials: Vec<Credentials>,
     /// The roles granted directly.
     pub roles: Vec<RoleName>,
-    /// Its own `authenticationRestrictions`.
+    /// The user's own `authenticationRestrictions`, without those of its roles.
     pub restrictions: Restrictions,
     /// `customData`, which the server does not interpret.
     pub custom_data: Option<RawDocumentBuf>,
@@ -51,7 +51,7 @@ impl std::fmt::Display for UserName {
 }
 
 impl UserName {
-    /// Does not check that the user exists.
+    /// Builds a user name, without checking that the user exists.
     pub fn new(user: &str, database: &str) -> UserName {
         UserName {
             user: user.to_owned(),
@@ -91,8 +91,8 @@ pub fn all(snapshot: &Snapshot) -> Result<Vec<User>, Failure> {
         .collect()
 }
 
-/// Whether the cluster has ever had a user. The first user creates the collection, which cannot be
-/// dropped, so the answer survives `dropUser`, restarts and failovers.
+/// Whether the cluster has ever had a user. Creating the first user creates `system.users`, which
+/// cannot be dropped, so the answer survives `dropUser`, restarts and failovers.
 pub fn ever_existed(snapshot: &Snapshot) -> bool {
     snapshot
         .collection(&Namespace::new(DATABASE, USERS))
@@ -217,7 +217,7 @@ fn parse_credentials(mechanism: Mechanism, kept: &RawDocument) -> Result<Credent
     })
 }
 
-/// Parses a user of a dump.
+/// Parses a user document from a dump.
 pub fn imported(document: &RawDocument) -> Result<User, Failure> {
     let user = User::parse(document)?;
     Ok(User {

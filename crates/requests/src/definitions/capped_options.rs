@@ -9,7 +9,8 @@ use super::storage_options;
 use crate::failure::{Code, Failure};
 use crate::request::Request;
 
-/// The options `capped`, `size` and `max` of `create`, which are listed before all others.
+/// Parses the `capped`, `size` and `max` options of `create`. They come first in a collection's
+/// listed options.
 pub(super) fn create_options(request: &Request<'_>) -> Result<RawDocumentBuf, Failure> {
     let limits = limits(request, "size", "max")?;
     let invalid = |message| Err(Failure::new(Code::InvalidOptions, message));
@@ -34,7 +35,7 @@ pub(super) fn create_options(request: &Request<'_>) -> Result<RawDocumentBuf, Fa
     if limits.get("size")?.is_none() {
         return invalid("the 'size' field is required when 'capped' is true");
     }
-    // MongoDB accepts the options for a view, and drops them.
+    // MongoDB accepts these options for a view, but does not store them.
     if request.field("viewOn")?.is_none() {
         options.append(cstr!("capped"), true);
         append_all(&mut options, &limits)?;
@@ -42,7 +43,7 @@ pub(super) fn create_options(request: &Request<'_>) -> Result<RawDocumentBuf, Fa
     Ok(options)
 }
 
-/// The options `size` and `max`, from the request's fields of the given names.
+/// Parses the request's `size_field` and `max_field` into the collection options `size` and `max`.
 pub fn limits(
     request: &Request<'_>,
     size_field: &str,

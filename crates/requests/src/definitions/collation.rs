@@ -1,6 +1,8 @@
-//! Normalizes clients' collations, and accepts them as MongoDB lists them and dumps repeat them,
-//! with MongoDB's ICU version. The collection or index uses this server's rules instead, and is
-//! listed with their version.
+//! Normalizes the collations that clients send.
+//!
+//! A collation from a MongoDB listing or dump includes MongoDB's ICU version, which is accepted and
+//! removed. The collection or index uses this server's collation rules instead, and is listed with
+//! their version.
 
 use bson::RawDocumentBuf;
 use bson::raw::{CString, RawBsonRef, RawDocument, cstr};
@@ -11,7 +13,7 @@ use crate::failure::Failure;
 /// The collation version of every MongoDB release that has collations.
 const THEIR_VERSION: &str = "57.1";
 
-/// A collation without MongoDB's `version` field.
+/// Normalizes a collation, and removes its `version` field if that is MongoDB's ICU version.
 pub(super) fn adopted(collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut adopted = RawDocumentBuf::new();
     for field in &normalized_collation(collation)? {
@@ -39,10 +41,11 @@ pub fn adopted_index(spec: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     Ok(adopted_spec)
 }
 
-/// A client's collation in the form that every release parses, because it may reach the log: null
-/// options are omitted and `strength` is an integer.
+/// Converts a client's collation to the form that every release can parse, because the collation
+/// may be written to the log. Null options are omitted, and `strength` becomes an integer.
 pub fn normalized_collation(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
-    // Omitting all fields would turn an invalid collation into the simple one.
+    // Leave a collation without a locale unchanged. Omitting its null fields could leave an empty
+    // document, which would turn an invalid collation into the simple one.
     if given.get("locale")?.is_none_or(values::is_absent) {
         return Ok(given.to_owned());
     }

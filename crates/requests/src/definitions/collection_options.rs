@@ -21,8 +21,8 @@ pub const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 /// The option that enables pre-images and post-images for change streams.
 pub const IMAGES: &str = "changeStreamPreAndPostImages";
 
-/// The command's options, in the order in which they are listed. `changed` is the target of
-/// `collMod`, if it exists.
+/// Parses the command's options, and returns them in the order in which `listCollections` shows
+/// them. `changed` is the collection that a `collMod` modifies, if it exists.
 pub fn read(
     request: &Request<'_>,
     view: Option<ViewDefinition<'_>>,
@@ -74,8 +74,8 @@ pub fn read(
     Ok(options)
 }
 
-/// Appends the default `validationLevel` and `validationAction` unless `options` or the `stored`
-/// ones have them.
+/// Appends the default `validationLevel` and `validationAction` to `options`, unless the field is
+/// already in `options` or `stored`.
 pub fn add_validation_defaults(options: &mut RawDocumentBuf, stored: &RawDocument) {
     for (name, default) in [("validationLevel", "strict"), ("validationAction", "error")] {
         if raw::field(options, name)
@@ -140,7 +140,7 @@ fn read_view(
         let message = "'viewOn' is not a valid collection name";
         return Err(Failure::new(Code::InvalidNamespace, message));
     }
-    // A part of the view that `collMod` omits keeps its value.
+    // If `collMod` omits `viewOn` or `pipeline`, the view keeps its current value.
     let before = changed.and_then(|collection| collection.rules.view.as_ref());
     let Some(source) = on.or(before.map(|view| view.on.as_str())) else {
         return invalid("'pipeline' requires 'viewOn' to also be specified");
@@ -168,7 +168,7 @@ fn read_view(
     Ok(())
 }
 
-/// `cstore: {autoIncrement, timestamps, required}`.
+/// Parses this server's extension options, `cstore: {autoIncrement, timestamps, required}`.
 fn read_own(own: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut options = RawDocumentBuf::new();
     for element in own {
@@ -247,7 +247,8 @@ fn read_timestamps(given: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     Ok(names)
 }
 
-/// A field that the server generates. It cannot be `_id`, which drivers generate.
+/// Parses the name of a field whose value the server generates. It cannot be `_id`, which drivers
+/// generate.
 fn own_field<'a>(option: &str, value: RawBsonRef<'a>) -> Result<&'a str, Failure> {
     match field_name(option, value)? {
         "_id" => Err(Failure::bad_value(format!(

@@ -71,10 +71,12 @@ pub fn plan(
     storage_options::add(request, &mut options)?;
     time_series_options::add(request, edition, &mut options)?;
     if edition < Edition::Fourth {
-        // An older leader compares a repeated `create` with these options.
+        // A leader of an older release adds these defaults to a repeated `create` before it
+        // compares it with the stored options, so the stored options must include them.
         options = with_validation_defaults(&options);
     }
-    // Repeating a `create` succeeds also if the stored options spell out the defaults.
+    // A repeated `create` must also succeed if it differs from the stored options only in explicit
+    // validation defaults.
     if let Some(existing) = snapshot.collection(&namespace)
         && with_validation_defaults(&existing.options) == with_validation_defaults(&options)
     {
@@ -91,7 +93,7 @@ fn with_validation_defaults(options: &RawDocument) -> RawDocumentBuf {
     complete
 }
 
-/// Whether a collation is that of the new collection.
+/// A predicate that tests whether a collation equals that of the new collection.
 type IsOwnCollation<'a> = &'a dyn Fn(&RawDocument) -> Result<bool, Failure>;
 
 /// Rejects options that contradict each other or the collection.

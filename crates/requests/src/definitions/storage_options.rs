@@ -1,7 +1,7 @@
 //! The storage options of `create`.
 //!
-//! `clusteredIndex` chooses the clustered layout. Options for MongoDB's storage engine are stored
-//! and listed without effect, as on a MongoDB member with another engine.
+//! `clusteredIndex` chooses the clustered layout. Options for MongoDB's storage engine (WiredTiger)
+//! are stored and listed but have no effect, as on a MongoDB member with another engine.
 
 use bson::raw::{CStr, RawDocument, cstr};
 use bson::{RawDocumentBuf, rawdoc};
@@ -81,7 +81,7 @@ fn add_engine(
     Ok(())
 }
 
-/// Options are keyed by engine name.
+/// Validates a `storageEngine` document, which maps engine names to their options.
 fn check_engine(engine: &RawDocument) -> Result<(), Failure> {
     for element in engine {
         let (name, value) = element?;

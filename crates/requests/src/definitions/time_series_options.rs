@@ -11,7 +11,7 @@ use crate::failure::{Code, Failure};
 use crate::request::Request;
 
 const EXPIRY: &str = "expireAfterSeconds";
-/// Accepted without effect: it describes MongoDB's buckets.
+/// An option that is accepted but has no effect, because it describes MongoDB's internal buckets.
 pub const MIXED_SCHEMA: &str = "timeseriesBucketsMayHaveMixedSchemaData";
 
 /// Options that a time series collection cannot have.
@@ -28,7 +28,7 @@ const EXCLUDED: &[&str] = &[
     OWN_OPTIONS,
 ];
 
-/// Fails if `create` asks for a time series together with an option that excludes it.
+/// Fails if `create` asks for a time series together with an incompatible option.
 pub(super) fn check_create(request: &Request<'_>) -> Result<(), Failure> {
     if request.field("timeseries")?.is_none() {
         return Ok(());
@@ -70,7 +70,7 @@ pub fn add_changes(
     edition: Edition,
     changes: &mut RawDocumentBuf,
 ) -> Result<(), Failure> {
-    // Null does not stand for a missing value here.
+    // Read the body directly: `Request::field` treats null as missing, but here null is an error.
     let expiry = request.body.get(EXPIRY)?;
     if let Some(value) = expiry.filter(|value| value.as_str().is_none()) {
         values::number("collMod.expireAfterSeconds", value)?;
@@ -139,7 +139,7 @@ fn check_id_expiry(is_clustered: bool, edition: Edition) -> Result<(), Failure> 
             format!("'{EXPIRY}' is only supported on time-series and clustered collections");
         return Err(Failure::new(Code::InvalidOptions, message));
     }
-    // An older leader would never delete the documents.
+    // A leader of an older release would never delete the expired documents.
     if edition < Edition::Fourth {
         let what = format!("below feature level 9, '{EXPIRY}' on a clustered collection");
         return Err(Failure::not_supported(what));

@@ -1,6 +1,7 @@
 //! The `viewOn` and `pipeline` options of `create` and `collMod`, and the privileges they need.
 //!
-//! Reading a view needs no privilege on its sources, so those are checked when it is defined.
+//! Reading a view needs no privilege on its source collections, so access to the sources is checked
+//! when the view is defined.
 
 use bson::raw::{RawArray, RawBsonRef};
 use database::values;
@@ -21,7 +22,7 @@ pub struct ViewDefinition<'a> {
 }
 
 impl<'a> ViewDefinition<'a> {
-    /// `None` if the command does not define a view.
+    /// Parses `viewOn` and `pipeline`; `None` if the command has neither.
     pub fn parse(request: &Request<'a>) -> Result<Option<Self>, Failure> {
         let pipeline = request
             .field("pipeline")?
@@ -39,16 +40,18 @@ impl<'a> ViewDefinition<'a> {
         self.on.is_some() && self.pipeline.is_some()
     }
 
-    /// A user who can read the view must be able to read its sources. A user who cannot, such as
-    /// one with the role `restore`, may define it on anything except users and roles.
+    /// The privileges needed to define `view`. A user who can read the view must be able to read
+    /// its sources. A user who cannot read it, such as one with the `restore` role, may define it
+    /// on any collection except those of users and roles.
     pub fn need(&self, view: &Namespace) -> Result<Need, Failure> {
         let mut sources = Vec::from_iter(self.on.map(str::to_owned));
         if let Some(pipeline) = self.pipeline {
             let context = Context::checking().with_user_roles(Default::default());
             sources.extend(foreign_reads(pipeline, &context)?);
         }
-        // Another view can be defined on this one, so the user must not be able to read that
-        // either. This would not restrain a user who can grant roles on the database.
+        // The user could define a second view on this one, so the user must be unable to read any
+        // view in the database. That check is waived for a user with `grantRole` on the database,
+        // who could get read access anyway.
         let is_undisclosed = Need::CannotReadViews(view.database.clone())
             .or(Need::cannot_read(view).and(Need::database(&view.database, actions!("grantRole"))));
         Ok(Need::all(sources.into_iter().map(|source| {

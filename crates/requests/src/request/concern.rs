@@ -8,7 +8,7 @@ use node::TagCounts;
 use super::{bounded_name, unknown_field};
 use crate::failure::{Code, Failure};
 
-/// Bounds the work that a client can ask for with `w: {tag: count, …}`.
+/// The maximum number of tags in `w: {tag: count, …}`, which bounds the work of checking it.
 const TAGS_MAX: usize = 64;
 
 /// Reads a write concern.
@@ -20,12 +20,13 @@ pub fn write_concern(value: RawBsonRef<'_>) -> Result<WriteConcern, Failure> {
         match name {
             "w" => concern.w = acknowledgement(value)?,
             "wtimeout" | "wtimeoutMS" => concern.timeout_ms = timeout_ms(value)?,
-            // Both always hold, because every acknowledged write is durable on a majority.
+            // `j` and `fsync` have no effect: every acknowledged write is already durable on a
+            // majority.
             "j" | "fsync" => {
                 values::boolean(name, value)?;
             }
             "provenance" => check_provenance(value)?,
-            // Old drivers copy the whole `getLastError` command.
+            // Old drivers send the whole `getLastError` command as the write concern.
             "getLastError" | "getlasterror" => {}
             other => return Err(unknown_field("writeConcern", other)),
         }
@@ -51,7 +52,7 @@ pub(super) fn check_provenance(value: RawBsonRef<'_>) -> Result<(), Failure> {
     }
 }
 
-/// As in MongoDB, a value that is not a number means no timeout.
+/// Parses `wtimeout`. As in MongoDB, a value that is not a number means no timeout.
 fn timeout_ms(value: RawBsonRef<'_>) -> Result<Option<u64>, Failure> {
     let ms = values::coerced("wtimeout", value).unwrap_or(0);
     if ms > i64::from(i32::MAX) {

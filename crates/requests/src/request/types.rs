@@ -1,7 +1,8 @@
 //! The BSON types that a command declares for its fields.
 //!
-//! A handler checks the type of a field when it reads the field. A declaration covers the rest:
-//! fields that are stricter than their accessor, have no effect, or are unsupported.
+//! A handler checks the type of a field when it reads the field. A declared type covers the
+//! remaining cases: fields that accept fewer types than the handler's accessor does, and fields
+//! that the handler never reads because they have no effect or are unsupported.
 
 use bson::raw::RawBsonRef;
 use bson::spec::BinarySubtype;
@@ -54,8 +55,8 @@ impl Type {
 }
 
 impl Request<'_> {
-    /// Checks the declared fields that are present. The command's own value is required if it is
-    /// declared.
+    /// Checks the type of each declared field that is present. If the command's first field is
+    /// declared, its value must not be null or undefined.
     pub(super) fn check_types(&self, command: &str, types: &[(&str, Type)]) -> Result<(), Failure> {
         for (name, expected) in types {
             let value = if *name != command {

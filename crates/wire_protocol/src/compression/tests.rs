@@ -11,7 +11,7 @@ fn wrap(compressor: u8, declared_bytes: usize, data: &[u8]) -> Vec<u8> {
     message
 }
 
-/// The outcome and the buffer.
+/// Runs `expand`, and returns its result and its output buffer.
 fn expanded(message: &[u8]) -> (Result<Header, FrameError>, Vec<u8>) {
     let mut buffer = Vec::new();
     let header = Header::parse(message).expect("a valid header");
@@ -21,7 +21,7 @@ fn expanded(message: &[u8]) -> (Result<Header, FrameError>, Vec<u8>) {
 #[test]
 fn a_compressed_message_expands_to_itself() {
     let ping = b"\x0f\x00\x00\x00\x10ping\x00\x01\x00\x00\x00\x00".to_vec();
-    // Zeros come close to each format's highest ratio.
+    // A body of zeros comes close to each format's highest compression ratio.
     for body in [ping, vec![0; 1 << 20]] {
         for compressor in Compressor::ALL {
             let (mut plain, mut message) = (Vec::new(), Vec::new());
@@ -79,7 +79,8 @@ fn noop_and_unknown_compressors_are_rejected() {
     }
 }
 
-/// The streaming decoder, which allocates the window, rejects this frame as too large.
+/// The frame declares a window of 1 GiB. The streaming decoder, which would allocate that window,
+/// rejects it as too large, so success shows that `expand` allocates no window.
 #[test]
 fn a_zstd_window_of_one_gib_is_not_allocated() {
     let magic = [0x28, 0xb5, 0x2f, 0xfd];

@@ -39,7 +39,7 @@ pub const CHECKSUM_PRESENT: u32 = 1;
 pub const MORE_TO_COME: u32 = 1 << 1;
 /// OP_MSG flag: the client accepts several replies to this request.
 pub const EXHAUST_ALLOWED: u32 = 1 << 16;
-/// Bits 0-15 must be understood by the receiver.
+/// The mask of the OP_MSG flags (bits 0-15) that the receiver must reject if it does not know them.
 const REQUIRED_FLAGS: u32 = 0xffff;
 
 const SECTION_BODY: u8 = 0;
@@ -60,7 +60,7 @@ pub enum FrameError {
     /// The message ends inside the named part.
     #[error("the message is truncated in its {0}")]
     Truncated(&'static str),
-    /// Flag bits that the receiver must understand are unknown.
+    /// A required flag bit (bits 0-15) is set, but unknown.
     #[error("unknown required flag bits {0:#x}")]
     Flags(u32),
     /// A section is neither a body nor a document sequence.
@@ -89,7 +89,7 @@ pub enum FrameError {
 /// The 16 bytes before every message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
-    /// Whole message, this header included.
+    /// The length of the whole message in bytes, including this header.
     pub length: usize,
     /// Chosen by the sender; the reply repeats it as `responseTo`.
     pub request_id: i32,
@@ -116,7 +116,8 @@ impl Header {
     }
 }
 
-/// The length of the message that starts `bytes`; `None` until its first four bytes are there.
+/// The declared length of the message at the start of `bytes`; `None` if fewer than four bytes are
+/// available.
 pub fn message_length(bytes: &[u8]) -> Result<Option<usize>, FrameError> {
     i32_at(bytes, 0).map(checked_length).transpose()
 }
@@ -136,7 +137,8 @@ pub struct Sequence<'a> {
 }
 
 impl<'a> Sequence<'a> {
-    /// The documents, each as its bytes; their length prefixes were checked by the parser.
+    /// Iterates over the bytes of each document. The parser has already checked their length
+    /// prefixes.
     pub fn documents(&self) -> SequenceDocuments<'a> {
         SequenceDocuments { rest: self.bytes }
     }
@@ -320,7 +322,7 @@ pub fn write_message(
     out.extend_from_slice(body);
 }
 
-/// Appends what precedes the body in [`write_message`].
+/// Appends the part of [`write_message`] before the body: header, flags and section kind.
 pub fn write_message_head(
     out: &mut Vec<u8>,
     request_id: i32,
@@ -365,7 +367,8 @@ pub fn write_header(
     }
 }
 
-/// The length a document at the start of `bytes` claims, if it lies within `bytes`.
+/// The declared length of the document at the start of `bytes`. Fails unless the document fits
+/// within `bytes`.
 fn document_length(bytes: &[u8]) -> Result<usize, FrameError> {
     let claimed = i32_at(bytes, 0).ok_or(FrameError::Truncated("document"))?;
     let length = usize::try_from(claimed).map_err(|_| FrameError::InnerLength(claimed))?;

@@ -40,7 +40,7 @@ pub enum ScramError {
     /// The server sent an error attribute.
     #[error("the server rejected the client proof: {0}")]
     Refused(String),
-    /// The server does not know the password.
+    /// The server's signature is wrong, so it does not have the user's credentials.
     #[error("invalid SCRAM server signature: the server's identity could not be verified")]
     Impostor,
 }
@@ -67,7 +67,7 @@ pub struct FinalMessage {
 }
 
 impl FirstMessage {
-    /// Begins a login. `nonce` is printable, without a comma, and never used twice.
+    /// Begins a login. `nonce` must be printable, contain no comma, and never be reused.
     pub fn new(mechanism: Mechanism, user: &str, nonce: &str) -> Self {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         FirstMessage {
@@ -87,8 +87,8 @@ impl FirstMessage {
         format!("{GS2_HEADER}{}", self.bare)
     }
 
-    /// Answers the server's challenge. `cache` holds the keys of an earlier login, which are
-    /// reused if they fit and replaced otherwise.
+    /// Answers the server's challenge. `cache` holds the keys of an earlier login. They are reused
+    /// if the mechanism, salt and iteration count are the same, and replaced otherwise.
     pub fn answer(
         &self,
         challenge: &[u8],
@@ -160,7 +160,8 @@ impl FinalMessage {
 mod tests {
     use super::*;
 
-    /// The example dialogues of the two RFCs: (mechanism, nonce, challenge, proof, last).
+    /// The example exchanges of the two RFCs: (mechanism, client nonce, server-first message,
+    /// client-final message, server-final message).
     const DIALOGUES: [(Mechanism, &str, &str, &str, &str); 2] = [
         (
             Mechanism::Sha1,
@@ -189,7 +190,7 @@ mod tests {
             let answer = answer.expect("a sound challenge");
             assert_eq!(answer.text(), proof);
             assert_eq!(answer.check(last.as_bytes()), Ok(()));
-            // With the keys of that login the password is not needed again.
+            // With the cached keys, a second login does not need the password.
             let again = first.answer(challenge.as_bytes(), "", &mut keys);
             assert_eq!(again.expect("the same").text(), proof);
         }

@@ -21,7 +21,7 @@ pub enum Mechanism {
 /// The keys derived from a password (RFC 5802, section 3).
 #[derive(Clone)]
 pub struct Keys {
-    /// Proves the password; the server must not store it.
+    /// Proves knowledge of the password, so the server must not store it.
     pub client_key: Vec<u8>,
     /// The hash of the client key, which verifies proofs.
     pub stored_key: Vec<u8>,
@@ -46,8 +46,8 @@ impl Mechanism {
         Mechanism::ALL.into_iter().find(|it| it.name() == name)
     }
 
-    /// The input of [`Mechanism::derive_keys`]: MongoDB's MD5 digest for SHA-1, and SASLprep for
-    /// SHA-256. `None` if SASLprep rejects the password.
+    /// Prepares a password for [`Mechanism::derive_keys`]: MongoDB's MD5 digest for SHA-1, and
+    /// SASLprep for SHA-256. `None` if SASLprep rejects the password.
     pub fn prepare(self, user: &str, password: &str) -> Option<String> {
         match self {
             Mechanism::Sha1 => {

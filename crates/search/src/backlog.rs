@@ -1,26 +1,27 @@
 //! The documents for which an index may differ from a snapshot.
 //!
-//! Let `until` be the log index up to which the registry has dispatched the change history. While a
-//! backlog is [`Coverage::Exact`], the index holds the version at `until` of every document that is
-//! not pending. The index therefore differs from the snapshot at `s <= until` at most in the
-//! pending documents and in those that changed after `s`.
+//! A document is *pending* if it has changed and awaits indexing. Let `until` be the log index up
+//! to which the registry has dispatched the change history. While a backlog is [`Coverage::Exact`],
+//! the index holds the version at `until` of every document that is not pending. The index
+//! therefore differs from the snapshot at `s <= until` at most in the pending documents and in
+//! those that changed after `s`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::documents::Key;
 
-/// The memory of a key in a collection, beside its bytes.
+/// The estimated bookkeeping memory per stored key, in addition to the key's bytes.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
-/// What the backlog says about its index.
+/// How completely the backlog lists the documents that are out of date in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Coverage {
-    /// Nothing: changes were missed, and are not recorded.
+    /// Changes were missed, so the backlog is unusable and records no new changes.
     #[default]
     Lost,
-    /// Changes are recorded while a scan or a replay accounts for the earlier ones.
+    /// New changes are recorded, while a scan or a replay is still handling the earlier ones.
     Collecting,
-    /// The invariant holds.
+    /// The backlog lists every out-of-date document; see the invariant at the top of this file.
     Exact,
 }
 
@@ -38,7 +39,7 @@ pub(crate) struct Backlog {
     bytes: usize,
 }
 
-/// The documents to evaluate from a snapshot.
+/// The documents that a search must evaluate from its snapshot instead of the index.
 pub(crate) struct Differences {
     /// May contain duplicates.
     pub keys: Vec<Key>,
@@ -47,7 +48,7 @@ pub(crate) struct Differences {
 }
 
 impl Backlog {
-    /// An empty backlog that will be told of every change after `since`.
+    /// Creates an empty backlog that will record every change after the log index `since`.
     pub fn collecting(since: u64, recent_max: usize) -> Backlog {
         Backlog {
             coverage: Coverage::Collecting,
@@ -61,7 +62,8 @@ impl Backlog {
         self.coverage
     }
 
-    /// Declares the earlier changes accounted for; false if later ones were lost meanwhile.
+    /// Marks the coverage as exact, once the scan or replay has finished. Returns false if the
+    /// backlog was lost in the meantime.
     pub fn complete(&mut self) -> bool {
         if self.coverage == Coverage::Collecting {
             self.coverage = Coverage::Exact;
@@ -98,7 +100,7 @@ impl Backlog {
         self.pending.keys()
     }
 
-    /// At most `count` pending documents.
+    /// Returns at most `count` pending documents, in round-robin order. They remain pending.
     pub fn batch(&mut self, count: usize) -> Vec<Key> {
         let rest = self.pending.range(self.next_batch.clone()..);
         let all = rest.chain(self.pending.range(..self.next_batch.clone()));
@@ -118,7 +120,7 @@ impl Backlog {
         }
     }
 
-    /// `None` unless the coverage is exact.
+    /// The documents that may differ between the index and the snapshot at `as_of`, if known.
     pub fn differences(&self, as_of: u64) -> Option<Differences> {
         let later = self.recent.iter().rev().take_while(|it| it.0 > as_of);
         let keys = self.pending().chain(later.map(|(_, key)| key));

@@ -1,5 +1,5 @@
-//! How much work is done at once. All sizes reach their maximum at 16 MiB of memory and shrink
-//! below it, so that a batch cannot overshoot a small limit by much.
+//! Batch sizes for indexing, scaled to the memory limit. All sizes reach their maximum at a limit
+//! of 16 MiB and shrink below it, so that a batch cannot overshoot a small limit by much.
 
 use crate::index::Index;
 
@@ -7,7 +7,7 @@ const LOCKS_PER_STEP: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) struct BatchSizes {
-    /// From 1 to 64.
+    /// The memory limit in units of 256 KiB, clamped to `1..=64`.
     scale: usize,
 }
 
@@ -17,7 +17,8 @@ impl BatchSizes {
         BatchSizes { scale }
     }
 
-    /// Searches wait while this many documents are indexed: a few milliseconds.
+    /// The number of documents indexed under one write lock, which blocks searches for a few
+    /// milliseconds.
     pub fn documents_per_lock(self, index: &Index) -> usize {
         match index.definition.vector {
             Some(_) => self.scale.min(8),
@@ -25,7 +26,7 @@ impl BatchSizes {
         }
     }
 
-    /// The batch if no search had to be waited for: about 0.3 ms.
+    /// The smaller batch used when the write lock was uncontended. It takes about 0.3 ms.
     pub fn documents_per_free_lock(self, index: &Index) -> usize {
         self.documents_per_lock(index).div_ceil(8)
     }
@@ -34,13 +35,14 @@ impl BatchSizes {
         self.documents_per_lock(index) * LOCKS_PER_STEP
     }
 
-    /// A text search first works off a longer backlog, which later searches then need not evaluate.
+    /// The longest backlog that a text search evaluates from its snapshot. A search that finds a
+    /// longer one indexes it first, which also saves later searches the work.
     pub fn pending_documents(self) -> usize {
         self.scale * 4
     }
 
-    /// The changes that a backlog remembers. Older snapshots, such as those of long transactions,
-    /// read the change history instead.
+    /// The number of recent changes that a backlog keeps. Searches at older snapshots, such as
+    /// those of long transactions, read the change history instead.
     pub fn recent_changes(self) -> usize {
         self.scale * 16
     }

@@ -8,17 +8,19 @@ use crate::definition::Definition;
 use crate::documents::Key;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"CSSEARCH");
-/// Raise it when either engine changes its encoding, or what it derives from a document.
+/// The format version. Increment it when `text_search` or `vector_search` changes its encoding, or
+/// the data that it derives from a document.
 const VERSION: u64 = 1;
 
-/// Where an index stood in the log.
+/// The log position of an index when its checkpoint was written.
 pub(crate) struct Position {
     pub log_index: u64,
     /// The documents that were not indexed as of that log index.
     pub pending: Vec<Key>,
 }
 
-/// `identity` names the collection and the definition. An unfinished build has no position.
+/// Writes a checkpoint. `identity` is a hash that identifies the collection and the definition.
+/// `position` is `None` for an unfinished build.
 pub(crate) fn write(
     out: &mut dyn Write,
     identity: u64,

@@ -1,5 +1,5 @@
-//! The indexed documents of one index. They are numbered in the order of insertion, alike in the
-//! text part and the vector part, and a new version of a document gets a new number.
+//! The indexed documents of one index. Documents are numbered in insertion order, with the same
+//! number in the text part and the vector part. A new version of a document gets a new number.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -10,17 +10,18 @@ use crate::checkpoint::{invalid, read_key, read_u64, write_key, write_u64};
 use crate::definition::Definition;
 use crate::documents::Key;
 
-/// The memory of a document in both tables, beside the bytes of its key.
+/// The estimated memory per document in `entries` and `numbers`, excluding the key's bytes.
 const DOCUMENT_OVERHEAD_BYTES: usize = 96;
 
 pub(crate) struct Contents {
     pub text: Option<text_search::Index>,
     pub vector: Option<vector_search::Index>,
-    /// By number.
+    /// One entry per inserted document, indexed by document number.
     entries: Vec<Entry>,
     numbers: HashMap<Key, u32>,
     key_bytes: usize,
-    /// The sums of [`Entry::weight`].
+    /// The sum of [`Entry::weight`] over the live entries; `total_weight` includes the removed
+    /// ones.
     live_weight: usize,
     total_weight: usize,
 }
@@ -30,7 +31,8 @@ struct Entry {
     /// `None` once removed.
     key: Option<Key>,
     fingerprint: u64,
-    /// By how many bytes it made the index grow. Tables grow in leaps, so only sums mean much.
+    /// The number of bytes by which inserting this document grew the index. Tables reallocate in
+    /// large steps, so only sums over many entries are meaningful.
     weight: usize,
 }
 
@@ -41,7 +43,7 @@ impl Contents {
         Contents::of(text, vector, Vec::new())
     }
 
-    /// Empty contents for searching a few documents as text.
+    /// Creates empty contents with only a text part, for a text search's temporary index.
     pub fn without_vectors(definition: &Definition) -> Contents {
         let text = definition.text.clone().map(text_search::Index::new);
         Contents::of(text, None, Vec::new())
@@ -160,7 +162,7 @@ impl Contents {
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         write_u64(out, self.entries.len() as u64)?;
         for entry in &self.entries {
-            // No `_id` has an empty encoding.
+            // An empty key marks a removed document; no `_id` has an empty encoding.
             write_key(out, entry.key.as_deref().unwrap_or_default())?;
             write_u64(out, entry.fingerprint)?;
             write_u64(out, entry.weight as u64)?;

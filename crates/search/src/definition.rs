@@ -46,7 +46,8 @@ impl Definition {
         })
     }
 
-    /// Equal for two versions of a document that the index cannot tell apart.
+    /// Hashes the top-level fields that the index reads. A document whose fingerprint is unchanged
+    /// need not be indexed again.
     pub fn fingerprint(&self, document: &RawDocument) -> u64 {
         let Some(fields) = &self.fields else {
             return xxh3_64(document.as_bytes());

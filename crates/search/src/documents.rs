@@ -8,10 +8,10 @@ use document::DocumentError;
 use query::QueryError;
 use state_machine::{CollectionEntry, EntryScan, IdKey, ReadableState, Slice, keyspace};
 
-/// The bytes of an [`IdKey`]. Results with equal scores are ordered by it.
+/// The bytes of an [`IdKey`]: a document's encoded `_id`. Also the tiebreaker for equal scores.
 pub(crate) type Key = Arc<[u8]>;
 
-/// Storage keys, which are not [`Key`]s in a collection with record ids.
+/// A range of storage keys. In a collection with record ids, these differ from [`Key`]s.
 pub(crate) type KeyRange = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 pub(crate) fn key_of(document: &[u8]) -> Result<Key, QueryError> {
@@ -24,7 +24,7 @@ pub(crate) fn parsed(document: &Slice) -> Result<&RawDocument, QueryError> {
     Ok(RawDocument::from_bytes(document).map_err(DocumentError::from)?)
 }
 
-/// One collection in one state.
+/// The documents of one collection, as of a snapshot or a transaction's view.
 #[derive(Clone)]
 pub(crate) struct Documents {
     pub state: Arc<dyn ReadableState>,
@@ -53,8 +53,8 @@ impl Documents {
         self.scan_range(&keyspace::documents_range(self.collection.id))
     }
 
-    /// Part of a scan of the whole collection, which the engine keeps out of its cache if it is
-    /// large.
+    /// Reads one range of a full collection scan. If the collection is large, the storage engine
+    /// does not cache the blocks that are read.
     pub fn scan_range(&self, (from, to): &KeyRange) -> EntryScan {
         self.state.partial_range(
             from.as_ref().map(Vec::as_slice),

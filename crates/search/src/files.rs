@@ -9,19 +9,21 @@ use platform::{Disk, DiskFile, OpenOptions};
 
 use crate::checkpoint::invalid;
 
-/// No file without this in its name is ever deleted, here or by `node`.
+/// The extension of checkpoint files. This module and `node` only delete files in the directory
+/// whose names contain it.
 pub(crate) const EXTENSION: &str = ".csindex";
-/// The unit of reads, writes and write-back. A sync of a whole large file would delay the WAL's.
+/// The chunk size for reads, writes and write-back. Syncing a large file all at once would delay
+/// the WAL's syncs.
 const BUFFER_BYTES: usize = 1 << 20;
 const CHECKSUM_BYTES: u64 = 4;
-/// Checkpoints leave a twentieth of the file system free, or at most this much.
+/// A checkpoint must leave 5% of the file system free, capped at this many bytes.
 const SPARE_BYTES_MAX: u64 = 2 << 30;
 
-/// A directory on any [`Disk`]. It is created with its first file.
+/// The checkpoint directory, on any [`Disk`]. It is created when the first file is written.
 pub struct Directory(pub(crate) Box<dyn Files>);
 
 impl Directory {
-    /// Touches nothing yet.
+    /// Creates the handle without accessing the disk.
     pub fn new(disk: impl Disk, path: PathBuf) -> Directory {
         Directory(Box::new(OnDisk { disk, path }))
     }
@@ -67,7 +69,7 @@ impl<D: Disk> Files for OnDisk<D> {
             self.disk.sync_dir(&self.path).map(|()| bytes)
         };
         written.and_then(renamed).inspect_err(|_| {
-            // The next start deletes it otherwise.
+            // If this fails, the next start deletes the temporary file.
             drop(self.disk.remove_file(&unfinished));
         })
     }
@@ -128,7 +130,7 @@ fn write_file(file: impl DiskFile, encode: Encode<'_>) -> io::Result<u64> {
 struct Stream<F> {
     file: F,
     offset: u64,
-    /// Of the bytes written.
+    /// The running CRC-32C of the bytes written.
     checksum: u32,
 }
 

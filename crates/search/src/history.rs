@@ -1,4 +1,5 @@
-//! What the indexes need from their member, and the changed documents in its change history.
+//! The interface to the member that hosts the indexes, and the decoding of its change history into
+//! the `_id`s of changed documents.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ pub trait Host: Send + Sync {
     /// The state at the applied index.
     fn snapshot(&self) -> Arc<dyn ReadableState>;
 
-    /// The next change records after a log index. They may trail the applied index for a moment.
+    /// Returns the next batch of change records after the log index `index`. The history may
+    /// briefly lag behind the applied index.
     fn changes_after(&self, index: u64) -> Result<Records, HistoryLost>;
 
     /// Sleeps for some tens of microseconds.
@@ -22,11 +24,11 @@ pub trait Host: Send + Sync {
     fn warn(&self, message: String);
 }
 
-/// A piece of the change history.
+/// A contiguous batch of the change history.
 pub struct Records {
     /// Log indexes and their records, ascending.
     pub records: Vec<(u64, Vec<u8>)>,
-    /// There are no other records up to this log index.
+    /// The last log index that the batch covers: no record up to it is missing.
     pub until: u64,
 }
 
@@ -43,8 +45,8 @@ pub(crate) struct DocumentChange {
     pub id: IdKey,
 }
 
-/// Reports the writes in the next piece of history after `after`, and returns the log index that
-/// they cover, which is `after` if there is nothing new.
+/// Calls `report` for each document write in the next batch of history after the log index `after`.
+/// Returns the last log index covered, which is `after` if there is nothing new.
 pub(crate) fn read_changes(
     host: &dyn Host,
     after: u64,

@@ -25,13 +25,15 @@ pub(crate) struct Index {
     pub collection_id: u32,
     pub collection_uuid: [u8; 16],
     pub definition: Definition,
-    /// Held by the one thread that may change the contents.
+    /// The indexer's state. Only the thread that holds this lock may change the contents.
     pub work: Mutex<Work>,
-    /// Replaced as a whole without waiting for the searches of the previous contents.
+    /// The outer mutex allows the contents to be swapped without waiting for the searches that
+    /// still read the previous contents.
     contents: Mutex<Arc<RwLock<Contents>>>,
     /// Whether the work lock is held for a compaction or a checkpoint.
     pub is_in_maintenance: AtomicBool,
-    /// How long the last step waited in vain for a search to finish.
+    /// Set if the last indexing step timed out waiting for a search to release the contents: the
+    /// duration of that wait.
     pub held_up_for: Mutex<Option<Duration>>,
     pub backlog: Mutex<Backlog>,
     /// Set while the index is empty and not maintained.
@@ -42,22 +44,22 @@ pub(crate) struct Index {
 /// Why an index is not maintained.
 #[derive(Clone)]
 pub(crate) enum Failure {
-    /// It is tried again once the older indexes leave it more room, or its collection is much
-    /// smaller.
+    /// The index exceeded the memory limit. The build is retried once the older indexes leave more
+    /// room, or the collection is much smaller.
     Memory {
         limit_bytes: u64,
-        /// The size that it had reached.
+        /// The size of the index when it failed.
         index_bytes: u64,
         collection_bytes: u64,
     },
-    /// Its code panicked; the server log has the location.
+    /// Indexing or maintenance panicked; the server log has the location.
     Panic,
 }
 
 #[derive(Default)]
 pub(crate) struct Work {
     pub phase: Phase,
-    /// The documents that were indexed or removed since the last checkpoint.
+    /// The number of documents that were indexed or removed since the last checkpoint.
     pub unsaved: usize,
     /// When the last checkpoint was attempted, or maintenance first saw the index.
     pub saved_at: Option<Duration>,
@@ -69,35 +71,36 @@ pub(crate) struct Work {
 
 #[derive(Default)]
 pub(crate) enum Phase {
-    /// Its checkpoint has not been read.
+    /// The checkpoint has not been read yet.
     #[default]
     Unloaded,
-    /// Reads the change history from its checkpoint up to the start of its backlog.
+    /// Replaying the change history from the checkpoint up to the start of the backlog.
     Replaying { after: u64, until: u64 },
-    /// Compares the collection with its contents.
+    /// Scanning the collection and indexing the documents that differ from the contents.
     Scanning(Scan),
-    /// Indexes its backlog.
+    /// The steady state: indexing the pending documents of the backlog.
     Following,
 }
 
 pub(crate) struct Scan {
     /// The log index at which the backlog starts; an older snapshot would miss changes.
     pub since: u64,
-    /// The storage keys that are left; `None` before the first step. Later inserts are in the
-    /// backlog, so the scan ends even if they outpace it.
+    /// The range of storage keys still to scan; `None` before the first step. Its end is fixed and
+    /// later inserts go to the backlog, so the scan finishes even if inserts outpace it.
     pub remaining: Option<KeyRange>,
-    /// The numbers from before the scan whose documents it has not met yet.
+    /// The numbers of the previously indexed documents that the scan has not seen yet. Those that
+    /// remain at the end were deleted from the collection.
     pub unseen: FixedBitSet,
 }
 
-/// Figures that are read without the index's locks.
+/// Statistics that can be read without the index's locks.
 #[derive(Default)]
 pub(crate) struct Gauges {
     pub documents: AtomicU64,
     contents_bytes: AtomicU64,
-    /// An estimate of the contents without the removed documents.
+    /// An estimate of the size of the contents without the removed documents.
     live_bytes: AtomicU64,
-    /// The documents that were taken from the backlog.
+    /// The total number of documents processed from the backlog.
     pub taken: AtomicU64,
     pub disk_bytes: AtomicU64,
     /// An estimate of the documents that a running scan has yet to read.
@@ -131,7 +134,7 @@ impl Index {
         self.contents.lock().clone()
     }
 
-    /// Greater for a newer definition, on every member alike.
+    /// A sort key that is greater for a newer definition, and the same on every member.
     pub fn age_order(&self) -> (i64, u32) {
         (self.entry.defined_ms, self.entry.id)
     }
@@ -150,7 +153,8 @@ impl Index {
         format!("{}-{}{EXTENSION}", self.entry.id, self.entry.version)
     }
 
-    /// Everything that a checkpoint depends on, apart from the documents and its format.
+    /// A hash of the collection's UUID, the Unicode version and the definition. A checkpoint is
+    /// only valid for the same hash.
     pub fn identity(&self) -> u64 {
         let unicode = <[u8; 3]>::from(char::UNICODE_VERSION);
         let definition = self.entry.definition.as_bytes();
@@ -164,7 +168,7 @@ impl Index {
     /// Updates the gauges after a change to the contents.
     pub fn measure(&self, contents: &Contents) {
         let (live, all) = (contents.live(), contents.live() + contents.removed());
-        // An empty index counts as nothing, because emptying it again would free nothing.
+        // An empty index counts as 0 bytes, because discarding it again would free nothing.
         let bytes = if all > 0 { contents.memory_bytes() } else { 0 };
         let live_bytes = bytes as f64 * contents.live_share();
         self.gauges.documents.store(live as u64, Relaxed);
@@ -172,12 +176,12 @@ impl Index {
         self.gauges.live_bytes.store(live_bytes as u64, Relaxed);
     }
 
-    /// The caller holds the work lock.
+    /// Swaps in new contents. The caller must hold the work lock.
     pub fn replace_contents(&self, contents: Contents) {
         self.measure(&contents);
         let previous =
             std::mem::replace(&mut *self.contents.lock(), Arc::new(RwLock::new(contents)));
-        // Freed outside the lock.
+        // Free the previous contents outside the lock.
         drop(previous);
     }
 

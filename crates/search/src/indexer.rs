@@ -1,6 +1,6 @@
-//! Brings one index up to date, in short steps. Each step reads from a snapshot of its own, so a
-//! build keeps no old versions alive. A step that cannot finish is repeated later, and skips what
-//! it had already indexed.
+//! Brings one index up to date, in short steps. Each step takes a new snapshot, so a build keeps no
+//! old versions alive. A step that cannot finish is repeated later, and then skips the documents
+//! that it has already indexed.
 
 use std::ops::Bound;
 use std::sync::atomic::Ordering::Relaxed;
@@ -21,17 +21,20 @@ use crate::indexes::{Progress, SearchIndexes};
 
 /// A step ends after this many bytes of documents.
 const STEP_BYTES: usize = 1 << 20;
-/// A scan is cheaper than a replay of more log entries than this, plus the index's documents.
+/// A checkpoint is brought up to date by a scan instead of a replay if it is behind by more log
+/// entries than this plus the number of indexed documents. The scan is then cheaper.
 const REPLAY_ENTRIES_MIN: u64 = 10_000;
-/// New searches queue behind a step that waits for running ones. The wait therefore grows with the
-/// backlog, which costs each search a similar time anyway.
+/// How long a step waits for the write lock, per pending document. New searches queue behind the
+/// waiting step, so the wait is proportional to the backlog, whose evaluation costs each search a
+/// similar time anyway.
 const WAIT_PER_PENDING_DOCUMENT: Duration = Duration::from_micros(200);
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A document's current version; `None` if it does not exist.
+/// A document's key and its current version, which is `None` if the document does not exist.
 type Version = (Key, Option<Slice>);
 
-/// On whose behalf a step runs.
+/// The caller of an indexing step: the background thread, or a search that helps the index catch
+/// up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Driver {
     Background,
@@ -76,7 +79,8 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn run(&self, work: &mut Work) -> Result<Progress, QueryError> {
-        // The backlog must know of every version that this step puts into the index.
+        // The backlog must reach this step's snapshot first, so that it has recorded every version
+        // that the step puts into the index.
         if self.has_failed() || !self.indexes.follow(self.documents.state.as_of(), self.stop) {
             return Ok(Progress::Idle);
         }
@@ -97,7 +101,8 @@ impl Step<'_> {
         Ok(Progress::Worked)
     }
 
-    /// Clears a memory failure whose cause may be gone.
+    /// Whether the index is in a failed state. A memory failure is cleared first if the collection
+    /// has halved or memory has become available.
     fn has_failed(&self) -> bool {
         let failure = self.index.failure.lock().clone();
         if let Some(Failure::Memory {
@@ -145,7 +150,7 @@ impl Step<'_> {
             return Ok(None);
         };
         index.gauges.disk_bytes.store(bytes, Relaxed);
-        // An index is not smaller in memory than on disk.
+        // An index takes at least as much memory as its file, so this one cannot fit.
         if bytes > self.indexes.free_memory_bytes() {
             return Err(std::io::ErrorKind::OutOfMemory.into());
         }
@@ -190,7 +195,7 @@ impl Step<'_> {
         })
     }
 
-    /// `None` once the scan is complete.
+    /// Runs one step of a scan. Returns `None` once the scan is complete.
     fn scan(&self, scan: &mut Scan, unsaved: &mut usize) -> Result<Option<Progress>, QueryError> {
         if self.documents.state.as_of() < scan.since {
             return Ok(Some(Progress::Idle));
@@ -201,7 +206,8 @@ impl Step<'_> {
             let gone = scan.unseen.ones().filter_map(|it| locked.key(it as u32));
             let gone: Vec<Version> = gone.map(|key| (key.clone(), None)).collect();
             drop(locked);
-            // A document that was inserted again after the scan's last key is still pending.
+            // Use `put`, not `apply`: a document that was deleted and then inserted again beyond
+            // the scan's last key must stay pending.
             return Ok((!self.put(&gone, unsaved)?).then_some(Progress::Idle));
         };
         if !self.apply(&versions, unsaved)? {
@@ -284,12 +290,14 @@ impl Step<'_> {
         Ok(Progress::Worked)
     }
 
-    /// [`Step::put`] for versions from the step's snapshot, which are then no longer pending.
+    /// Calls [`Step::put`] with versions from the step's snapshot, then clears their pending state
+    /// in the backlog.
     fn apply(&self, versions: &[Version], unsaved: &mut usize) -> Result<bool, QueryError> {
         if !self.put(versions, unsaved)? {
             return Ok(false);
         }
-        // Only now may a search stop evaluating them from its snapshot.
+        // Searches evaluate pending documents from their snapshots, so a document may leave the
+        // backlog only after it has been indexed.
         let mut backlog = self.index.backlog.lock();
         for (key, _) in versions {
             backlog.indexed(key, self.documents.state.as_of());
@@ -297,7 +305,8 @@ impl Step<'_> {
         Ok(true)
     }
 
-    /// Indexes the versions that differ, and counts them; false if a search kept it from finishing.
+    /// Indexes the versions whose fingerprints differ from the indexed ones, and adds their number
+    /// to `unsaved`. Returns false if it was stopped, or timed out waiting for the write lock.
     fn put(&self, versions: &[Version], unsaved: &mut usize) -> Result<bool, QueryError> {
         let (index, contents) = (self.index, self.index.contents());
         let (locked, mut changed) = (contents.read(), Vec::new());
@@ -341,8 +350,9 @@ impl Step<'_> {
         Ok(true)
     }
 
-    /// Even at a low priority, a thread that never sleeps delays others by a scheduler tick, which
-    /// more than doubles the tail latency of writes on two cores.
+    /// Sleeps briefly if writes have been applied since the step began. Even at a low priority, a
+    /// thread that never sleeps delays other threads by a scheduler tick, which more than doubles
+    /// the tail latency of writes on two cores.
     fn make_way_for_writes(&self) {
         let host = &self.indexes.host;
         if self.driver == Driver::Background

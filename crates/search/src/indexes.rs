@@ -16,11 +16,13 @@ use crate::index::Index;
 use crate::indexer::Driver;
 use crate::registry::{Registered, Registry};
 
-/// The change history trails the applied index by microseconds, unless apply has stopped.
+/// The number of pauses after which a wait for the change history is abandoned. The history trails
+/// the applied index by only microseconds, unless apply has stopped.
 const PAUSES_MAX: usize = 20_000;
-/// Beside a slow search, new searches queue behind the indexer for this fraction of the time.
+/// After a lock wait times out, the indexer backs off for this multiple of the wait. During a slow
+/// search, new searches therefore queue behind the indexer about a tenth of the time.
 const BACKOFF: u32 = 10;
-/// One backlog may take this fraction of the memory.
+/// One backlog may use at most `1 / BACKLOG_SHARE` of the memory limit.
 const BACKLOG_SHARE: u64 = 8;
 
 /// All search indexes of one member.
@@ -29,7 +31,7 @@ pub struct SearchIndexes {
     pub(crate) directory: Directory,
     pub(crate) memory_bytes_max: u64,
     pub(crate) sizes: BatchSizes,
-    /// The memory of all temporary indexes.
+    /// The total memory of the temporary indexes that running text searches have built.
     pub(crate) temporary_bytes: AtomicU64,
     pub(crate) registry: Mutex<Registry>,
     /// Held during a step, so that [`SearchIndexes::close`] can wait for it.
@@ -40,14 +42,14 @@ pub struct SearchIndexes {
 /// The outcome of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
-    /// There may be more to do at once.
+    /// Work was done and more may remain, so the next step should follow immediately.
     Worked,
-    /// Every index is up to date, or held by a search.
+    /// Every index is up to date, or blocked by a search.
     Idle,
 }
 
 impl SearchIndexes {
-    /// Reads nothing yet.
+    /// Creates the indexes' manager. Neither the catalog nor the checkpoints are read yet.
     pub fn new(host: impl Host + 'static, directory: Directory, memory_bytes_max: u64) -> Self {
         SearchIndexes {
             host: Box::new(host),
@@ -61,14 +63,15 @@ impl SearchIndexes {
         }
     }
 
-    /// Whether a step has nothing to do until an index is defined. Cheap.
+    /// Whether no index is defined and no file awaits deletion, so that steps can be skipped. This
+    /// check is cheap.
     pub fn is_unused(&self) -> bool {
         let registry = self.current_registry();
         registry.are_files_current && registry.indexes().next().is_none()
     }
 
     /// Does a batch of work on each index; `now` is a monotonic time. Call it only once the member
-    /// has replayed its log, because checkpoints can be ahead of its state until then.
+    /// has replayed its log, because until then checkpoints can be ahead of the applied state.
     pub fn step(&self, now: Duration) -> Result<Progress, QueryError> {
         let _stepping = self.stepping.lock();
         if self.is_closed() {
@@ -123,7 +126,7 @@ impl SearchIndexes {
         self.is_closed.load(Relaxed)
     }
 
-    /// The registry, with the definitions at the applied index.
+    /// Locks the registry and updates it to the definitions at the applied index.
     pub(crate) fn current_registry(&self) -> MutexGuard<'_, Registry> {
         let mut registry = self.registry.lock();
         // Read under the lock, so that the registry never goes back to an older catalog.
@@ -134,7 +137,8 @@ impl SearchIndexes {
         registry
     }
 
-    /// Brings the backlogs up to the log index `target`; false if that was given up.
+    /// Brings the backlogs up to the log index `target`. Returns false if `stop` returned true or
+    /// the wait for the change history timed out.
     pub(crate) fn follow(&self, target: u64, stop: &dyn Fn() -> bool) -> bool {
         let bytes_max = usize::try_from(self.memory_bytes_max / BACKLOG_SHARE);
         let mut pauses = 0;

@@ -12,8 +12,8 @@
 //! This crate starts no thread and reads no clock. The host calls [`SearchIndexes::step`], and a
 //! search that needs indexing work to be done does that work itself.
 //!
-//! Locks are taken in this order: an index's work, its contents, the registry, its backlog. A search
-//! can hold the contents for long, so nothing waits for them without a time limit.
+//! Lock order: an index's `work`, its `contents`, the registry, the index's `backlog`. A search can
+//! hold the contents lock for a long time, so waits for that lock have a timeout.
 #![forbid(unsafe_code)]
 
 mod backlog;

@@ -14,10 +14,11 @@ use crate::indexes::SearchIndexes;
 
 /// An index is not compacted for less garbage than this.
 const GARBAGE_BYTES_MIN: u64 = 4 << 10;
-/// A checkpoint rewrites the whole index, so it waits until this fraction of it has changed.
+/// A checkpoint rewrites the whole index, so the minimum interval applies only once
+/// `1 / CHECKPOINT_SHARE` of the documents have changed.
 const CHECKPOINT_SHARE: usize = 10;
 const CHECKPOINT_INTERVAL_MIN: Duration = Duration::from_secs(5);
-/// Fewer changes are saved after this time.
+/// The checkpoint interval while fewer than `1 / CHECKPOINT_SHARE` of the documents have changed.
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 impl SearchIndexes {
@@ -58,7 +59,7 @@ impl SearchIndexes {
     }
 
     fn compact(&self, index: &Index, work: &Work) {
-        // A scan refers to documents by number.
+        // Compaction renumbers the documents, which would invalidate the numbers that a scan holds.
         if !matches!(work.phase, Phase::Following) {
             return;
         }
@@ -66,12 +67,14 @@ impl SearchIndexes {
         if garbage < GARBAGE_BYTES_MIN.max(live / 10) {
             return;
         }
-        // Waiting for more garbage is cheaper, unless the room for the copy is running out.
+        // Compaction needs room for a copy of the live data. It is cheaper to wait for more
+        // garbage, unless that room is running out.
         let free = self.free_memory_bytes();
         if free < live || (garbage < live / 2 && free > live + live / 2) {
             return;
         }
-        // No writer can be waiting, so searches continue beside this lock.
+        // The caller holds the work lock, so no writer can queue behind this read lock and block
+        // searches.
         let compacted = index.contents().read().compacted(&|| self.is_closed());
         if let Some(compacted) = compacted {
             index.replace_contents(compacted);
@@ -96,7 +99,8 @@ impl SearchIndexes {
             }
             Err(_) if self.is_closed() => {}
             Err(error) => {
-                // A full disk is not tried again, or logged, every few seconds.
+                // Back off, so that a full disk does not cause a retry and a warning every few
+                // seconds.
                 work.saved_at = Some(now + CHECKPOINT_INTERVAL_MAX);
                 self.host.warn(format!(
                     "{}: cannot write {name} ({error}); searches are not affected, but the next \
@@ -128,7 +132,7 @@ fn is_checkpoint_due(index: &Index, work: &mut Work, now: Duration) -> bool {
     work.unsaved > 0 && (work.wants_checkpoint || elapsed >= interval)
 }
 
-/// Ends a long write at shutdown.
+/// A writer that fails once `stop` returns true, to abort a long checkpoint at shutdown.
 struct Stoppable<'a, F> {
     out: &'a mut dyn Write,
     stop: F,

@@ -1,7 +1,8 @@
-//! Keeps the indexes within their memory, and accounts for the temporary indexes of searches.
+//! Enforces the memory limit of the indexes, and accounts for the temporary indexes of searches.
 //!
-//! If the live documents fit, an index is built again without its garbage. Otherwise the newest
-//! index fails, so that every member keeps the same ones, in whatever order it builds them.
+//! When the limit is exceeded but the live documents would fit, an index is rebuilt without its
+//! garbage. Otherwise the newest index fails, so that all members keep the same indexes, regardless
+//! of the order in which they build them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,19 +11,22 @@ use crate::backlog::{Backlog, Coverage};
 use crate::index::{Failure, Index, LOCK_POLL, Work};
 use crate::indexes::SearchIndexes;
 
-/// With less than this fraction of the memory to spare, rebuilds would follow each other at once.
+/// If the live data leaves less than `1 / SPARE_SHARE` of the memory free, an index fails instead
+/// of being rebuilt, because it would be rebuilt continually.
 const SPARE_SHARE: u64 = 20;
-/// All temporary indexes together may have this size even if the real ones fill their memory.
+/// The total memory that temporary indexes may always use, even if the permanent indexes have
+/// reached the limit.
 const TEMPORARY_BYTES_MIN: u64 = 64 << 20;
 
-/// The memory of one temporary index.
+/// The memory reserved for one temporary index, released on drop.
 pub(crate) struct Reservation<'a> {
     indexes: &'a SearchIndexes,
     bytes: u64,
 }
 
 impl Reservation<'_> {
-    /// False if the temporary indexes now exceed their limit.
+    /// Grows the reservation to `bytes`. Returns false if the temporary indexes now exceed their
+    /// limit.
     pub fn grow_to(&mut self, bytes: u64) -> bool {
         let more = bytes.saturating_sub(self.bytes);
         self.bytes += more;
@@ -51,7 +55,8 @@ impl SearchIndexes {
         self.memory_bytes_max.saturating_sub(used)
     }
 
-    /// Empties indexes until the others fit; false if one of them is busy. The caller holds no lock.
+    /// Discards indexes or backlogs until the memory limit is met. Returns false if the index to
+    /// discard is locked by another thread. The caller must hold no lock.
     pub(crate) fn enforce_memory_limit(&self) -> bool {
         while let Some((index, must_fail)) = self.index_to_empty() {
             let Some(mut work) = index.work.try_lock_for(LOCK_POLL) else {
@@ -64,7 +69,7 @@ impl SearchIndexes {
             if must_fail {
                 self.fail_for_memory(&index, &mut work);
             } else if index.backlog.lock().memory_bytes() as u64 > index.garbage_bytes() {
-                // A scan finds the same changes.
+                // Dropping the backlog is safe: it triggers a scan, which finds the same changes.
                 *index.backlog.lock() = Backlog::default();
             } else {
                 index.discard(&mut work, None);
@@ -78,7 +83,8 @@ impl SearchIndexes {
         true
     }
 
-    /// While the memory is exceeded: an index, and whether it has to stay empty.
+    /// Chooses the index to discard, and whether it must fail instead of being rebuilt. `None` if
+    /// memory is within the limit.
     fn index_to_empty(&self) -> Option<(Arc<Index>, bool)> {
         if self.free_memory_bytes() > 0 {
             return None;
@@ -110,13 +116,14 @@ impl SearchIndexes {
         self.host.warn(message);
     }
 
-    /// Whether the older indexes now leave clearly more than `bytes`, at which `index` failed.
+    /// Whether the older indexes now leave room for `bytes`, the size at which `index` failed, plus
+    /// a margin.
     pub(crate) fn has_room_for(&self, index: &Index, bytes: u64) -> bool {
         let registry = self.registry.lock();
         let mut needed = bytes + 2 * (self.memory_bytes_max / SPARE_SHARE);
         for older in (registry.indexes()).filter(|it| it.age_order() < index.age_order()) {
             let is_built = older.backlog.lock().coverage() == Coverage::Exact;
-            // Its size is not known yet.
+            // An older index is still building, so its final size is unknown.
             if !is_built && older.failure.lock().is_none() {
                 return false;
             }

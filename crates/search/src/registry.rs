@@ -13,18 +13,19 @@ use crate::documents::Key;
 use crate::history::{Host, read_changes};
 use crate::index::Index;
 
-/// An error stands for a definition that this release cannot parse.
+/// An index, or the error if this release cannot parse its definition.
 pub(crate) type Registered = Result<Arc<Index>, DocumentError>;
 
 #[derive(Default)]
 pub(crate) struct Registry {
     catalog: Weak<Catalog>,
-    /// By id and version.
+    /// The indexes, keyed by the id and version of their definitions.
     indexes: BTreeMap<(u32, u32), Registered>,
     by_collection: BTreeMap<[u8; 16], Vec<Arc<Index>>>,
     /// Every backlog that is not lost has the changes up to this log index.
     until: u64,
-    /// No checkpoint file of an unknown index can exist.
+    /// True if the directory needs no cleanup: no index has been dropped or redefined since unused
+    /// checkpoint files were last deleted.
     pub are_files_current: bool,
 }
 
@@ -50,7 +51,7 @@ impl Registry {
         }
         let gone: Vec<_> = previous.into_values().flatten().collect();
         for index in &gone {
-            // A search that still holds the index must not trust it.
+            // Mark the backlog as lost, so that a search that still holds the index scans instead.
             *index.backlog.lock() = Backlog::default();
         }
         self.are_files_current &= gone.is_empty();
@@ -82,8 +83,9 @@ impl Registry {
         self.until
     }
 
-    /// Dispatches one piece of history on the way to `target`. A backlog that outgrows `bytes_max`
-    /// is lost, so its index is scanned instead.
+    /// Dispatches the next batch of history to the backlogs, advancing towards the log index
+    /// `target`. A backlog that outgrows `bytes_max` is dropped, so its collection is scanned
+    /// instead.
     pub fn follow(&mut self, host: &dyn Host, target: u64, bytes_max: usize) {
         let is_lost = |index: &Arc<Index>| index.backlog.lock().coverage() == Coverage::Lost;
         if self.indexes().all(is_lost) {

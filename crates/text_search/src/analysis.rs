@@ -10,9 +10,9 @@ use icu_normalizer::{ComposingNormalizerBorrowed, DecomposingNormalizerBorrowed}
 use rust_stemmers::{Algorithm, Stemmer};
 use unicode_segmentation::UnicodeSegmentation;
 
-/// Lucene splits longer words.
+/// The maximum length of a word. Longer words are split, as in Lucene.
 const WORD_CHARS_MAX: usize = 255;
-/// `lucene.keyword` skips longer values.
+/// The maximum length of a term. `lucene.keyword` skips longer values.
 pub(crate) const TERM_BYTES_MAX: usize = 32_766;
 
 /// Lucene's list, which is much shorter than NLTK's.
@@ -48,21 +48,21 @@ static STOP_WORDS: [OnceLock<BTreeSet<&str>>; LANGUAGES.len()] =
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Analyzer {
-    /// Words by Unicode's annex 29, in lower case.
+    /// Splits at Unicode word boundaries (UAX #29) and converts to lower case.
     Standard,
-    /// Runs of letters, in lower case.
+    /// Splits into runs of letters and converts to lower case.
     Simple,
     Whitespace,
     Keyword,
-    /// `Standard` with the stop words and stemmer at this position of [`LANGUAGES`].
+    /// `Standard` plus the stop words and stemmer of the language at this index in [`LANGUAGES`].
     Language(usize),
 }
 
 pub(crate) struct Token<'a> {
     pub term: &'a str,
-    /// Counts words, including stop words.
+    /// The word's ordinal position in the text. Stop words are counted too.
     pub position: u32,
-    /// The bytes of the text that the term stands for.
+    /// The byte range of the original text from which the term was derived.
     pub source: Range<usize>,
 }
 
@@ -98,7 +98,8 @@ impl Analyzer {
         };
     }
 
-    /// `words` are slices of `text`.
+    /// Normalizes `words` and passes them to `sink`. They must be subslices of `text`, because
+    /// their offsets are computed from their addresses.
     fn emit<'t>(
         self,
         text: &'t str,
@@ -125,7 +126,8 @@ impl Analyzer {
         ControlFlow::Continue(())
     }
 
-    /// Sets `term` to the term of `word`. False for a stop word.
+    /// Writes the normalized form of `word` to `term`. Returns false if the word yields no term, as
+    /// for a stop word.
     fn normalize(self, word: &str, term: &mut String) -> bool {
         term.clear();
         if self.lowercases() {
@@ -158,8 +160,8 @@ impl Analyzer {
     }
 }
 
-/// No word spans a space, so the rules of annex 29 are only needed for the pieces between spaces
-/// that contain something other than ASCII letters and digits.
+/// Splits `text` into words by UAX #29. No word spans a space, so the slow Unicode segmentation
+/// only runs on the space-separated pieces that contain more than ASCII letters and digits.
 fn standard_words(text: &str) -> impl Iterator<Item = &str> {
     let is_word = |word: &&str| word.chars().any(|c| c.is_alphanumeric() || is_emoji(c));
     let mut pieces = text.split_ascii_whitespace();
@@ -239,7 +241,8 @@ pub(crate) enum Tokenization {
     Everywhere,
 }
 
-/// The analysis of an `autocomplete` field: fragments of the words, joined by single spaces.
+/// The n-gram analysis of an `autocomplete` field. The words are joined by single spaces, and the
+/// n-grams (*fragments*) are cut from that string.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Grams {
     pub analyzer: Analyzer,
@@ -250,7 +253,7 @@ pub(crate) struct Grams {
 }
 
 impl Grams {
-    /// The words that fragments are cut from.
+    /// Emits the normalized words from which the fragments are cut.
     pub fn words(&self, text: &str, sink: Sink<'_>) {
         self.analyzer.analyze(text, &mut |token| {
             if !self.folds_diacritics {
@@ -272,13 +275,14 @@ impl Grams {
         start.map_or(term, |(start, _)| &term[start..])
     }
 
-    /// A fragment's source is all the words that it touches.
+    /// Emits the fragments of `text`. A fragment's `source` range covers all the words that it
+    /// overlaps.
     pub fn analyze(&self, text: &str, sink: Sink<'_>) {
         let text = &text[..text.floor_char_boundary(TERM_BYTES_MAX)];
         let mut joined = String::new();
         let mut sources = Vec::new();
-        // For each character of `joined`, its offset and its word. A space belongs to the word
-        // before it.
+        // For each character of `joined`, its byte offset and the index of its word. A space
+        // belongs to the preceding word.
         let mut chars: Vec<(usize, usize)> = Vec::new();
         self.words(text, &mut |word| {
             let start = joined.len();
@@ -289,7 +293,7 @@ impl Grams {
             sources.push(word.source);
             ControlFlow::Continue(())
         });
-        // The last space only marks the end.
+        // The trailing space is only a sentinel, and is not counted.
         let count = chars.len().saturating_sub(1);
         let is_space = |at: usize| joined.as_bytes()[chars[at].0] == b' ';
         for anchor in 0..=count {

@@ -7,8 +7,9 @@
 //! # Determinism
 //!
 //! Results, including every bit of every score, depend only on the set of searched documents: not
-//! on their numbers, on how they are spread over indexes, or on removed and masked documents. There
-//! is no clock, thread, file or entropy, and no input causes a panic.
+//! on their numbers, on how they are spread over indexes, or on removed and masked documents.
+//! Masked documents are those that the caller excludes from one search. The crate uses no clock,
+//! thread, file or entropy, and no input causes a panic.
 //!
 //! # Scores
 //!

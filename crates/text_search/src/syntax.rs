@@ -11,7 +11,7 @@ pub(crate) type Result<T> = std::result::Result<T, DocumentError>;
 
 /// Bounds the recursion over definitions and queries.
 pub(crate) const NESTING_MAX: usize = 100;
-/// The range of an option that is only limited by its type.
+/// The range of an integer option that has no limit of its own beyond that of an int32.
 pub(crate) const NON_NEGATIVE: RangeInclusive<u32> = 0..=i32::MAX as u32;
 pub(crate) const POSITIVE: RangeInclusive<u32> = 1..=i32::MAX as u32;
 
@@ -20,7 +20,7 @@ pub(crate) fn invalid(message: impl Into<String>) -> DocumentError {
     DocumentError::location(8, message)
 }
 
-/// A value and its place in the specification.
+/// A value in a definition or query, with its dotted path for error messages.
 #[derive(Clone)]
 pub(crate) struct Setting<'a> {
     pub value: RawBsonRef<'a>,
@@ -47,7 +47,7 @@ impl<'a> Setting<'a> {
         invalid(format!("\"{}\" {problem}", self.place))
     }
 
-    /// Reads a document with `read`, and rejects the options that it leaves.
+    /// Parses a document with `read`, and rejects any option that `read` did not consume.
     pub fn options<T>(&self, read: impl FnOnce(&mut Options<'a>) -> Result<T>) -> Result<T> {
         let mut options = Options {
             unread: self.fields()?.collect(),
@@ -156,7 +156,7 @@ impl<'a> Setting<'a> {
     }
 
     fn child(&self, name: &str, value: RawBsonRef<'a>) -> Setting<'a> {
-        // The place is copied for every descendant, so a huge name must not be part of it.
+        // The path in `place` is copied for every descendant, so long names are truncated.
         let name = &name[..name.floor_char_boundary(64)];
         Setting {
             value,
@@ -171,7 +171,7 @@ impl<'a> Options<'a> {
         self.whole.error(problem)
     }
 
-    /// The option, even if it is null.
+    /// Consumes an option. Unlike `get`, it does not treat null as absent.
     pub fn nullable(&mut self, name: &str) -> Option<Setting<'a>> {
         let position = self.unread.iter().position(|(unread, _)| *unread == name)?;
         Some(self.whole.child(name, self.unread.remove(position).1))
@@ -205,14 +205,14 @@ impl<'a> Options<'a> {
             .unwrap_or(default))
     }
 
-    /// The first choice is the default.
+    /// Reads an option that must name one of `choices`. The first choice is the default.
     pub fn choice<T: Copy>(&mut self, name: &str, choices: &[(&str, T)]) -> Result<T> {
         Ok(self
             .optional(name, |it| it.choice(choices))?
             .unwrap_or(choices[0].1))
     }
 
-    /// The only one of these options that is present.
+    /// Consumes the option among `names` that is present. Fails unless there is exactly one.
     pub fn one_of(&mut self, names: &[&'static str]) -> Result<(&'static str, Setting<'a>)> {
         let present = names
             .iter()

@@ -3,7 +3,8 @@
 use bson::RawBsonRef;
 use bson::spec::BinarySubtype;
 
-/// What a field holds. The discriminants are stored; for sortable kinds they follow BSON's order.
+/// The kind of values in a field. The discriminants are stored in index files; for sortable kinds
+/// they follow BSON's type order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Kind {
@@ -21,8 +22,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The name of a field in an index. `variant` tells apart fields of one path and kind. Paths in
-    /// documents cannot contain NUL, so names are unambiguous and sort by path.
+    /// The name of a field in an index. `variant` distinguishes fields with the same path and kind.
+    /// Paths in documents cannot contain NUL, so names are unambiguous and sort by path.
     pub fn field_name(self, path: &str, variant: &str) -> String {
         let mut name = String::with_capacity(path.len() + 2 + variant.len());
         self.write_field_name(path, variant, &mut name);
@@ -63,7 +64,8 @@ pub(crate) fn encode_integer(number: i64) -> [u8; 8] {
     (number as u64 ^ SIGN).to_be_bytes()
 }
 
-/// Both zeros are equal, and all NaNs are equal and above infinity.
+/// Encodes a double in sort order. +0 and -0 encode alike, as do all NaNs, which sort above
+/// infinity.
 pub(crate) fn encode_double(number: f64) -> [u8; 8] {
     let bits = if number.is_nan() {
         u64::MAX >> 1

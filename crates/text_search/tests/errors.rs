@@ -1,4 +1,4 @@
-//! Errors name their cause.
+//! Tests that the errors for invalid definitions and queries name their cause.
 
 use bson::{RawBson, RawDocumentBuf, cstr, rawbson, rawdoc};
 use text_search::{Definition, Query, Stage};

@@ -14,7 +14,8 @@ fn dynamic(documents: impl IntoIterator<Item = RawDocumentBuf>) -> Fixture {
     Fixture::new(&rawdoc! { "mappings": { "dynamic": true } }, documents)
 }
 
-/// Checks the estimate against the allocator, and returns the index's size relative to the data.
+/// Checks the index's memory estimate against the allocator, and returns the index's size relative
+/// to the documents' size.
 fn relative_size(documents: &[RawDocumentBuf]) -> f64 {
     let mut index = Index::new(dynamic([]).definition);
     let measured = allocation_counter::measure(|| {
@@ -49,7 +50,7 @@ fn memory_is_estimated_and_follows_the_data() {
         .map(|_| rawdoc! { "text": format!("{:x}", random.next()) })
         .collect();
     assert!(relative_size(&unique_words) < 8.0);
-    // A field costs a constant, not a slot for each document.
+    // A field must have a constant overhead, not one proportional to the number of documents.
     let unique_fields = (0..2000).map(|id| {
         let mut document = DocumentWriter::new();
         document.string(&format!("text{id}"), "word");
@@ -81,7 +82,7 @@ fn selective_queries_allocate_nothing_per_document() {
             allocation_counter::measure(|| assert_eq!(fixture.ids(&specification), [15_000]));
         assert!(measured.bytes_max < 60_000, "{} bytes", measured.bytes_max);
     }
-    // The best hit does not need the documents that have only the common word.
+    // Finding the best hit must skip the documents that contain only the common word.
     let (parts, best) = (
         [fixture],
         Wanted {
@@ -289,7 +290,7 @@ fn highlighted(text: &str, mut specification: RawDocumentBuf) -> Vec<String> {
 #[test]
 fn highlighting_takes_bounded_work() {
     let cat = || rawdoc! { "text": { "path": "t", "query": "cat" } };
-    // These took quadratic time.
+    // Long runs of these characters after a full stop must not make sentence splitting quadratic.
     for blank in [" ", "\t\u{345}", ")"] {
         let texts = highlighted(&format!("A cat.{}Dog", blank.repeat(100_000)), cat());
         assert!(texts[1] == "cat" && texts.concat().len() < 100);

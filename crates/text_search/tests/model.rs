@@ -12,7 +12,7 @@ pub fn definition() -> RawDocumentBuf {
 #[derive(Debug, Clone)]
 pub struct Row {
     pub id: i32,
-    /// The fields `t0` and `t1`.
+    /// The words of the fields `t0` and `t1`.
     texts: [Option<Vec<String>>; 2],
     pub numbers: Vec<i32>,
     pub tags: Vec<String>,
@@ -38,7 +38,7 @@ pub enum Clause {
         words: Vec<String>,
         slop: i32,
     },
-    /// The terms with this prefix and this suffix.
+    /// A field, and the prefix and suffix that a matching term must have.
     Wildcard(usize, String, String),
     Range(i32, i32),
     Tags(Vec<String>),
@@ -49,10 +49,11 @@ pub enum Clause {
     Compound([Vec<Clause>; 4], usize),
 }
 
-/// By position in the rows. NaN for a match whose score is not modelled.
+/// The expected score of each match, keyed by row index. NaN if the score is not modelled.
 pub type Scores = BTreeMap<usize, f64>;
 
-/// Short words are frequent. A few share a prefix that is longer than the dictionary's inline keys.
+/// A random word, usually short. A few words share a long prefix, so that they exceed the
+/// dictionary's inline key length.
 fn word(random: &mut Random) -> String {
     let prefix = if random.chance(1, 20) {
         "aaaaaaaaaa"
@@ -380,7 +381,7 @@ fn bm25(rows: &[Row], field: usize, weight: f64, frequency: impl Fn(&[String]) -
     let average = rows.iter().map(|row| row.words(field).len()).sum::<usize>() as f64
         / with_field(rows, field);
     each(rows, |row| {
-        // The part of a length above 24 keeps four significant bits.
+        // Model the one-byte length encoding: the excess over 24 keeps four significant bits.
         let length = row.words(field).len();
         let excess = length.saturating_sub(24);
         let length = (length - excess % (1 << ((excess | 8).ilog2() - 3))) as f64;
@@ -390,7 +391,8 @@ fn bm25(rows: &[Row], field: usize, weight: f64, frequency: impl Fn(&[String]) -
     })
 }
 
-/// Tries all distinct positions for the words that `chosen` has none for yet.
+/// Whether the phrase occurs within `slop`, by backtracking. `chosen` holds the positions already
+/// assigned to the first words.
 fn has_phrase(text: &[String], words: &[String], slop: i32, chosen: &[usize]) -> bool {
     let starts = || {
         chosen

@@ -49,7 +49,8 @@ fn matches_and_scores_equal_the_model() {
     assert!(matches > 5000, "the queries are too selective to test much");
 }
 
-/// The rows in random order and parts, among removed and masked ones.
+/// Distributes the rows over several indexes in random order, mixed with removed and masked
+/// documents.
 fn scattered(random: &mut Random, rows: &[Row]) -> Vec<Fixture> {
     let mut parts: Vec<_> = (0..=random.index(3)).map(|_| fixture(&[])).collect();
     let mut removed = vec![Vec::new(); parts.len()];
@@ -115,7 +116,7 @@ fn random_sort(random: &mut Random) -> RawDocumentBuf {
     }
 }
 
-/// Everything that a client can observe.
+/// Runs a search and returns everything about its results that a client can observe.
 fn outcome(
     parts: &[Fixture],
     specification: &RawDocument,
@@ -197,7 +198,7 @@ fn sums_are_the_same_in_all_windows_of_a_large_index() {
         (0..5000).map(|id| rawdoc! { "_id": id, "t0": text(id) }),
     );
     let words = rawdoc! { "text": { "path": "t0", "query": "a b c" } };
-    // Under a filter, the terms are evaluated one after the other.
+    // A filter disables the windowed fast path, so the terms are evaluated one at a time.
     let filtered =
         rawdoc! { "compound": { "must": words.clone(), "filter": { "exists": { "path": "t0" } } } };
     let hits = fixture.search(&words).unwrap().hits;
@@ -305,7 +306,8 @@ fn corrupt_files_are_rejected_or_searchable() {
     let (mut rejected, mut accepted) = (0, 0);
     for _ in 0..600 {
         let mut corrupt = bytes.clone();
-        // The first byte is the number of documents, for which the caller needs as many keys.
+        // Leave the first byte intact: it is the document count, which must match the fixture's
+        // keys.
         corrupt[1 + random.index(bytes.len() - 1)] = random.next() as u8;
         assert!(
             Index::read(

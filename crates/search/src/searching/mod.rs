@@ -19,7 +19,7 @@ use crate::history::read_changes;
 use crate::index::{Index, LOCK_POLL};
 use crate::indexes::SearchIndexes;
 
-/// Validates a stage's argument as far as that needs no index.
+/// Validates a stage's argument as far as is possible without the index definition.
 pub fn check_query(kind: SearchKind, specification: &RawDocument) -> Result<(), DocumentError> {
     match kind {
         SearchKind::Text | SearchKind::TextMeta => text::parse(kind, specification).map(drop),
@@ -54,16 +54,17 @@ struct Search {
     documents: Documents,
     name: String,
     definition: Definition,
-    /// Gone if the definition was changed or dropped after the snapshot. An idle cursor must not
-    /// keep it in memory.
+    /// The index, which is freed if its definition is changed or dropped after the snapshot. The
+    /// reference is weak so that an idle cursor does not keep the index in memory.
     index: Weak<Index>,
     interrupt: Interrupt,
 }
 
-/// An index that cannot change, and where it may differ from the snapshot.
+/// The read-locked contents of an index, and the documents in which they may differ from the
+/// snapshot.
 struct Pinned<'a> {
     contents: &'a Contents,
-    /// Sorted, without duplicates.
+    /// The keys of those documents, sorted and without duplicates.
     changed: Vec<Key>,
 }
 
@@ -115,8 +116,8 @@ impl Search {
         Ok(self.index.upgrade().filter(|_| is_followed))
     }
 
-    /// Calls `search` with the index; `None` if the differences are unknown, so that the collection
-    /// must be scanned.
+    /// Calls `search` with the read-locked index. Returns `None` if the differences between index
+    /// and snapshot are unknown; the caller must then scan the collection.
     fn with_index<T>(
         &self,
         search: impl FnOnce(Pinned<'_>) -> Result<T, QueryError>,
@@ -142,7 +143,7 @@ impl Search {
             else {
                 return Ok(None);
             };
-            // The backlog describes only the current contents.
+            // Retry if the contents were swapped: the backlog describes only the current contents.
             if !Arc::ptr_eq(&shared, &index.contents()) {
                 continue;
             }
@@ -153,7 +154,8 @@ impl Search {
                 let contents = &*contents;
                 return search(Pinned { contents, changed }).map(Some);
             }
-            // An old snapshot can need much history, which must not hold up the indexer.
+            // Release the lock first: an old snapshot can require reading a long history, which
+            // must not block the indexer.
             drop(contents);
             match self.read_history(read_until, incomplete_until, &mut changed)? {
                 Some(until) => read_until = until,
@@ -162,8 +164,8 @@ impl Search {
         }
     }
 
-    /// Adds the documents that changed after `after`, at least up to `until`. Returns how far it
-    /// read; `None` if the history is lost, or a scan has become cheaper.
+    /// Adds to `changed` the documents that changed after `after`, at least up to `until`. Returns
+    /// the log index reached; `None` if the history is lost, or a scan has become cheaper.
     fn read_history(
         &self,
         mut after: u64,

@@ -1,6 +1,7 @@
-//! `$search` and `$searchMeta`. The changed documents go into a small temporary index, which is
-//! searched together with the rest of the real one. Results and scores are therefore the same on
-//! every member, however far its indexer has come.
+//! `$search` and `$searchMeta`. Documents whose indexed version differs from the snapshot's are
+//! masked in the main index and put into a small temporary index, and the two are searched
+//! together. Results and scores are therefore the same on every member, regardless of its indexing
+//! lag.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::vec::IntoIter;
@@ -19,9 +20,11 @@ use crate::indexer::{Driver, WAIT_MAX};
 use crate::indexes::Progress;
 use crate::memory::Reservation;
 
-/// Without a `$limit`, the search is repeated for all hits only if the client reads past these.
+/// The number of hits computed initially when there is no `$limit`. The search is repeated for all
+/// hits only if the client reads further.
 const FIRST_HITS: usize = 1_000;
-/// Steps without progress, after which the collection is scanned instead.
+/// The number of indexing steps without progress after which a search stops waiting for the build
+/// and scans the collection instead.
 const IDLE_STEPS_MAX: usize = 100;
 
 pub(super) fn parse(kind: SearchKind, specification: &RawDocument) -> Result<Query, DocumentError> {
@@ -94,7 +97,8 @@ impl Rows {
                 meta: false,
                 sequence_tokens: self.wants_sequence_tokens,
             };
-            // The order at one snapshot is total and repeatable.
+            // The order at one snapshot is total and repeatable, so the hits that were already
+            // returned can be skipped by count.
             self.hits = find(&self.search, &self.query, wanted)?.hits.into_iter();
             self.hits.nth(self.first_hits - 1);
         }
@@ -148,8 +152,8 @@ fn find(search: &Search, query: &Query, wanted: Wanted) -> Result<Found, QueryEr
     search_parts(search, query, &[(&temporary.contents, &[])], wanted)
 }
 
-/// Does the indexer's work until the index is built and its backlog is short. Writes that arrive
-/// meanwhile cannot prolong this.
+/// Runs indexing steps on the search's thread until the index is built and its backlog is short.
+/// The amount of backlog to process is fixed once, so concurrent writes cannot prolong the call.
 fn catch_up(search: &Search, index: &Index) -> Result<(), QueryError> {
     let (indexes, mut goal, mut idle_steps) = (&search.indexes, None, 0);
     while idle_steps < IDLE_STEPS_MAX && indexes.registry.lock().contains(index) {
@@ -162,7 +166,8 @@ fn catch_up(search: &Search, index: &Index) -> Result<(), QueryError> {
         drop(backlog);
         if coverage == Coverage::Exact {
             let taken = index.gauges.taken.load(Relaxed);
-            // At the longest wait it is the backlog that makes searches slow, so they keep helping.
+            // Stop helping if the indexer is blocked. The exception is a lock wait that has reached
+            // `WAIT_MAX`: then the backlog itself makes searches slow, so they keep reducing it.
             let is_held_up = idle_steps > 0
                 || index.is_in_maintenance.load(Relaxed)
                 || index.held_up_for.lock().is_some_and(|it| it < WAIT_MAX);
@@ -184,7 +189,7 @@ fn catch_up(search: &Search, index: &Index) -> Result<(), QueryError> {
     Ok(())
 }
 
-/// An index of the snapshot's versions of some documents.
+/// A temporary text index over some documents, in their versions at the search's snapshot.
 struct Temporary<'a> {
     search: &'a Search,
     contents: Contents,
@@ -201,7 +206,7 @@ impl<'a> Temporary<'a> {
     }
 
     fn add(&mut self, key: Key, document: &RawDocument) -> Result<(), QueryError> {
-        // Nothing compares this index's fingerprints.
+        // The fingerprint is a dummy: those of a temporary index are never compared.
         self.contents.put(key, 0, document);
         if !self.memory.grow_to(self.contents.memory_bytes() as u64) {
             let limit_bytes = self.search.indexes.memory_bytes_max;
@@ -211,7 +216,8 @@ impl<'a> Temporary<'a> {
     }
 }
 
-/// Each part comes with its masked numbers.
+/// Searches several indexes as one. Each part is an index and the document numbers to exclude from
+/// it.
 fn search_parts(
     search: &Search,
     query: &Query,

@@ -1,5 +1,6 @@
-//! `$vectorSearch`. The graph only proposes candidates: every result is scored and filtered on its
-//! document in the snapshot, as are the changed documents. Without an index, all documents are.
+//! `$vectorSearch`. The graph only proposes candidates. The candidates, and the documents that may
+//! be out of date in the index, are filtered and scored from their versions in the snapshot. If the
+//! index is not usable, the whole collection is scanned and scored.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -35,7 +36,7 @@ pub(super) fn run(
     let bound = query.bind(definition)?;
     let mut best = Best::new(query.limit());
     let keys = search.with_index(|pinned| Ok(candidates(&search, &bound, pinned)))?;
-    // An interrupted search has no candidates.
+    // An interrupted graph search returns no candidates, which must not pass for an empty result.
     search.check_interrupt()?;
     match keys.flatten() {
         Some(keys) => {
@@ -62,7 +63,7 @@ pub(super) fn run(
     Ok(SearchOutput { rows, meta: None })
 }
 
-/// The documents to score; `None` for all.
+/// Returns the keys of the documents to score; `None` if a collection scan is cheaper.
 fn candidates(search: &Search, query: &BoundQuery, pinned: Pinned<'_>) -> Option<Vec<Key>> {
     let Pinned { contents, changed } = pinned;
     let index = contents.vector.as_ref().expect("its definition has one");
@@ -80,7 +81,7 @@ fn candidates(search: &Search, query: &BoundQuery, pinned: Pinned<'_>) -> Option
     Some(found.chain(changed).collect())
 }
 
-/// The best documents so far, with the worst on top.
+/// The top `limit` documents so far, in a heap with the lowest-ranked one at its root.
 struct Best {
     heap: BinaryHeap<Scored>,
     limit: usize,
@@ -110,7 +111,7 @@ impl Best {
         if is_full && self.heap.peek().is_some_and(|worst| worst.score > score) {
             return Ok(());
         }
-        // A copy, because a slice keeps its whole block in memory.
+        // Copy the document, because a slice keeps its whole storage block in memory.
         let fits = self.kept_bytes + document.len() <= KEPT_BYTES_MAX;
         let kept = fits.then(|| Slice::from(&document[..]));
         self.kept_bytes += kept.as_ref().map_or(0, |it| it.len());
@@ -127,7 +128,7 @@ impl Best {
 }
 
 impl Ord for Scored {
-    /// The order of results.
+    /// Orders by descending score, then by key.
     fn cmp(&self, other: &Self) -> Ordering {
         let by_score = other.score.total_cmp(&self.score);
         by_score.then_with(|| self.key.cmp(&other.key))

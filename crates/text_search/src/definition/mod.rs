@@ -14,8 +14,8 @@ use crate::syntax::Setting;
 use crate::value::{Kind, Number, Scalar, encode_double, encode_integer};
 pub(crate) use stored_source::StoredSource;
 
-/// Longer paths are not indexed. Each field stores its whole path, so a long name with many
-/// children would otherwise take quadratic space.
+/// The maximum length of an indexed path; longer paths are skipped. Each field stores its whole
+/// path, so a long name with many children would otherwise take quadratic space.
 pub(crate) const PATH_BYTES_MAX: usize = 512;
 
 /// A validated index definition of type "search".
@@ -23,7 +23,7 @@ pub(crate) const PATH_BYTES_MAX: usize = 512;
 pub struct Definition {
     pub(crate) mappings: Mappings,
     pub(crate) stored_source: Option<StoredSource>,
-    /// For paths that are not mapped as strings.
+    /// The query analyzer for paths that are not mapped as strings.
     pub(crate) default_search_analyzer: Analyzer,
 }
 
@@ -31,22 +31,24 @@ pub struct Definition {
 #[derive(Debug)]
 pub(crate) struct Mappings {
     pub fields: BTreeMap<String, Vec<FieldType>>,
-    /// The types of all other fields, at any depth.
+    /// The types for fields that are not listed in `fields`, at any depth. `None` without dynamic
+    /// mapping.
     pub dynamic: Option<Arc<[FieldType]>>,
 }
 
 #[derive(Debug)]
 pub(crate) enum FieldType {
     Document(Mappings),
-    /// The field itself, whose variant is empty, and then its `multi` variants.
+    /// A `string` field. The first element is the field itself, with an empty variant name; the
+    /// rest are its `multi` variants.
     Text(Vec<TextType>),
     Autocomplete(Grams),
     Value(ValueType),
     Geo {
         has_shapes: bool,
     },
-    /// Hides the field from dynamic mappings, and indexes nothing: vectors are in the
-    /// `vector_search` crate, and `embeddedDocuments` serves only unsupported operators.
+    /// Indexes nothing, but excludes the field from dynamic mapping. Used for vectors, which the
+    /// `vector_search` crate indexes, and for `embeddedDocuments`, whose operators are unsupported.
     Unindexed,
 }
 
@@ -69,11 +71,11 @@ pub(crate) enum Detail {
     Positions,
 }
 
-/// A type whose values are indexed whole.
+/// A field type whose values are indexed as they are, without text analysis.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ValueType {
     pub kind: Kind,
-    /// `stringFacet`, `numberFacet` or `dateFacet`.
+    /// Whether the type is `stringFacet`, `numberFacet` or `dateFacet`.
     pub is_facet_only: bool,
     pub lowercases: bool,
     pub has_integers: bool,
@@ -81,8 +83,9 @@ pub(crate) struct ValueType {
 }
 
 impl Definition {
-    /// Parses the `definition` of `createSearchIndexes`. Fields of the types `knnVector` and
-    /// `vector` are accepted without checks. They and `embeddedDocuments` are not indexed.
+    /// Parses the `definition` of `createSearchIndexes`. Fields of type `knnVector` and `vector`
+    /// are accepted without validation. Neither vector fields nor `embeddedDocuments` are indexed
+    /// here.
     pub fn parse(definition: &RawDocument) -> Result<Definition, DocumentError> {
         Setting::root("definition", definition).options(parse::definition)
     }

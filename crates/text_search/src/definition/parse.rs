@@ -12,11 +12,12 @@ use crate::analysis::{Analyzer, Grams, Tokenization};
 use crate::syntax::{NON_NEGATIVE, Options, Result, Setting};
 use crate::value::Kind;
 
-/// The limits of `maxGrams` and of the variants in `multi`. Both multiply the size of an index.
+/// The upper limits for `maxGrams` and for the number of `multi` variants. Both multiply the size
+/// of an index.
 const GRAM_CHARS_MAX: u32 = 64;
 const VARIANTS_MAX: usize = 32;
 
-/// What the top level of a definition provides for its mappings.
+/// The top-level settings that mappings inherit: the default string type and the named type sets.
 struct Context {
     text: TextType,
     type_sets: BTreeMap<String, Arc<[FieldType]>>,
@@ -25,7 +26,7 @@ struct Context {
 pub(super) fn definition(options: &mut Options<'_>) -> Result<Definition> {
     options.unsupported("analyzers")?;
     options.unsupported("synonyms")?;
-    // Partitions do not change results.
+    // `numPartitions` is validated but ignored, because it does not affect results.
     options.integer("numPartitions", 1..=4, 1)?;
     let index_analyzer = options
         .optional("analyzer", analyzer)?

@@ -21,7 +21,7 @@ struct Paths {
 }
 
 impl StoredSource {
-    /// `None` for `false`.
+    /// Parses the `storedSource` option. Returns `None` if it is `false`.
     pub fn parse(setting: &Setting<'_>) -> Result<Option<StoredSource>> {
         let mut paths = Paths::default();
         if let RawBsonRef::Boolean(all) = setting.value {
@@ -71,7 +71,7 @@ impl StoredSource {
         out.finish()
     }
 
-    /// Returns whether the value was written.
+    /// Writes the projection of `value` to `out`, and returns whether anything was written.
     fn copy(
         &self,
         name: &str,

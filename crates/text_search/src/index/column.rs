@@ -1,8 +1,8 @@
-//! The values of a field that is not analyzed, by document and by value.
+//! Column storage for a field that is not analyzed, with access by document and by value.
 //!
-//! Values are byte strings in the order of their documents, which serves sorting, facets and
-//! scores. For searches by value, each full block of values also has a sorted permutation. A number
-//! thus takes 10 bytes, less than in a BSON array, and an insert never sorts more than one block.
+//! Values are byte strings, stored in document order for sorting, facets and scores. For searches
+//! by value, each full block of values also has a sorted permutation. A number thus takes 10 bytes,
+//! less than in a BSON array, and an insert only sorts the blocks that it fills.
 
 use std::ops::Range;
 
@@ -12,16 +12,17 @@ use super::memory::{heap_bytes, push, reserve};
 use super::row_of;
 
 const BLOCK_VALUES: usize = 4096;
-/// With more ranges than this, testing each value of a block is cheaper than searching for them.
+/// The maximum number of ranges for which a block is binary-searched. With more, testing each value
+/// of the block is cheaper.
 const SEARCHED_RANGES_MAX: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Column {
-    /// The document of each row, ascending.
+    /// The document number of each row, ascending.
     numbers: Vec<u32>,
-    /// The values of each row, which ascend within the row.
+    /// For each row, its range of indexes into `values`. Values ascend within a row.
     rows: Extents,
-    /// The bytes of each value.
+    /// For each value, its range in `bytes`.
     values: Extents,
     bytes: Vec<u8>,
     /// For each full block, the offsets of its values in ascending order of value.
@@ -35,7 +36,8 @@ pub(crate) struct ValueRange {
     pub end: Option<Vec<u8>>,
 }
 
-/// Consecutive ranges, which take no memory as long as all have the same length.
+/// A list of adjacent ranges that starts at 0. It needs no heap memory while all ranges have the
+/// same length.
 enum Extents {
     Uniform { length: usize, count: usize },
     Ends(Vec<usize>),
@@ -70,7 +72,7 @@ impl Column {
         found.sum::<usize>() + self.values.len() - self.order.len()
     }
 
-    /// The documents with a value in one of `ranges`, which are ascending and disjoint.
+    /// The documents with a value in one of `ranges`, which must be ascending and disjoint.
     pub fn select<E>(
         &self,
         ranges: &[ValueRange],
@@ -78,7 +80,7 @@ impl Column {
     ) -> Result<Vec<u32>, E> {
         let mut found = Vec::new();
         let mut offsets = FixedBitSet::with_capacity(BLOCK_VALUES);
-        // The values before this one belong to documents that were found.
+        // The first value after the last matched document, so that each document is reported once.
         let mut unseen = 0;
         for block in (0..self.values.len()).step_by(BLOCK_VALUES) {
             poll(BLOCK_VALUES)?;
@@ -158,7 +160,8 @@ impl Column {
     }
 }
 
-/// The first eight bytes, padded with zeros. Comparing them first avoids most calls of `memcmp`.
+/// The first eight bytes as an integer, padded with zeros. Comparing these prefixes first avoids
+/// most calls of `memcmp`.
 #[inline]
 pub(super) fn prefix(bytes: &[u8]) -> u64 {
     if let Some(first) = bytes.first_chunk() {
@@ -191,7 +194,7 @@ impl ValueRange {
         *self.start <= *value && self.end.as_deref().is_none_or(|end| value < end)
     }
 
-    /// `ranges` are ascending and disjoint.
+    /// Whether any of `ranges` contains `value`. The ranges must be ascending and disjoint.
     pub fn any_contains(ranges: &[ValueRange], value: &[u8]) -> bool {
         let started = ranges.partition_point(|range| *range.start <= *value);
         started > 0
@@ -227,7 +230,7 @@ impl Extents {
         }
     }
 
-    /// The extent that contains `item`, which must exist.
+    /// The index of the range that contains `item`. Such a range must exist.
     fn containing(&self, item: usize) -> usize {
         match self {
             Extents::Uniform { length, .. } => item / length,

@@ -1,5 +1,5 @@
-//! The terms of all text fields of an index, in order. One map serves all fields, because a map for
-//! each would cost a whole tree node for every rare field.
+//! The sorted term dictionary of an index. All text fields share one map, because a map per field
+//! would cost a whole B-tree node for every rare field.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -8,7 +8,7 @@ use super::memory::{allocated, heap_bytes, push};
 use super::postings::Postings;
 
 const INLINE_BYTES: usize = 11;
-/// The share of an entry in the map's nodes, which are about 60% full.
+/// The amortized memory per map entry, given that B-tree nodes are about 60% full.
 const ENTRY_BYTES: usize = 62;
 /// 2^64 divided by the golden ratio.
 const HASH_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -17,29 +17,31 @@ const HASH_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 pub(crate) struct Dictionary {
     ids: BTreeMap<Key, u32>,
     entries: Vec<Entry>,
-    /// By the hash of a key's head, the id of the last updated term with that hash. Indexing finds
-    /// most terms here and skips the tree. A collision only costs a lookup in the tree.
+    /// A direct-mapped cache of term ids, indexed by the hash of a key's head. Indexing finds most
+    /// terms here and skips the B-tree. A collision only costs a B-tree lookup.
     recent: Vec<u32>,
     /// The memory of the map and of the postings' buffers.
     bytes: usize,
 }
 
 struct Entry {
-    /// The head of the term's key if that is the whole key, and otherwise `u128::MAX`.
+    /// Validates a hit in `recent`: the head of the term's key, or `u128::MAX` if the key also has
+    /// a tail and so is never served from the cache.
     head: u128,
     postings: Postings,
 }
 
-/// Ordered by field, then by term. Most comparisons are decided by `head`, without following a
-/// pointer, and most terms need no allocation.
+/// A dictionary key, ordered by field, then by term. Most comparisons are decided by `head`,
+/// without following a pointer, and most terms need no allocation.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
-    /// The field, the first [`INLINE_BYTES`] bytes padded with zeros, and their count.
+    /// The field id, the term's first [`INLINE_BYTES`] bytes padded with zeros, and the number of
+    /// those bytes.
     head: u128,
     tail: Option<Box<[u8]>>,
 }
 
-/// The terms of a field in ascending order.
+/// An iterator over the terms of a field, in ascending order.
 pub(crate) struct Terms<'a> {
     ids: btree_map::Range<'a, Key, u32>,
     entries: &'a [Entry],

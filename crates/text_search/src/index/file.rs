@@ -6,8 +6,9 @@
 //!        | name, 1, row count, (number, value count, value*)*
 //! ```
 //!
-//! Integers are LEB128 varints, and byte strings follow their length. Reading rebuilds the index
-//! through the code that inserts, so that no bytes can produce an index on which a search panics.
+//! Integers are LEB128 varints, and byte strings are length-prefixed. Reading rebuilds the index
+//! through the normal insertion code, so corrupt input cannot produce an index that makes a search
+//! panic.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -118,7 +119,8 @@ impl Index {
         Ok(())
     }
 
-    /// The next number of an ascending list.
+    /// Reads the next document number of a strictly ascending list, and advances its lower bound
+    /// `least`.
     fn read_number(&self, least: &mut u32, input: &mut dyn Read) -> io::Result<u32> {
         let number = read_u32(input)?;
         if !(*least..self.count).contains(&number) {

@@ -1,6 +1,6 @@
 //! Vectors that grow by a quarter instead of doubling, and estimates of their memory.
 
-/// Allocators round small sizes up.
+/// The estimated size of an allocation of `bytes`, which allocators round up.
 pub(super) fn allocated(bytes: usize) -> usize {
     bytes.next_multiple_of(8)
 }
@@ -22,7 +22,8 @@ pub(super) fn push<T>(vector: &mut Vec<T>, item: T) {
     vector.push(item);
 }
 
-/// Small vectors still double, because most postings are small and each step is an allocation.
+/// Grows by a quarter. Small vectors still double, because most postings lists are small and each
+/// step costs a reallocation.
 #[cold]
 fn grow<T>(vector: &mut Vec<T>, additional: usize) {
     let small = vector.len().clamp(8 / size_of::<T>(), 128 / size_of::<T>());

@@ -24,7 +24,7 @@ use memory::{allocated, heap_bytes, push};
 pub(crate) use postings::{Cursor, Postings, decode_length};
 pub use prepare::Prepared;
 
-/// The share of an entry in the nodes of the map of fields, which are about 60% full.
+/// The amortized memory per entry of `Index::fields`, given that B-tree nodes are about 60% full.
 const FIELD_ENTRY_BYTES: usize = 48;
 
 /// An in-memory index of documents that are numbered 0, 1, 2, ... in the order of insertion.
@@ -35,11 +35,12 @@ pub struct Index {
     pub(crate) removed: FixedBitSet,
     pub(crate) removed_count: u32,
     pub(crate) dictionary: Dictionary,
-    /// By [`crate::value::Kind::field_name`].
+    /// The fields, keyed by [`crate::value::Kind::field_name`].
     fields: BTreeMap<Box<str>, Field>,
     texts: Vec<TextField>,
     columns: Vec<Column>,
-    /// Each document's text fields, ordered by document, so that `remove` visits only those.
+    /// Sorted pairs of document number and text field, so that `remove` visits only the fields that
+    /// the document has.
     texts_of_documents: Vec<(u32, TextId)>,
     /// The memory of the fields' names and contents.
     field_bytes: usize,
@@ -57,16 +58,16 @@ enum Field {
 #[derive(Default)]
 struct TextField {
     numbers: Vec<u32>,
-    /// The number of terms in each of these documents.
+    /// The field's length in terms, for each document in `numbers`.
     lengths: Vec<u32>,
-    /// Excludes removed documents.
+    /// The field's statistics, excluding removed documents.
     totals: Totals,
 }
 
 /// The statistics of a text field.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Totals {
-    /// The documents that have at least one term.
+    /// The number of documents that have at least one term in the field.
     pub documents: u64,
     pub terms: u64,
 }
@@ -144,10 +145,10 @@ impl Index {
             new
         };
         let new_numbers: Vec<Option<u32>> = (0..self.count).map(renumber).collect();
-        // Polls once per 1,024 documents of a list, and at the start of each list.
+        // Checks `stop` at the start of each field and term, and every 1,024 documents of a field.
         let poll = |step: usize| (!step.is_multiple_of(1024) || !stop()).then_some(());
         for (name, field) in &self.fields {
-            // A field that only removed documents have is not copied.
+            // The field is created lazily, so it is dropped if only removed documents have it.
             let mut new_id = None;
             for (row, old) in self.numbers(*field).iter().enumerate() {
                 poll(row)?;
@@ -215,7 +216,8 @@ impl Index {
         }
     }
 
-    /// The statistics without removed documents and `masked`, which are distinct and not removed.
+    /// The statistics of a text field, excluding the removed documents and `masked`. The numbers in
+    /// `masked` must be distinct and not removed.
     pub(crate) fn totals(&self, id: TextId, masked: &[u32]) -> Totals {
         let text = &self.texts[id as usize];
         masked

@@ -1,14 +1,16 @@
-//! The documents that contain one term, and the term's positions in them.
+//! The postings list of one term: the documents that contain it, and its positions in each.
 //!
-//! A posting is the varint `gap << 1 | (frequency == 1)`, the frequency if it is not 1, and the
-//! field's length in one byte. Keeping the length here means that a field needs no array over all
-//! documents, however rare it is. Positions are varint gaps in a separate buffer.
+//! A posting is the varint `gap << 1
+//!
+//! (frequency == 1)`, the frequency if it is not 1, and the field's length in one byte. Storing the
+//! length in the posting avoids a per-field array over all documents, which would be wasteful for
+//! rare fields. Positions are varint gaps in a separate buffer.
 
 use super::memory::{heap_bytes, push};
 
-/// A seek decodes at most this many postings.
+/// The number of postings between skip entries, and thus the most that a seek decodes.
 const SKIP_INTERVAL: u32 = 64;
-/// Field lengths below this are exact.
+/// Field lengths below this value are encoded exactly.
 const EXACT_LENGTHS: u32 = 24;
 
 #[derive(Default)]
@@ -20,29 +22,29 @@ pub(crate) struct Postings {
     last_number: u32,
 }
 
-/// A point at which decoding can start.
+/// A skip entry: the decoder's state at a posting, so that a seek can start there.
 struct Skip {
     previous_number: u32,
     documents_offset: usize,
     positions_offset: usize,
 }
 
-/// Reads postings in order. It stands before the first one until it is moved.
+/// Reads postings in order. A new cursor is positioned before the first posting.
 pub(crate) struct Cursor<'a> {
     postings: &'a Postings,
     pub number: u32,
     pub frequency: u32,
-    /// The field's length, by [`encode_length`].
+    /// The field's length, encoded by [`encode_length`].
     pub norm: u8,
     documents_offset: usize,
     positions_offset: usize,
-    /// The positions from `positions_offset` to the end of the current posting.
+    /// The number of undecoded positions from `positions_offset` to the end of the current posting.
     positions_pending: u64,
     next_skip: usize,
 }
 
 impl Postings {
-    /// Includes removed documents.
+    /// The number of postings, including those of removed documents.
     pub fn len(&self) -> u32 {
         self.count
     }
@@ -60,7 +62,7 @@ impl Postings {
         }
     }
 
-    /// Numbers ascend, and positions do not descend.
+    /// Appends a posting. `number` must exceed the previous one, and `positions` must be sorted.
     pub(super) fn push(
         &mut self,
         number: u32,
@@ -91,7 +93,8 @@ impl Postings {
         self.last_number = number;
     }
 
-    /// A copy with the documents for which `renumber` returns a number; these must ascend.
+    /// A copy with only the documents that `renumber` maps to a new number. The new numbers must
+    /// ascend.
     pub(super) fn renumbered(&self, mut renumber: impl FnMut(u32) -> Option<u32>) -> Postings {
         let mut copy = Postings::default();
         let mut cursor = self.cursor();
@@ -105,7 +108,8 @@ impl Postings {
         copy
     }
 
-    /// Rebuilds postings from their two buffers. `None` unless the numbers ascend below `limit`.
+    /// Rebuilds postings from their two buffers. Returns `None` unless the encoding is valid and
+    /// the document numbers are ascending and below `limit`.
     pub(super) fn decode(documents: Vec<u8>, positions: Vec<u8>, limit: u32) -> Option<Postings> {
         let stored = Postings {
             documents,
@@ -147,7 +151,8 @@ impl Cursor<'_> {
         true
     }
 
-    /// Moves to the first posting at or after `number`, and returns whether it is `number`'s.
+    /// Moves to the first posting at or after the document `number`, and returns whether that
+    /// document has a posting.
     #[inline]
     pub fn seek(&mut self, number: u32) -> bool {
         if self.documents_offset > 0 && self.number >= number {
@@ -176,7 +181,7 @@ impl Cursor<'_> {
         false
     }
 
-    /// Replaces `out` with the positions of the current posting. Call it once for each posting.
+    /// Replaces `out` with the positions of the current posting. Call it at most once per posting.
     pub fn read_positions(&mut self, out: &mut Vec<u32>) {
         let bytes = &self.postings.positions[..];
         let mut next = || read_varint(bytes, &mut self.positions_offset);

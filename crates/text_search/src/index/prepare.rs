@@ -13,15 +13,16 @@ use crate::definition::{Definition, Detail, FieldType, Mappings, PATH_BYTES_MAX,
 use crate::query::geo;
 use crate::value::{Kind, Scalar};
 
-/// Separates the members of an array, so that a phrase does not match across them.
+/// The position gap between the elements of an array, so that a phrase does not match across them.
 const POSITION_GAP: u32 = 100;
-/// The fragments that one document adds to all `autocomplete` fields; further ones are skipped.
+/// The maximum number of n-grams per document, over all `autocomplete` fields. The rest are
+/// skipped.
 const GRAMS_MAX: usize = 1 << 21;
 
 /// An analyzed document, ready for [`crate::Index::insert`].
 #[derive(Default)]
 pub struct Prepared {
-    /// Both by field name.
+    /// The terms of the text fields, keyed by field name, as is `values`.
     pub(crate) texts: BTreeMap<String, PreparedText>,
     pub(super) values: BTreeMap<String, PreparedValues>,
 }

@@ -6,7 +6,8 @@ use document::raw;
 use crate::syntax::{Options, Result, Setting};
 use crate::value::{Number, Scalar};
 
-/// The limit of the facets in a query, of a facet's boundaries, and of `numBuckets`.
+/// The maximum for the number of facets in a query, the number of a facet's boundaries, and
+/// `numBuckets`.
 const BUCKETS_MAX: usize = 1000;
 
 #[derive(Debug)]
@@ -18,10 +19,11 @@ pub(crate) struct Facet {
 
 #[derive(Debug)]
 pub(crate) enum Buckets {
-    /// The most frequent strings.
+    /// One bucket for each of the `count_max` most frequent strings.
     Strings { count_max: usize },
     Ranges {
-        /// At least two ascending numbers or dates, each also as it was given.
+        /// At least two ascending numbers or dates, each with its original BSON value, which
+        /// becomes the bucket's `_id`.
         boundaries: Vec<(Scalar<String>, RawBson)>,
         default: Option<String>,
     },

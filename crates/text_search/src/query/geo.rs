@@ -1,7 +1,8 @@
 //! Geometries in `geo` fields and in the operators `geoWithin`, `geoShape` and `near`.
 //!
-//! A stored point is a tag, its latitude and its longitude, so that a search can select a band of
-//! latitudes from the column. Any other geometry is a higher tag and its GeoJSON document.
+//! A point is stored as a tag byte, its latitude and its longitude, so that a search can select a
+//! band of latitudes from the column. Any other geometry is stored as a higher tag byte and its
+//! GeoJSON document.
 
 use bson::{RawBsonRef, RawDocument, rawdoc};
 use document::raw;
@@ -33,7 +34,7 @@ pub(crate) enum GeoTest {
         center: Position,
         radius_meters: f64,
     },
-    /// Of `geoWithin`, which ignores all geometries but points.
+    /// `geoWithin` with a `geometry`. It matches only points and ignores other stored shapes.
     PointsWithin(Region),
     Within(Region),
     Intersects(Region),
@@ -138,7 +139,7 @@ impl GeoTest {
         )
     }
 
-    /// Contains every stored geometry that can match.
+    /// A range of encoded values that contains every stored geometry that can match.
     pub fn candidates(&self) -> ValueRange {
         let (south, north) = match self {
             GeoTest::Box {
@@ -169,7 +170,8 @@ impl GeoTest {
         poll: impl Fn(usize) -> Result<()>,
     ) -> Result<bool> {
         let needs_all = matches!(self, GeoTest::Within(_) | GeoTest::Disjoint(_));
-        // The query's geometry can have any number of vertices.
+        // A polygon test counts as much more work, because the query's geometry can have any number
+        // of vertices.
         let work = match self {
             GeoTest::Box { .. } | GeoTest::Circle { .. } => 64,
             _ => 4096,
@@ -218,7 +220,8 @@ impl GeoTest {
             GeoTest::Intersects(region) => relates(region, Relation::Intersects),
             GeoTest::Disjoint(region) => Some(!relates(region, Relation::Intersects)?),
             GeoTest::Contains(geometry) => with_geojson(stored, |it| {
-                // To contain a point is to intersect it, which also holds for points and lines.
+                // Containing a point is tested as intersection, which also works if the stored
+                // geometry is a point or a line.
                 let relation = if geometry.flat_point().is_some() {
                     Relation::Intersects
                 } else {

@@ -1,4 +1,5 @@
-//! The specification of `$search` and `$searchMeta`, checked as far as that needs no index.
+//! Parses the argument of `$search` and `$searchMeta`, and validates it as far as is possible
+//! without the index definition.
 
 pub(crate) mod facet;
 pub(crate) mod geo;
@@ -17,7 +18,7 @@ use facet::Facet;
 use operator::{Operator, OperatorKind, Path};
 use order::Order;
 
-/// The limit of the operators in a query, and of the terms that its strings are analyzed into.
+/// The maximum number of operators in a query, and of terms that its strings are analyzed into.
 pub(crate) const CLAUSES_MAX: usize = 1024;
 
 /// The stage that a specification belongs to.
@@ -35,7 +36,8 @@ pub struct Query {
     index_name: String,
     pub(crate) operator: Operator,
     pub(crate) facets: Vec<Facet>,
-    /// `total` or `lowerBound`. The count is exact in both cases.
+    /// The field name of the count in the metadata: `total` or `lowerBound`. The count is exact in
+    /// both cases.
     pub(crate) count_name: &'static str,
     pub(crate) order: Order,
     pub(crate) highlight: Option<Highlight>,
@@ -50,7 +52,7 @@ pub(crate) struct Highlight {
     pub passages_max: usize,
 }
 
-/// Counts what a query asks for, to reject it as soon as it is too large.
+/// Counts a query's clauses and automaton memory, so that an oversized query is rejected early.
 #[derive(Default)]
 pub(crate) struct Budget {
     clauses: usize,
@@ -90,7 +92,7 @@ impl Query {
         let order = Order::read(options)?;
         let highlight = options.optional("highlight", |it| it.options(Highlight::read))?;
         options.unsupported("returnScope")?;
-        // These do not affect results.
+        // These options are validated but ignored, because they do not affect results.
         options.boolean("concurrent", false)?;
         for (name, field) in [("tracking", "searchTerms"), ("searchNodePreference", "key")] {
             options.optional(name, |it| it.options(|it| it.required(field)?.string()))?;
@@ -117,7 +119,8 @@ impl Query {
     }
 }
 
-/// MongoDB reads these options of `$search` itself, so they have their own code and cannot be null.
+/// Reads a boolean option. For `$search`, mongod parses these options itself instead of passing
+/// them to Atlas Search, so they fail with a different error code and cannot be null.
 fn flag(stage: Stage, options: &mut Options<'_>, name: &str) -> Result<bool> {
     if stage == Stage::SearchMeta {
         return options.boolean(name, false);

@@ -77,12 +77,12 @@ pub(crate) enum OperatorKind {
         is_sequential: bool,
     },
     Compound(Compound),
-    /// `equals` and `in`. The values have one type.
+    /// `equals` and `in`. All values have the same type.
     In {
         paths: Vec<String>,
         values: Vec<Scalar<String>>,
     },
-    /// At least one bound is given, and both have one type.
+    /// `range`. At least one bound is given; if both are, they have the same type.
     Range {
         paths: Vec<String>,
         lower: Bound<Scalar<String>>,
@@ -193,7 +193,8 @@ impl Operator {
                 }
                 _ => None,
             };
-            // Only `compound` recurses, so it bypasses the large stack frame of `leaf`.
+            // Only `compound` recurses. It is kept out of `leaf`, whose large stack frame would
+            // otherwise be paid for at every nesting level.
             let kind = match name {
                 "compound" => compound(options, budget)?,
                 _ => leaf(name, options, budget)?,
@@ -267,7 +268,8 @@ fn compound(options: &mut Options<'_>, budget: &mut Budget) -> Result<OperatorKi
     }))
 }
 
-/// Reads one value or an array of them, which each add at least one clause to the query.
+/// Reads one value or an array of values. Each adds at least one clause to the query, so their
+/// number is checked against the clause limit.
 fn clause_list<T>(
     setting: &Setting<'_>,
     mut read: impl FnMut(&Setting<'_>) -> Result<T>,
@@ -332,7 +334,7 @@ fn equals(options: &mut Options<'_>) -> Result<OperatorKind> {
         .nullable("value")
         .ok_or_else(|| options.error("requires \"value\""))?;
     let values = match scalar(&value)? {
-        // As in Atlas Search, only `in` finds these.
+        // As in Atlas Search, `equals` never matches NaN or infinity, although `in` does.
         Scalar::Number(Number::Double(number)) if !number.is_finite() => Vec::new(),
         value => vec![value],
     };
@@ -381,7 +383,7 @@ fn range(options: &mut Options<'_>) -> Result<OperatorKind> {
             if document::order::type_class(low.value) != document::order::type_class(high.value) {
                 return Err(options.error("requires bounds of one type"));
             }
-            // The order of strings depends on the field's normalizer.
+            // String bounds are not checked, because their order depends on the field's normalizer.
             let order = document::order::compare(low.value, high.value);
             if low.value.as_str().is_none()
                 && (order.is_gt() || order.is_eq() && !(*has_low && *has_high))
@@ -486,7 +488,7 @@ impl Path {
         }
     }
 
-    /// Only `*` is special in a path.
+    /// Parses a wildcard path, in which `*` is the only special character.
     pub(super) fn wildcard(path: &str, budget: &mut Budget) -> Result<Path> {
         let escaped = path.replace('\\', "\\\\").replace('?', "\\?");
         Ok(Path::Wildcard(Pattern::wildcard(&escaped, budget)?))

@@ -17,13 +17,13 @@ pub(crate) struct Order {
     pub fields: Vec<SortField>,
     /// The sort key that the hits must follow, or precede if `is_reversed`.
     pub start: Option<Vec<u8>>,
-    /// `searchBefore` returns the nearest hit first.
+    /// True for `searchBefore`, which returns hits in reverse order, starting next to the token.
     pub is_reversed: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct SortField {
-    /// `None` for the score.
+    /// The field to sort by; `None` to sort by score.
     pub path: Option<String>,
     pub descends: bool,
     pub missing_is_highest: bool,
@@ -71,7 +71,8 @@ impl Order {
         STANDARD.encode([&self.checksum(sort_key), sort_key].concat())
     }
 
-    /// FNV-1a. It detects mistakes only: a forged token is just another place to start from.
+    /// An FNV-1a checksum of the sort specification and the sort key. It only has to detect
+    /// mistakes: a forged token merely selects another starting position.
     fn checksum(&self, sort_key: &[u8]) -> [u8; 4] {
         let specification = self.fields.iter().flat_map(|field| {
             let flags = [

@@ -13,19 +13,19 @@ use super::Budget;
 use crate::index::ValueRange;
 use crate::syntax::{Result, invalid};
 
-/// The limits of one pattern's text and automaton, and of all automata of a query. A literal needs
-/// no automaton.
+/// The size limits for one pattern's text, one pattern's automaton, and all automata of a query. A
+/// literal needs no automaton.
 const PATTERN_BYTES_MAX: usize = 128 << 10;
 const AUTOMATON_BYTES_MAX: usize = 256 << 10;
 const QUERY_AUTOMATA_BYTES_MAX: usize = 16 << 20;
 const NESTING_MAX: usize = 32;
-/// The numbers in one `<1-100>`.
+/// The maximum total width of the numeric intervals, such as `<1-100>`, in one pattern.
 const INTERVAL_MAX: u64 = 1000;
 
-/// Clones share the automaton and its caches.
+/// A compiled pattern. Clones share the automaton and its caches.
 #[derive(Debug, Clone)]
 pub(crate) struct Pattern {
-    /// Every matching term starts with it.
+    /// The literal prefix that every matching term starts with.
     pub prefix: Arc<[u8]>,
     rest: Rest,
 }
@@ -39,14 +39,15 @@ enum Rest {
 
 struct Parser<'a> {
     chars: Peekable<Chars<'a>>,
-    /// The numbers in all intervals so far.
+    /// The total width of the numeric intervals parsed so far.
     numbers: u64,
 }
 
 type Parsed<T> = std::result::Result<T, &'static str>;
 
 impl Pattern {
-    /// `*` matches any characters and `?` one; a backslash escapes.
+    /// Compiles a wildcard pattern: `*` matches any string, `?` matches one character, and a
+    /// backslash escapes the next character.
     pub(super) fn wildcard(text: &str, budget: &mut Budget) -> Result<Pattern> {
         check_length(text)?;
         let mut chars = text.chars();
@@ -82,9 +83,9 @@ impl Pattern {
         Pattern::compile(parsed.map_err(fail)?, budget)
     }
 
-    /// Contains every matching term.
+    /// A range of terms that contains every matching term.
     pub fn candidates(&self) -> ValueRange {
-        // No character's encoding contains 0xff.
+        // The byte 0xff never occurs in UTF-8, so appending it bounds all terms with the prefix.
         let last = if matches!(self.rest, Rest::Nothing) {
             0
         } else {
@@ -246,7 +247,7 @@ impl Parser<'_> {
     }
 
     fn repetitions(&mut self, mut hir: Hir) -> Parsed<Hir> {
-        // Each repetition nests the expression once more.
+        // Each repetition operator adds a level of nesting, so only a few may follow each other.
         for _ in 0..4 {
             let (min, max) = match self.chars.next_if(|c| matches!(c, '?' | '*' | '+' | '{')) {
                 None => return Ok(hir),
@@ -321,7 +322,8 @@ impl Parser<'_> {
         Ok(class)
     }
 
-    /// Bounds with the same number of digits fix the width; otherwise any leading zeros match.
+    /// Parses a numeric interval such as `<1-100>`. If both bounds have the same number of digits,
+    /// a match must have that width; otherwise any number of leading zeros is accepted.
     fn interval(&mut self) -> Parsed<Hir> {
         let text = self.until('>')?;
         let (first, last) = text.split_once('-').ok_or("invalid interval")?;

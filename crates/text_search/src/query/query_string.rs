@@ -52,7 +52,8 @@ pub(super) fn parse(
     Ok(kind)
 }
 
-/// Each clause copies its path. A path above the limit finds nothing, however long it is.
+/// Truncates a path to just above the indexable length, because each clause copies its path. The
+/// result is unaffected: any path above the limit matches nothing.
 fn indexable(path: &str) -> &str {
     &path[..path.ceil_char_boundary(PATH_BYTES_MAX + 1)]
 }
@@ -129,7 +130,7 @@ impl<'a> Parser<'a> {
         Ok(text)
     }
 
-    /// The number directly after a `~` or `^`.
+    /// Parses the number that directly follows a `~` or `^`.
     fn number<T: std::str::FromStr>(&mut self) -> Option<T> {
         let rest = self
             .rest
@@ -257,7 +258,8 @@ impl<'a> Parser<'a> {
         } else {
             0
         };
-        // What `number` cannot read, such as `~0.8`, must not become another term.
+        // Reject an edit distance that `number` could not parse, such as `~0.8`. It would otherwise
+        // be read as another search term.
         let has_unread_number = self
             .rest
             .starts_with(|c: char| c.is_ascii_digit() || c == '.');

@@ -77,7 +77,8 @@ impl Function {
         }
     }
 
-    /// The new score, which is finite and not negative. `field` reads one of the `paths`.
+    /// Computes the new score, which is finite and not negative. `field(i)` returns the document's
+    /// value at `paths[i]`.
     pub fn apply(&self, relevance: f32, field: &dyn Fn(usize) -> Option<f64>) -> f32 {
         let score = self.expression.evaluate(relevance.into(), field) as f32;
         if score > 0.0 {

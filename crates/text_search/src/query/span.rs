@@ -4,12 +4,12 @@ use super::Budget;
 use super::operator::{OperatorKind, Path};
 use crate::syntax::{NON_NEGATIVE, Options, POSITIVE, Result, Setting};
 
-/// The positions from the first up to, but excluding, the second.
+/// A half-open range of term positions: start (inclusive) and end (exclusive).
 type Extent = (u64, u64);
 
 #[derive(Debug)]
 pub(crate) enum Span {
-    /// The term at this position of the operator's terms.
+    /// A single term, given as an index into the operator's `terms`.
     Term(usize),
     First {
         inner: Box<Span>,
@@ -117,7 +117,7 @@ impl Span {
 }
 
 fn containing(mut big: Vec<Extent>, mut little: Vec<Extent>) -> Vec<Extent> {
-    // Each end becomes the least end of the extents from there on.
+    // Compute suffix minima: each end becomes the least end among this and all later extents.
     for at in (1..little.len()).rev() {
         little[at - 1].1 = little[at - 1].1.min(little[at].1);
     }
@@ -126,7 +126,8 @@ fn containing(mut big: Vec<Extent>, mut little: Vec<Extent>) -> Vec<Extent> {
     big
 }
 
-/// A function that gives the greatest end of the extents that start before a position.
+/// Returns a function that maps a position to the greatest end of the extents that start before it,
+/// or to 0 if there are none.
 fn reach(mut extents: Vec<Extent>) -> impl Fn(u64) -> u64 {
     for at in 1..extents.len() {
         extents[at].1 = extents[at].1.max(extents[at - 1].1);
@@ -138,7 +139,8 @@ fn reach(mut extents: Vec<Extent>) -> impl Fn(u64) -> u64 {
     }
 }
 
-/// Slides a window with one extent of each clause over the field.
+/// Finds the matches of `near` by sliding a window that holds one extent of each clause over the
+/// field.
 fn near(
     clauses: &[Vec<Extent>],
     slop: u64,

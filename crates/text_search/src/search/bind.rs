@@ -24,20 +24,21 @@ pub(super) struct Binder<'a> {
     /// Collects the terms to highlight.
     pub highlighter: Option<Highlighter>,
     pub budget: Budget,
-    /// The fields and terms that wildcard paths and fuzzy words expand into.
+    /// The limit on the fields and terms that wildcard paths and fuzzy words expand into.
     pub expansions: Allowance,
-    /// The values of `in` and `range`, for each of their paths.
+    /// The limit on the values of `in` and `range`, which are counted once per path.
     pub values: Allowance,
-    /// The terms and fields that patterns and `exists` select. Unlike the other limits, this one
-    /// counts what only removed documents have; one clause alone cannot reach it.
+    /// The limit on the terms and fields that patterns and `exists` select. Unlike the other
+    /// limits, it also counts those that occur only in removed documents. It exceeds the indexes'
+    /// total of terms and fields, so one clause alone cannot reach it.
     pub lists: Allowance,
-    /// By field name.
+    /// A cache of the text fields bound so far, keyed by field name.
     pub text_fields: BTreeMap<String, Rc<TextField>>,
-    /// Operators that do not affect this facet are left out.
+    /// Set when binding for one facet: operators whose `doesNotAffect` names it are omitted.
     facet: Option<&'a str>,
 }
 
-/// Bounds the memory of a plan.
+/// The remaining quota of one resource. These quotas bound the memory of a plan.
 pub(super) struct Allowance {
     left: usize,
     what: &'static str,
@@ -86,7 +87,7 @@ impl<'a> Binder<'a> {
         Ok(self.clause(operator)?.unwrap_or(Plan::All))
     }
 
-    /// `None` if the operator is left out.
+    /// Binds one operator. Returns `None` if it is omitted because of `doesNotAffect`.
     fn clause(&mut self, operator: &'a Operator) -> Result<Option<Plan<'a>>> {
         self.corpus.poll(64 + operator.unaffected_facets.len())?;
         if operator
@@ -135,8 +136,8 @@ impl<'a> Binder<'a> {
         {
             return Ok(None);
         }
-        // Exclusions alone apply to all documents. Optional clauses stay optional if the required
-        // ones are left out.
+        // Add a match-all filter in two cases: `mustNot` alone excludes from all documents, and
+        // `should` clauses must stay optional if `doesNotAffect` removed the required clauses.
         let had_required = !compound.must.is_empty() || !compound.filter.is_empty();
         if must.is_empty() && filter.is_empty() && (had_required || should.is_empty()) {
             filter.push(Plan::All);

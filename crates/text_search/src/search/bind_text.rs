@@ -24,7 +24,7 @@ use crate::query::{CLAUSES_MAX, too_many_clauses};
 use crate::syntax::{Result, invalid};
 use crate::value::Kind;
 
-/// Lucene's default for the terms that `moreLikeThis` searches for.
+/// The maximum number of terms that `moreLikeThis` searches for (Lucene's default).
 const LIKE_TERMS_MAX: usize = 25;
 
 pub(super) struct TextField {
@@ -37,7 +37,8 @@ pub(super) struct TextField {
 /// A term of a query, and its position.
 type Word = (String, u32);
 
-/// Stops at the limit of clauses, however long the text is.
+/// Collects the tokens of a query string. Fails as soon as they exceed the clause limit, without
+/// analyzing the rest of the text.
 fn words(analyze: impl FnOnce(Sink<'_>)) -> Result<Vec<Word>> {
     let mut words = Vec::new();
     analyze(&mut |token| {
@@ -54,7 +55,8 @@ fn words(analyze: impl FnOnce(Sink<'_>)) -> Result<Vec<Word>> {
     Ok(words)
 }
 
-/// Each field copies a term, so a long one counts as several expansions.
+/// The number of expansions that a term counts as. Each field copies the term, so a long one counts
+/// as several.
 fn weight(term: &str) -> usize {
     1 + term.len() / 256
 }
@@ -65,7 +67,8 @@ impl<'a> Binder<'a> {
         for path in paths {
             let fields = self.fields(path)?;
             for query in queries {
-                // The fields of a wildcard path count once towards the limit.
+                // A wildcard path counts as one field towards the clause limit, however many it
+                // matches.
                 let mut clauses = 1;
                 for field in &fields {
                     self.corpus.poll(query.len())?;
@@ -112,7 +115,8 @@ impl<'a> Binder<'a> {
             let words = words(|sink| grams.words(query, sink))?;
             self.budget.spend_clauses(words.len().max(1))?;
             let mut terms: Vec<&str> = words.iter().map(|(word, _)| &**word).collect();
-            // The words in sequence are one more term, so that they rank higher in any case.
+            // The whole word sequence is always searched as a term, so that documents with the
+            // words in order rank higher even with `tokenOrder: "any"`.
             let sequence = terms.join(" ");
             if is_sequential {
                 terms.clear();
@@ -199,7 +203,7 @@ impl<'a> Binder<'a> {
         Ok(Plan::any(plans))
     }
 
-    /// Searches for the terms of the documents that are highest by frequency times rarity.
+    /// Searches for the terms of `documents` that have the highest TF-IDF weights.
     pub fn more_like_this(&mut self, documents: &[RawDocumentBuf]) -> Result<Plan<'a>> {
         let mut frequencies = BTreeMap::<String, BTreeMap<String, usize>>::new();
         for document in documents {
@@ -240,7 +244,8 @@ impl<'a> Binder<'a> {
         plans.collect::<Result<_>>().map(Plan::any)
     }
 
-    /// For a wildcard, the string fields in which a searched document has a term, ordered by path.
+    /// Resolves a path to its text fields. A wildcard resolves to the matching string fields in
+    /// which some searched document has a term, ordered by path.
     fn fields(&mut self, path: &Path) -> Result<Vec<Rc<TextField>>> {
         let pattern = match path {
             Path::Field { path, variant } => {
@@ -314,7 +319,8 @@ impl<'a> Binder<'a> {
         }
     }
 
-    /// Like the functions below, returns `None` if no searched document can match.
+    /// Binds a disjunction of `words`, or a conjunction if `needs_all`. Like `term` and `phrase`,
+    /// returns `None` if no searched document can match.
     fn terms(
         &mut self,
         field: &TextField,
@@ -357,8 +363,8 @@ impl<'a> Binder<'a> {
                 break;
             }
         }
-        // As in Lucene, all variants count as frequent as the most frequent one, so that a rare
-        // misspelling does not rank first.
+        // As in Lucene, all fuzzy variants use the document frequency of the most frequent one, so
+        // that a rare misspelling does not rank first.
         let Some(documents) = found
             .iter()
             .map(|(_, _, statistics)| statistics.documents)
@@ -397,7 +403,8 @@ impl<'a> Binder<'a> {
         }))
     }
 
-    /// Also returns whether each of the words is in a searched document.
+    /// Binds the words of a phrase or span. Returns their slots, their scorer, and whether every
+    /// word occurs in some searched document.
     fn slots(
         &mut self,
         field: &TextField,

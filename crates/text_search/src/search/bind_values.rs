@@ -17,8 +17,8 @@ pub(super) fn needs_type(path: &str, type_name: &str) -> DocumentError {
     invalid(format!("Path '{path}' needs to be indexed as {type_name}"))
 }
 
-/// The encoded values that equal `value`. If an `int64` field can hold no such value, the range is
-/// empty but in the right place.
+/// The encoded values that equal `value`. If an `int64` field cannot hold the value, the range is
+/// empty but positioned where the value would sort, so it can still serve as a bound.
 pub(super) fn equal_range(value_type: ValueType, value: &Scalar<String>) -> ValueRange {
     let mut encoded = Vec::new();
     value_type.encode(value, &mut encoded);
@@ -157,7 +157,8 @@ impl<'a> Binder<'a> {
         })
     }
 
-    /// Each path copies the values, so a long string counts as many.
+    /// Charges `values` against the query's limit. Each path copies the values, so a long string
+    /// counts as several.
     fn spend_values<'v>(&mut self, values: impl Iterator<Item = &'v Scalar<String>>) -> Result<()> {
         let weight = |value: &Scalar<String>| match value {
             Scalar::String(text) => 1 + text.len() / 32,

@@ -1,5 +1,5 @@
-//! The searched documents of all parts. Every statistic here leaves out removed and masked
-//! documents, which is what makes scores independent of an index's history.
+//! The corpus of a search: the documents of all its parts (indexes), except removed and masked
+//! ones. Every statistic here excludes those, which makes scores independent of an index's history.
 
 use std::cell::Cell;
 
@@ -15,7 +15,7 @@ use crate::syntax::Result;
 /// The work between two calls of `stop`, in units of about one posting.
 const POLL_INTERVAL: usize = 1 << 15;
 
-/// Has one entry for each part.
+/// A vector with one entry for each part (index) of the search.
 pub(super) type PerPart<T> = Vec<T>;
 
 pub(super) struct Corpus<'a> {
@@ -27,17 +27,18 @@ pub(super) struct Corpus<'a> {
 
 pub(super) struct Searched<'a> {
     pub index: &'a Index,
-    /// Ascending, distinct and not removed.
+    /// The document numbers excluded from this search: ascending, distinct, and none of them
+    /// removed.
     masked: Vec<u32>,
 }
 
-/// A text field across the parts.
+/// A text field's id in each part, and its statistics summed over all parts.
 pub(super) struct FieldStatistics {
     pub ids: PerPart<Option<TextId>>,
     pub totals: Totals,
 }
 
-/// A term across the parts.
+/// A term's postings in each part, and its document frequency over all parts.
 pub(super) struct TermStatistics<'a> {
     pub postings: PerPart<Option<&'a Postings>>,
     pub documents: u64,
@@ -64,7 +65,7 @@ impl<'a> Corpus<'a> {
         }
     }
 
-    /// Accounts for work, and fails if the search is to stop.
+    /// Records `work` units of work and periodically calls `stop`. Fails if that returns true.
     #[inline]
     pub fn poll(&self, work: usize) -> Result<()> {
         let left = self.work_until_poll.get().checked_sub(work);
@@ -152,12 +153,13 @@ impl Searched<'_> {
         !self.index.is_removed(number) && self.masked.binary_search(&number).is_err()
     }
 
-    /// The searched documents among `postings`.
+    /// Counts the documents in `postings` that are neither removed nor masked.
     fn count(&self, postings: &Postings) -> u32 {
         let index = self.index;
         let mut cursor = postings.cursor();
-        // A seek costs about as much as decoding 32 postings, and listing the removed documents
-        // takes a step for every 64 documents.
+        // Either seek to each excluded document or decode the whole list, whichever is cheaper. A
+        // seek costs about as much as decoding 32 postings, and iterating over the removed
+        // documents takes one step per 64 documents.
         let listing = if index.removed_count > 0 {
             index.count as usize / 64
         } else {

@@ -1,8 +1,9 @@
-//! Lists the documents of one part that match a plan, including removed and masked ones.
+//! Lists the documents of one part (index) that match a plan, including removed and masked ones.
 //!
-//! Clauses are evaluated one after the other. A conjunction starts with its rarest clause and looks
-//! up only the remaining candidates in the others, so its cost follows that clause. Scores are
-//! still summed in the order of the query, because the rarest clause can differ between parts.
+//! Clauses are evaluated one at a time. A conjunction starts with its rarest clause and looks up
+//! only the remaining candidates in the other clauses, so its cost is proportional to the rarest
+//! clause. Scores are still summed in query order, because the rarest clause can differ between
+//! parts and floating-point sums depend on the order.
 
 use super::corpus::Corpus;
 use super::plan::{Boolean, Match, Plan, Slot, ValueTest};
@@ -12,7 +13,7 @@ use crate::query::geo::Position;
 use crate::query::operator::Origin;
 use crate::syntax::Result;
 
-/// The only documents that are of interest; `None` for all.
+/// The candidates to which an evaluation is restricted; `None` for all documents.
 pub(super) type Within<'a> = Option<&'a [Match]>;
 
 pub(super) struct Evaluator<'a> {
@@ -24,10 +25,11 @@ fn scoring_one(numbers: impl Iterator<Item = u32>) -> Vec<Match> {
     numbers.map(|number| Match { number, score: 1.0 }).collect()
 }
 
-/// Returns a function that looks up ascending numbers in `matches`.
+/// Returns a function that looks up a document's score in `matches`. It must be called with
+/// ascending document numbers.
 fn ascending_lookup(mut matches: &[Match]) -> impl FnMut(u32) -> Option<f32> {
     move |number| {
-        // Galloping is cheap both for near and for distant numbers.
+        // Galloping (exponential) search is cheap both for near and for distant numbers.
         let mut step = 1;
         while matches.first().is_some_and(|it| it.number < number) {
             let can_jump = matches.get(step - 1).is_some_and(|it| it.number < number);

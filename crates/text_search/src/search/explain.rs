@@ -1,4 +1,4 @@
-//! `scoreDetails`: a tree of `{value, description, details}` that shows how a score came about.
+//! `scoreDetails`: a tree of `{value, description, details}` that shows how a score was computed.
 
 use bson::{RawArrayBuf, RawDocumentBuf, rawdoc};
 
@@ -7,10 +7,10 @@ use super::phrase::Occurrences;
 use super::plan::{B, K1, Match, Plan, Scorer, Slot, ValueTest};
 use crate::syntax::Result;
 
-/// Clauses below this depth are not detailed, so that the tree stays within BSON's nesting limit.
+/// Clauses nested deeper than this are omitted, so that the tree stays within BSON's nesting limit.
 const DEPTH_MAX: usize = 32;
 
-/// `None` if the document does not match.
+/// Builds the score details of the document `number`; `None` if it does not match.
 pub(super) fn explain(
     evaluator: &Evaluator<'_>,
     plan: &Plan<'_>,

@@ -48,7 +48,8 @@ pub(super) fn bind<'a>(corpus: &Corpus<'a>, facets: &'a [Facet]) -> Result<Vec<B
     facets.iter().map(bind_one).collect()
 }
 
-/// Appends the field `facet`, if there are facets. `matches` are those of `operator`.
+/// Appends the field `facet` to `out`, if there are facets. `matches` must be the matches of
+/// `operator`.
 pub(super) fn write(
     corpus: &Corpus<'_>,
     facets: &[BoundFacet<'_>],
@@ -61,7 +62,7 @@ pub(super) fn write(
     }
     out.open_document("facet");
     for bound in facets {
-        // `is_exempt` can read a million names.
+        // Count this as work, because `is_exempt` may compare up to a million names.
         corpus.poll(4096)?;
         let name = &bound.facet.name;
         out.open_document(name);
@@ -132,7 +133,7 @@ impl<'a> BoundFacet<'a> {
                     .iter()
                     .map(|it| equal_range(self.value_type, &it.0).start)
                     .collect();
-                // The last bucket holds what is outside the boundaries.
+                // The last bucket counts the values outside the boundaries.
                 let outside = starts.len() - 1;
                 let mut buckets = vec![(0, None); starts.len()];
                 self.visit(corpus, matches, |document, value| {

@@ -2,8 +2,9 @@
 //! swaps two adjacent ones.
 //!
 //! The sorted dictionary is walked like a trie: terms with a common prefix share the rows of the
-//! distance matrix, and all terms with a hopeless prefix are skipped. A row holds only the five
-//! cells around the diagonal, so the cost is linear in the length of a term.
+//! distance matrix, and once a prefix is too distant to match, all terms that start with it are
+//! skipped. A row holds only the five cells around the diagonal, so the cost is linear in the
+//! length of a term.
 
 use super::corpus::{Corpus, FieldStatistics};
 use crate::analysis::first_chars;
@@ -11,13 +12,14 @@ use crate::query::operator::Fuzzy;
 use crate::syntax::Result;
 
 const REACH: usize = 2;
-/// Stands for every distance above `REACH`.
+/// The value stored for every distance above `REACH`, the maximum edit distance.
 const FAR: u8 = REACH as u8 + 1;
-/// Passing this many terms costs about as much as a seek in the dictionary.
+/// The number of non-matching terms to step over before seeking past the rest. Stepping over this
+/// many costs about as much as a seek in the dictionary.
 const PASSED_TERMS_MAX: usize = 16;
 
-/// Cell `k` of row `i` is the distance between `i` characters of the term and `i + k - REACH`
-/// characters of the word.
+/// One row of the banded distance matrix. Cell `k` of row `i` is the distance between the first `i`
+/// characters of the term and the first `i + k - REACH` characters of the word.
 type Row = [u8; 2 * REACH + 1];
 
 struct Matrix {
@@ -29,11 +31,12 @@ struct Matrix {
 
 enum Verdict {
     Distance(u8),
-    /// No term that starts with this many bytes of the term is close enough.
+    /// The term's prefix of this many bytes rules out a match for every term that starts with it.
     Hopeless(usize),
 }
 
-/// The similar terms of all parts with Lucene's boosts, best first, then in ascending order.
+/// The terms of all parts that are similar to `word`, each with Lucene's boost. Sorted by
+/// descending boost, then by term.
 pub(super) fn similar_terms(
     corpus: &Corpus<'_>,
     field: &FieldStatistics,

@@ -26,24 +26,25 @@ use crate::value::Kind;
 
 /// Lucene's average length of a passage, in characters.
 const PIVOT: f32 = 87.0;
-/// The work for one document, which suffices for several fields of the default 500,000 characters,
-/// and the work for a byte of text and for a hit. The latter also bounds the size of the result.
+/// The work budget for one document, followed by the cost of a byte of text and of a hit. The
+/// budget suffices for several fields of the default 500,000 characters. The cost per hit also
+/// bounds the size of the result.
 const WORK_MAX: usize = 1 << 26;
 const BYTE_WORK: usize = 8;
 const HIT_WORK: usize = 512;
-/// A sentence ends at the latest after this many spaces and symbols behind a full stop.
+/// The maximum run of spaces and symbols after a full stop; a longer run ends the sentence.
 const TRAILING_CHARS_MAX: usize = 32;
 
 pub(super) struct Highlighter {
     definition: Arc<Definition>,
     options: Highlight,
-    /// What the query searches for, by field name.
+    /// The terms, patterns and ranges that the query searches for, keyed by field name.
     searched: BTreeMap<String, Searched>,
-    /// The paths of these fields.
+    /// The document paths of the fields in `searched`.
     paths: BTreeSet<String>,
 }
 
-/// The work that is left for a document.
+/// The remaining work budget for one document.
 struct Work(usize);
 
 pub(super) enum Terms {
@@ -61,9 +62,9 @@ struct Searched {
 
 struct Passage<'d> {
     text: &'d str,
-    /// From the start of the field's first value.
+    /// The passage's byte offset within the concatenated values of its field.
     offset: usize,
-    /// Each term with its bytes in `text`, ordered by their start.
+    /// Each matched term with its byte range in `text`, ordered by start.
     hits: Vec<(String, Range<usize>)>,
 }
 
@@ -103,7 +104,7 @@ impl Highlighter {
         }
     }
 
-    /// Ordered by path, then by position.
+    /// The best passages of `document`, ordered by path, then by position.
     pub fn highlights(&self, document: &RawDocument) -> RawArrayBuf {
         let mut strings = BTreeMap::new();
         for field in raw::elements(document) {
@@ -149,7 +150,8 @@ impl Highlighter {
         let (mut passages, mut offset, mut chars_left) = (Vec::new(), 0, self.options.chars_max);
         for value in values {
             let value = first_chars(value, chars_left);
-            // Half of the work is left for the terms.
+            // Spend at most half of the remaining budget on the text, to leave the rest for
+            // matching its terms.
             let value = &value[..value.floor_char_boundary(work.0 / 2 / BYTE_WORK)];
             if chars_left == 0 || !work.spend(16 + path.len() / 8 + value.len() * BYTE_WORK) {
                 break;
@@ -205,7 +207,7 @@ impl Highlighter {
             let is_hit = searched.terms.contains(token.term)
                 || searched.patterns.iter().any(|it| work.matches(it, term))
                 || searched.ranges.iter().any(|it| it.contains(term));
-            // Each passage repeats the path and variant.
+            // A hit's cost includes the path and variant, which each passage repeats in the result.
             if is_hit && work.spend(HIT_WORK + path.len() + variant.len()) {
                 hits.push((token.term.to_owned(), token.source));
             }
@@ -233,7 +235,7 @@ impl Highlighter {
 }
 
 impl Work {
-    /// False, from then on, if less than `amount` is left.
+    /// Deducts `amount`. Returns false once the budget is exhausted.
     fn spend(&mut self, amount: usize) -> bool {
         self.0 = self.0.saturating_sub(amount);
         self.0 > 0
@@ -244,10 +246,11 @@ impl Work {
     }
 }
 
-/// The sentences by Unicode's annex 29. The library looks ahead for a letter from every space or
-/// closing symbol behind a full stop, which takes quadratic time unless long runs of them are cut.
+/// Splits `text` into sentences by UAX #29. After a full stop, `unicode_segmentation` looks ahead
+/// for a letter from every space or closing symbol. That takes quadratic time, so the text is first
+/// split within long runs of such characters.
 fn sentences(text: &str) -> impl Iterator<Item = &str> {
-    // Some combining marks count as alphabetic, but do not end a run.
+    // Some combining marks count as alphabetic, but do not end the library's lookahead.
     let starts_word = |c: char| {
         c.is_ascii_alphanumeric()
             || c.is_alphanumeric() && format!("-{c}").split_word_bounds().count() > 1
@@ -299,7 +302,8 @@ fn frequencies<'h>(
 }
 
 impl Passage<'_> {
-    /// BM25 with the field as the corpus and its passages as documents; earlier ones rank higher.
+    /// Scores the passage by BM25, with the field as the corpus and its passages as documents.
+    /// Earlier passages get a boost.
     fn score(&self, totals: &BTreeMap<&str, f32>, field_length: usize) -> f32 {
         let passages = 1.0 + field_length as f32 / PIVOT;
         let norm = K1 * (1.0 - B + B * self.text.len() as f32 / PIVOT);

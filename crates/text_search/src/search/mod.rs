@@ -30,56 +30,59 @@ use bind::Binder;
 use corpus::Corpus;
 use highlight::Highlighter;
 
-/// The details of all wanted hits are in memory at once.
+/// The limit on the total size of `scoreDetails`, which are held in memory for all hits at once.
 const SCORE_DETAILS_BYTES_MAX: usize = 64 << 20;
 
 /// One of the indexes that are searched together. All have the same definition.
 pub struct Part<'a> {
-    /// Its documents are searched unless they are removed or masked.
+    /// The index, whose documents are searched unless they are removed or masked.
     pub index: &'a Index,
-    /// Document numbers in any order. Duplicates and removed documents are allowed.
+    /// The numbers of the documents to exclude from this search, in any order. Duplicates and
+    /// removed documents are allowed.
     pub masked: &'a [u32],
-    /// The key of a document, which is unique among the searched documents and orders ties.
+    /// Maps a document number to its key, which must be unique among the searched documents and
+    /// breaks ties in the sort order.
     pub key: &'a dyn Fn(u32) -> &'a [u8],
 }
 
 /// A matching document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Hit {
-    /// The position of its part.
+    /// The index of the document's part in the `parts` that were searched.
     pub part: usize,
-    /// Its number in that part.
+    /// The document's number within that part.
     pub number: u32,
-    /// Finite and not negative.
+    /// The score, which is finite and not negative.
     pub score: f32,
-    /// Set if [`Wanted::sequence_tokens`] is.
+    /// The pagination token, if [`Wanted::sequence_tokens`] was set.
     pub sequence_token: Option<String>,
     /// Set if the query has `scoreDetails`.
     pub score_details: Option<RawDocumentBuf>,
 }
 
-/// What the caller needs from a search.
+/// The outputs that the caller requests from a search.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// The number of leading hits; `None` for all.
+    /// The maximum number of hits to return; `None` for all.
     pub hits: Option<usize>,
-    /// The count and the facets. They need all matches, which slows a search for few hits.
+    /// Whether to compute the count and the facets. They require all matches, which slows down a
+    /// search for only a few hits.
     pub meta: bool,
-    /// A token for `searchAfter` and `searchBefore` with each hit.
+    /// Whether each hit gets a token for `searchAfter` and `searchBefore`.
     pub sequence_tokens: bool,
 }
 
 /// The outcome of [`search`].
 pub struct Results {
-    /// In the order of the query's `sort`, which by default is by descending score.
+    /// The hits in the order of the query's `sort`, by default by descending score.
     pub hits: Vec<Hit>,
-    /// `{count, facet}`, if it was wanted.
+    /// The metadata document `{count, facet}`, if it was requested.
     pub meta: Option<RawDocumentBuf>,
-    /// Shapes the documents of the hits.
+    /// Projects and highlights the hits' documents once the caller has fetched them.
     pub presenter: Presenter,
 }
 
-/// The part of a search that works on fetched documents and needs no index.
+/// Applies `returnStoredSource` and `highlight` to fetched documents. It needs no index.
 pub struct Presenter {
     /// Set if the query has `returnStoredSource`.
     projection: Option<Arc<Definition>>,
@@ -170,7 +173,8 @@ impl Presenter {
         Some(self.highlighter.as_ref()?.highlights(document))
     }
 
-    /// The document to return: its stored fields with `returnStoredSource`, and otherwise all.
+    /// The document to return: only its stored fields with `returnStoredSource`, otherwise all of
+    /// it.
     pub fn present(&self, document: &RawDocument) -> RawDocumentBuf {
         match self
             .projection

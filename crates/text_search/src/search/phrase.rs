@@ -1,4 +1,5 @@
-//! Finds the occurrences of phrases and spans, and weighs each by `1 / (1 + slack)` as Lucene does.
+//! Finds the occurrences of phrases and spans. As in Lucene, each is weighted by `1 / (1 + slack)`,
+//! where the slack is its distance in positions from an exact match.
 
 use super::evaluate::{Evaluator, Within};
 use super::plan::{Match, Scorer, Slot};
@@ -7,7 +8,8 @@ use crate::index::Cursor;
 use crate::query::span::Span;
 use crate::syntax::{Result, invalid};
 
-/// The occurrences of all terms of a span in one document, which are in memory at once.
+/// The maximum number of positions that a span's terms may have in one document, because all of
+/// them are held in memory at once.
 const SPAN_POSITIONS_MAX: usize = 1 << 22;
 
 /// How often a query occurs in a document, and the encoded length of the field.
@@ -17,10 +19,11 @@ pub(super) struct Occurrences {
     pub norm: u8,
 }
 
-/// One position for each slot of a phrase. Slots with the same term have ascending positions.
+/// A candidate occurrence of a phrase: one chosen position for each slot (term of the phrase).
+/// Slots with the same term have strictly ascending positions.
 struct Window<'a> {
     slots: &'a [Slot<'a>],
-    /// For each slot, the entry of `positions` that all slots with its term share.
+    /// For each slot, the index of its list in `positions`. Slots with the same term share a list.
     sources: &'a [usize],
     positions: &'a [Vec<u32>],
     chosen: &'a mut [usize],
@@ -99,7 +102,7 @@ impl Evaluator<'_> {
         let mut positions = vec![Vec::new(); slots.len()];
         let mut found = Vec::new();
         for Match { number, .. } in candidates.finish(1) {
-            // A document that is not searched must not cause the error below.
+            // Skip removed and masked documents, which must not trigger the limit error below.
             if !self.corpus.parts[self.part].contains(number) {
                 continue;
             }
@@ -136,8 +139,9 @@ impl Evaluator<'_> {
         Ok(found)
     }
 
-    /// Advances the slot that lags most. Each time another slot takes over that role, the tightest
-    /// window since the last takeover counts as an occurrence if it is within the slop.
+    /// Computes the sloppy phrase frequency by repeatedly advancing the slot with the lowest start.
+    /// Whenever another slot becomes the lowest, the tightest window since the previous switch
+    /// counts as an occurrence if it is within the slop.
     fn phrase_frequency(&self, mut window: Window<'_>, slop: i64) -> Result<f32> {
         let slots = 0..window.slots.len();
         window.chosen.fill(0);
@@ -181,7 +185,7 @@ impl Evaluator<'_> {
 }
 
 impl Window<'_> {
-    /// Where the phrase would start, judging by this slot.
+    /// The start position of the phrase that this slot's chosen position implies.
     fn start(&self, slot: usize) -> i64 {
         i64::from(self.positions[self.sources[slot]][self.chosen[slot]])
             - i64::from(self.slots[slot].offset)

@@ -1,4 +1,4 @@
-//! A query that is resolved against the parts of a search, and Lucene's BM25.
+//! The query plan, which is a query resolved against the searched indexes, and Lucene's BM25.
 
 use std::rc::Rc;
 
@@ -14,7 +14,7 @@ use crate::value::Kind;
 pub(super) const K1: f32 = 1.2;
 pub(super) const B: f32 = 0.75;
 
-/// A matching document of a part. Lists of matches ascend by number.
+/// A matching document of one part. Lists of matches are sorted by document number.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Match {
     pub number: u32,
@@ -39,7 +39,7 @@ pub(super) enum Plan<'a> {
     AnyTerm(PerPart<Vec<&'a Postings>>),
     /// The documents in any of these lists, with score 1.
     AnyField(PerPart<Vec<&'a [u32]>>),
-    /// The documents with a value in one of the ranges that pass the test.
+    /// The documents that have a value in one of `ranges` and that pass `test`.
     Values {
         columns: PerPart<Option<&'a Column>>,
         ranges: Box<[ValueRange]>,
@@ -57,7 +57,7 @@ pub(super) enum Plan<'a> {
 pub(super) struct Slot<'a> {
     pub term: String,
     pub postings: PerPart<Option<&'a Postings>>,
-    /// Its position in a phrase.
+    /// The term's position within its phrase.
     pub offset: u32,
     /// The next slot of the phrase with the same term.
     pub repeated_by: Option<usize>,
@@ -74,14 +74,16 @@ pub(super) enum ValueTest<'a> {
     },
 }
 
-/// A score is the sum over the matching `must` and `should` clauses, in their order.
+/// A boolean combination of clauses. The score is the sum over the matching `must` and `should`
+/// clauses, in their order.
 #[derive(Default)]
 pub(super) struct Boolean<'a> {
     pub must: Vec<Plan<'a>>,
     pub filter: Vec<Plan<'a>>,
     pub should: Vec<Plan<'a>>,
     pub must_not: Vec<Plan<'a>>,
-    /// Without `must` and `filter`, one `should` clause has to match in any case.
+    /// The minimum number of matching `should` clauses. Without `must` and `filter` clauses, at
+    /// least one must match even if this is 0.
     pub should_min: usize,
 }
 
@@ -90,7 +92,7 @@ pub(super) struct NumberField<'a> {
     pub columns: PerPart<Option<&'a Column>>,
 }
 
-/// What BM25 needs to know about a field.
+/// The statistics and settings of a field that BM25 uses.
 pub(super) struct FieldScorer {
     pub path: String,
     pub documents: u64,
@@ -131,7 +133,7 @@ impl<'a> Plan<'a> {
 }
 
 impl NumberField<'_> {
-    /// The greatest value of a document.
+    /// The field's greatest value in the document `number`.
     pub fn get(&self, part: usize, number: u32) -> Option<f64> {
         Some(
             self.kind
@@ -164,7 +166,7 @@ impl FieldScorer {
         }
     }
 
-    /// The inverse document frequency of a term that this many documents have.
+    /// The inverse document frequency of a term that occurs in `documents` documents.
     pub fn idf(&self, documents: u64) -> f32 {
         let others = self.documents.saturating_sub(documents);
         libm::log(1.0 + (others as f64 + 0.5) / (documents as f64 + 0.5)) as f32

@@ -1,19 +1,20 @@
 //! Skips documents that cannot be among the best hits of a disjunction of terms (Turtle and Flood's
 //! MaxScore).
 //!
-//! A term adds at most its weight to a score. If enough documents with the heaviest terms score
-//! more than all other terms weigh together, documents that have only those others are not needed.
-//! The heaviest terms are the rarest, so the long postings of common words are only sought in.
+//! A term adds at most its weight to a score. The documents with the heaviest (*essential*) terms
+//! are scored first. If enough of them exceed the total weight of the remaining terms, documents
+//! that contain only the remaining terms can be skipped. The heaviest terms are the rarest, so the
+//! long postings lists of common words are only probed with seeks, not scanned.
 
 use super::corpus::{Corpus, PerPart};
 use super::plan::{Boolean, Match, Plan, Slot};
 use super::union::Union;
 use crate::syntax::Result;
 
-/// Covers the rounding of sums in float32.
+/// A safety factor for the rounding error of sums in float32.
 const MARGIN: f64 = 1.0001;
 
-/// Matches that include the `limit` best ones and all that tie with them, with their full scores.
+/// Returns a superset of the `limit` best matches and their ties, with complete scores.
 pub(super) fn leading_matches(
     corpus: &Corpus<'_>,
     plan: &Plan<'_>,
@@ -38,7 +39,8 @@ pub(super) fn leading_matches(
             .sum::<usize>()
     };
     let mut essential = 1;
-    // Scoring a candidate takes a seek for each term, so pruning must leave few candidates.
+    // Scoring a candidate takes a seek for each term, so pruning only pays off while the essential
+    // terms yield few candidates.
     while essential < terms.len()
         && postings_of_first(essential) * terms.len().max(4) <= postings_of_first(terms.len())
     {

@@ -1,7 +1,8 @@
-//! Orders the matches of all parts and keeps the leading ones.
+//! Sorts the matches of all parts and keeps the top hits.
 //!
 //! A sort key is the concatenation of the sort values and the document's key, each encoded so that
-//! no encoding is a prefix of another. Inverting its bytes therefore reverses an order.
+//! no encoding is a prefix of another. Inverting the bytes of an encoding therefore reverses its
+//! order.
 
 use std::collections::BinaryHeap;
 
@@ -14,7 +15,8 @@ use crate::query::order::{Order, SortField};
 use crate::syntax::{Result, invalid};
 use crate::value::Kind;
 
-/// Longer strings are ordered by this many bytes, which bounds the size of a sort key and a token.
+/// Only this many leading bytes of a string are compared, which bounds the size of a sort key and
+/// of a sequence token.
 const SORTED_BYTES_MAX: usize = 8192;
 
 /// The columns of a sort field, in ascending order of type.
@@ -29,14 +31,15 @@ struct Entry {
     score_bits: u32,
 }
 
-/// The first `limit` entries after `start` among those offered so far.
+/// A top-k collector: the first `limit` entries after `start` among those offered so far.
 struct Leading<'a> {
     order: &'a Order,
     limit: usize,
     start: Option<Vec<u8>>,
-    /// The last entry is on top.
+    /// A max-heap, so the entry that sorts last is evicted first.
     heap: BinaryHeap<Entry>,
-    /// A lower score cannot be among them.
+    /// The lowest score that can still enter the heap. Only raised when sorting by descending
+    /// score.
     score_min: f32,
 }
 
@@ -79,7 +82,8 @@ pub(super) fn rank<'k>(
             }
             corpus.poll(8 + key.len())?;
             invert_if(order.is_reversed, &mut key);
-            // Most matches lose on their sort values, without their document's key.
+            // Most matches are rejected on their sort values alone, without looking up their
+            // document's key.
             if leading.has_room_for(&key) {
                 let values_end = key.len();
                 push_terminated(document_key(part, found.number), &mut key);
@@ -156,7 +160,8 @@ fn sort_columns<'a>(corpus: &Corpus<'a>, field: &SortField) -> Result<SortColumn
         .collect())
 }
 
-/// An array sorts by its least member in ascending order, and by its greatest in descending order.
+/// Appends a match's value for one sort field to `key`. An array sorts by its least element in
+/// ascending order, and by its greatest in descending order.
 fn push_sort_value(
     field: &SortField,
     columns: &SortColumns<'_>,
@@ -198,7 +203,8 @@ fn push_sort_value(
     invert_if(field.descends, &mut key[start..]);
 }
 
-/// Ends the bytes with a zero. The bytes 0 and 1 within them are escaped, which preserves order.
+/// Appends `bytes` and a terminating zero. The bytes 0 and 1 are escaped in a way that preserves
+/// order.
 fn push_terminated(bytes: &[u8], key: &mut Vec<u8>) {
     for byte in bytes {
         match byte {

@@ -5,9 +5,9 @@ use super::evaluate::Evaluator;
 use super::plan::{Match, Plan};
 use crate::syntax::Result;
 
-/// An array over all documents pays off if there is a match for every this many of them.
+/// A dense array over all documents is used once more than one in this many documents matches.
 const DENSE_RATIO: usize = 8;
-/// The sums of this many documents fit in the first-level cache.
+/// The number of documents per window, chosen so that their sums fit in the L1 cache.
 const WINDOW: usize = 2048;
 
 /// Collects matches in a list, and switches to an array over all documents once the list is long
@@ -20,7 +20,7 @@ pub(super) struct Union {
 }
 
 impl Union {
-    /// For a part with this many documents.
+    /// Creates an empty union for a part with `documents` documents.
     pub fn new(documents: u32) -> Union {
         Union {
             list: Vec::new(),
@@ -45,7 +45,8 @@ impl Union {
         }
     }
 
-    /// The documents that were added at least `count_min` times, which is at least 1.
+    /// Returns the documents that were added at least `count_min` times. `count_min` must be at
+    /// least 1.
     pub fn finish(mut self, count_min: usize) -> Vec<Match> {
         if self.sums.is_empty() {
             self.list.sort_by_key(|it| it.number);
@@ -63,8 +64,9 @@ impl Union {
 }
 
 impl Evaluator<'_> {
-    /// The union of frequent terms, summed straight from their postings, one window of documents at
-    /// a time. `None` if the clauses are anything else.
+    /// A fast path for a disjunction of frequent terms: sums scores directly from the postings, one
+    /// window of documents at a time. Returns `None` if a clause is not a term, or the terms are
+    /// too rare.
     pub fn union_of_frequent_terms(
         &self,
         clauses: &[Plan<'_>],

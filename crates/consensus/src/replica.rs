@@ -471,7 +471,7 @@ impl Replica {
         self.written = hard_state;
     }
 
-    /// Hands out what is committed and durable here.
+    /// Releases the entries that are committed and locally durable, for the host to apply.
     fn release(&mut self) {
         let through = self.commit.min(self.durability.last());
         if through > self.released {

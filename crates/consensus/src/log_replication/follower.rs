@@ -69,7 +69,7 @@ impl Replica {
             .unwrap_or(self.log.start())
     }
 
-    /// Takes entries whose predecessor matches; truncates only from a true conflict on.
+    /// Appends entries whose predecessor matches. Truncates the log only at a conflicting term.
     fn take_entries(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             match self.log.term_at(entry.index) {

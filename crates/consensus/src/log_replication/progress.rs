@@ -173,12 +173,12 @@ impl Progress {
         })
     }
 
-    /// How much of `commit` is known to be in the follower's log.
+    /// The commit index to send to the follower: `commit`, capped at its match index.
     pub(crate) fn known_commit(&self, commit: LogIndex) -> LogIndex {
         self.match_index.unwrap_or_default().min(commit)
     }
 
-    /// What to do next.
+    /// Decides the leader's next replication step for this follower.
     pub(crate) fn next(&self, log: &Log, config: &Config) -> Next {
         let wait = match &self.state {
             State::Probe { outstanding } => {

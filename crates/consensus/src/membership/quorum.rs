@@ -56,7 +56,7 @@ impl Membership {
         self.halves().flatten().copied().collect()
     }
 
-    /// Whether those for which `agrees` holds are a quorum. Nobody is a quorum of no voters.
+    /// Whether the voters that satisfy `agrees` form a quorum; never if there are no voters.
     pub fn has_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         self.halves()
             .all(|half| half.iter().filter(|id| agrees(**id)).count() >= majority(half))

@@ -85,7 +85,7 @@ pub(crate) struct PasswdArgs {
     cluster: ClusterArgs,
 }
 
-/// Where a user is at home.
+/// Selects a user's authentication database.
 #[derive(clap::Args, Debug)]
 struct HomeArgs {
     /// The user's authentication database; if it is not admin, clients must set authSource

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::backup::Period;
 
-/// What an operator can say to `serve`. `None`: what follows from the others, as the help says.
+/// The options of `serve`. For `None`, the default is derived from the other options.
 #[derive(Debug, Clone, Args, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServeOptions {

@@ -405,7 +405,7 @@ impl WritePlanner {
             other => panic!("unexpected reply to a write: {other:?}"),
         };
         if reply.results.is_empty() {
-            // A transaction may have restarted, which forgets what the search has read.
+            // The transaction may have restarted and cleared its read set, so search again.
             self.previous_search = None;
         }
         match in_flight {

@@ -356,10 +356,10 @@ impl Change {
         matches!(self.action, Action::Delete)
     }
 
-    /// Whether a duplicate of `key` on a unique index means only that somebody else upserted the
-    /// same document first: the filter asks for these values and nothing else, so the next search
-    /// will find that one. An operation that could not insert has failed on a match, perhaps after
-    /// changing others, and must not be repeated.
+    /// Whether a duplicate of `key` on a unique index only means that another client upserted the
+    /// same document first: the filter matches exactly these values, so the next search
+    /// will find that document. If no insert was possible, the error came from updating a match,
+    /// perhaps after other matches were changed, and the statement must not be repeated.
     pub(super) fn lost_upsert_race(&self, key: &RawDocument, terms: &WriteTerms) -> bool {
         if !self.is_armed || self.direct {
             return false;

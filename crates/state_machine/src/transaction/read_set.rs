@@ -106,7 +106,7 @@ impl ReadSet {
         }
         let mut indexes = collection.indexes.iter().filter(|index| !index.is_id());
         indexes.any(|index| match index.keys(document) {
-            // Bounds on a path without arrays leave out keys that this document could match by.
+            // The scan's bounds assumed no arrays on the path, so they may miss this document.
             Ok((_, true)) if index.misses_arrays_of(document) => self.has_scanned(collection),
             Ok((fields, _)) => fields.iter().any(|fields| {
                 let entry = keyspace::index_entry_key(index.id, index.unique, fields, id);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Error, Result};
 
-/// What to migrate, and how far.
+/// The options of a migration.
 #[derive(clap::Args, Debug)]
 pub struct MigrateOptions {
     /// Only report the source's unsupported features and documents; needs no target

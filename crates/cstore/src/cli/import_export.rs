@@ -10,7 +10,7 @@ use super::{CliError, ClusterArgs, counted};
 
 const DATABASE_DEFAULT: &str = "test";
 
-/// Which cluster, by its connection string or by the parts of one.
+/// The cluster to connect to, as a connection string or as separate flags.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ConnectionArgs {
     #[command(flatten)]
@@ -19,7 +19,7 @@ pub(crate) struct ConnectionArgs {
     named: NamedArgs,
 }
 
-/// Which cluster and database.
+/// The cluster and the database to use.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
@@ -29,7 +29,7 @@ pub(crate) struct ServerArgs {
     db: Option<String>,
 }
 
-/// The parts of a connection string, as MongoDB's tools have them.
+/// The connection flags of MongoDB's tools, an alternative to a connection string.
 #[derive(clap::Args, Clone, Debug, Default)]
 #[group(conflicts_with = "uri", multiple = true)]
 struct NamedArgs {

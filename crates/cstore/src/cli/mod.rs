@@ -101,7 +101,7 @@ enum Command {
     Man(manual::ManArgs),
 }
 
-/// Which cluster a subcommand talks to.
+/// The connection flags of a subcommand.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ClusterArgs {
     /// Connection string, for example mongodb://USER@HOST:PORT/?tls=true

@@ -17,7 +17,7 @@ const USER_EXISTS: i32 = 51003;
 /// The default authentication database.
 const DATABASE_DEFAULT: &str = "admin";
 
-/// What can be done about users.
+/// The subcommands of `user`.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum UserCommand {
     /// List users and their roles
@@ -93,7 +93,7 @@ struct HomeArgs {
     db: String,
 }
 
-/// Where a new password comes from.
+/// The source of a new password.
 #[derive(clap::Args, Debug)]
 struct NewPasswordArgs {
     /// Read the new password from this file instead of prompting; - for standard input

@@ -322,7 +322,7 @@ pub(crate) struct ServeOptions {
 /// A parser that extracts the secrets from the text of a key file.
 pub(crate) type SplitKeyFile = fn(&str) -> Result<Vec<String>, String>;
 
-/// What rotation does with the log file.
+/// How the server log file is rotated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogRotation {
@@ -332,7 +332,7 @@ pub(crate) enum LogRotation {
     Reopen,
 }
 
-/// What transactions promise whose client does not say it.
+/// The isolation level of transactions that do not specify one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum TransactionLevel {
@@ -354,7 +354,7 @@ pub(crate) enum PeerCompressionOption {
     Never,
 }
 
-/// How the program's log is written.
+/// The format of the server log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LogFormatOption {

@@ -99,7 +99,7 @@ pub struct ExportOptions {
     pub quiet: bool,
 }
 
-/// What is written.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// Extended JSON
@@ -119,7 +119,7 @@ impl Format {
     }
 }
 
-/// How types are written that JSON lacks.
+/// The Extended JSON mode, for BSON types that JSON lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum JsonFormat {
     /// Preserves every BSON type
@@ -128,7 +128,7 @@ pub(crate) enum JsonFormat {
     Relaxed,
 }
 
-/// Which member answers.
+/// The read preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ReadPreference {
     Primary,

@@ -122,7 +122,7 @@ pub struct ImportOptions {
     pub quiet: bool,
 }
 
-/// What the file holds.
+/// The input format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
     /// A sequence of JSON documents, or one JSON array
@@ -135,7 +135,7 @@ pub(crate) enum Format {
     Parquet,
 }
 
-/// What becomes of a value that is not of its column's type.
+/// How to handle a value that cannot be parsed as its column's type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum ParseGrace {
     /// Infer the type from the value
@@ -151,7 +151,7 @@ pub(crate) enum ParseGrace {
     Stop,
 }
 
-/// What happens to the stored document that a document of the file means.
+/// How an imported document affects an existing document with the same key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Mode {
     /// Insert every document

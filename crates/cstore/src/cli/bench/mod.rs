@@ -108,7 +108,7 @@ fn positive(text: &str) -> Result<f64, String> {
     }
 }
 
-/// One kind of operation.
+/// The kind of operation to benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Workload {
     /// Insert one document

@@ -13,7 +13,7 @@ use super::super::CliError;
 use super::BenchArgs;
 use super::prepared::{ID_MARK, template};
 
-/// What reads of a transaction promise.
+/// The isolation level of the benchmark's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Level {
     /// Snapshot isolation

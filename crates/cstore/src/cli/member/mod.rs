@@ -20,7 +20,7 @@ use client::{Access, Client, ClientError};
 use super::status::{self, MemberStatus};
 use super::{CliError, ClusterArgs, counted};
 
-/// What can be done about members.
+/// The subcommands of `member`.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum MemberCommand {
     /// List the members
@@ -37,7 +37,7 @@ pub(crate) enum MemberCommand {
     TransferLeader(transfer::TransferArgs),
 }
 
-/// What every change needs.
+/// The flags that all membership changes share.
 #[derive(clap::Args, Clone, Debug)]
 struct ChangeArgs {
     #[command(flatten)]

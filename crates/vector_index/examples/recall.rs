@@ -73,7 +73,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         };
         let found: Vec<_> = queries.iter().map(search).collect();
         let microseconds = (cpu_seconds() - start) * 1e6 / queries.len() as f64;
-        // Comparing scores rather than nodes accepts either side of a tie.
+        // Compare scores rather than nodes, so that any of several tied nodes counts as a hit.
         let hits = found.iter().zip(&exact).map(|(found, exact)| {
             found
                 .iter()

@@ -1,8 +1,9 @@
-//! Copies a graph without its dead nodes.
+//! Compaction: copies a graph without its dead nodes.
 //!
-//! While enough nodes are live, edges to dead nodes are replaced by edges to live nodes behind them.
-//! Otherwise too little of the structure remains, and the live nodes are linked anew. Either way the
-//! vectors keep their encoding, so repeated compaction adds no quantization error.
+//! If enough nodes are live, each edge to a dead node is replaced by edges to the live nodes
+//! reachable through it. Otherwise too little of the structure remains, and the graph is rebuilt
+//! from the live nodes. Either way the vectors keep their encoding, so repeated compaction adds no
+//! quantization error.
 
 use crate::Graph;
 use crate::graph::Place;
@@ -14,7 +15,8 @@ use fixedbitset::FixedBitSet;
 /// The graph is rebuilt if fewer than one in this many linked nodes survive.
 const REBUILD_RATIO: usize = 3;
 
-/// For each linked node of the old graph, the new number of the first live node of its group.
+/// Maps each linked node of the old graph to its *heir*, which takes over its edges: the new number
+/// of the first live node among itself and its duplicates. `None` if all of those are dead.
 type Heirs = Vec<Option<u32>>;
 
 impl Graph {
@@ -72,7 +74,8 @@ impl Graph {
         probe
     }
 
-    /// Adds edges in both directions, as an insertion does.
+    /// Selects neighbors for `node` among `candidates` and adds edges in both directions, as an
+    /// insertion does.
     fn connect(&mut self, node: u32, level: u8, candidates: Vec<Near>) {
         for near in self.select(candidates, self.options.max_edges) {
             self.add_edge(node, level, near.node());
@@ -80,7 +83,9 @@ impl Graph {
         }
     }
 
-    /// `originals` has, for each node, the linked node of `old` that it descends from.
+    /// Copies the edges of `old` and repairs the lists that pointed to dead nodes. `originals` maps
+    /// each new node to the linked node of `old` whose edges it takes over. `None` if `stop`
+    /// returned true.
     fn inherit_edges(
         &mut self,
         old: &Graph,
@@ -137,8 +142,8 @@ impl Graph {
         })
     }
 
-    /// Links the nodes that the entry does not reach on level 0, which happens when a whole region
-    /// between them died.
+    /// Reconnects the nodes that are unreachable from the entry point on level 0, which happens
+    /// when all nodes of a region in between are dead.
     fn connect_unreachable(&mut self, stop: &dyn Fn() -> bool) -> Option<()> {
         let mut reached = FixedBitSet::with_capacity(self.len() as usize);
         let entry = self.links.entry().map(|(entry, _)| entry);

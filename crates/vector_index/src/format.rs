@@ -8,8 +8,9 @@
 //! edges  = count node_number*                     one list per level, from level 0 up
 //! ```
 //!
-//! Fields without a type are `u32`, and all are little-endian. Reading checks everything that other
-//! code relies on, and allocates only as input arrives.
+//! Fields without a type are `u32`, and all are little-endian. Reading validates every invariant
+//! that other code relies on. It allocates only as input arrives, so a corrupt count cannot cause a
+//! huge allocation.
 
 use crate::kernels::Block;
 use crate::links::{LEVEL_MAX, Role};
@@ -17,7 +18,7 @@ use crate::vectors::{Header, Kind, ORIGIN};
 use crate::{Graph, Options, Similarity};
 use std::io::{self, Read, Write};
 
-/// In the order of their codes.
+/// The vector types, indexed by the `kind` number that is stored.
 const KINDS: [Kind; 3] = [Kind::Float32, Kind::Int8, Kind::Bits];
 
 impl Graph {
@@ -159,7 +160,7 @@ impl Graph {
     }
 }
 
-/// The options that stored data depends on.
+/// The options that are stored with a graph and must match when it is read.
 fn option_words(options: &Options) -> [u32; 3] {
     let similarity = match options.similarity {
         Similarity::Cosine => 0,

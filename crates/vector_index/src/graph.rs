@@ -9,13 +9,14 @@ use crate::vectors::{Encoded, Kind, Probe, Vectors};
 use crate::{DIMENSIONS_MAX, Options, Vector};
 use std::sync::Mutex;
 
-/// The nearest neighbors that are examined to choose a new vector's anchor or to detect a duplicate.
+/// The number of nearest neighbors examined to choose a new vector's anchor (see `vectors.rs`) or
+/// to detect a duplicate.
 const NEAREST_EXAMINED: usize = 8;
 
-/// An HNSW graph of vectors, all of the type of the first one.
+/// An HNSW graph of vectors. The first inserted vector determines their element type.
 ///
-/// The caller checks types and lengths. A vector of another type counts as zero, missing and
-/// non-finite elements too.
+/// The caller must check types and lengths. A vector of another type is treated as the zero vector,
+/// and missing or non-finite elements as zero.
 pub struct Graph {
     pub(crate) options: Options,
     pub(crate) vectors: Vectors,
@@ -63,7 +64,8 @@ impl Graph {
         self.len() == 0
     }
 
-    /// The allocated memory, without that of searches (one bit per node for each concurrent one).
+    /// The allocated memory, excluding the scratch space of searches (one bit per node for each
+    /// concurrent search).
     pub fn memory_bytes(&self) -> usize {
         size_of::<Graph>() + self.vectors.memory_bytes() + self.links.memory_bytes()
     }
@@ -80,8 +82,8 @@ impl Graph {
         }
     }
 
-    /// Adds a vector that this graph prepared, and returns its number. If there was another
-    /// insertion in between, this repeats the preparation.
+    /// Inserts a vector that this graph prepared, and returns its node number. If another vector
+    /// was inserted since the preparation, the neighbor search is repeated.
     pub fn insert(&mut self, insertion: Insertion) -> u32 {
         if self.is_empty() {
             self.vectors = Vectors::new(&self.options, Kind::of(&insertion.vector));
@@ -106,7 +108,8 @@ impl Graph {
         }
     }
 
-    /// The nearest nodes on each level that the next node will have, from level 0 up.
+    /// Draws the levels of the next node to be inserted, and returns the nearest nodes on each of
+    /// them, from level 0 up.
     pub(crate) fn edge_candidates(&self, probe: &mut Probe) -> Vec<Vec<Near>> {
         // Each level holds one in `max_edges` nodes of the level below.
         let mut random = splitmix::Random::new(splitmix::mix64(u64::from(self.len())));
@@ -121,7 +124,8 @@ impl Graph {
         Place::Linked(candidates.into_iter().map(select).collect())
     }
 
-    /// Adds the next node, whose vector is already stored, to the links.
+    /// Links the next node into the graph and returns its number. Its vector must already be
+    /// stored.
     pub(crate) fn link(&mut self, place: Place) -> u32 {
         let levels = match place {
             Place::Duplicate { original } => return self.links.push(Role::Duplicate { original }),
@@ -140,7 +144,8 @@ impl Graph {
         node
     }
 
-    /// Adds an edge. If the list is full, selects again among its edges and the new one.
+    /// Adds an edge. If the node's edge list is full, it is pruned by running neighbor selection
+    /// over the existing edges and the new one.
     pub(crate) fn add_edge(&mut self, node: u32, level: u8, target: u32) {
         if !self.links.try_add_edge(node, level, target) {
             let targets: Vec<u32> = self.links.edges(node, level).chain([target]).collect();
@@ -163,8 +168,9 @@ impl Graph {
         ordered
     }
 
-    /// Selects up to `limit` of the sorted `candidates`. A candidate that is nearer to a selected
-    /// one than to the node is dropped, so that the edges point in different directions.
+    /// HNSW's neighbor selection heuristic: picks up to `limit` of the sorted `candidates`. A
+    /// candidate that is nearer to an already selected neighbor than to the node is dropped, so
+    /// that the edges point in different directions.
     pub(crate) fn select(&self, mut candidates: Vec<Near>, limit: usize) -> Vec<Near> {
         let mut selected = Vec::with_capacity(limit);
         let mut probe = Probe::default();

@@ -19,7 +19,7 @@ impl Block {
     pub const ZERO: Block = Block([0; BLOCK]);
 }
 
-/// A block of the vector that stored vectors are compared with, widened for multiplication.
+/// One block of a query-side vector, widened to 16 bits for multiplication with stored blocks.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
 pub(crate) struct WideBlock(pub [i16; BLOCK]);
@@ -33,7 +33,8 @@ pub(crate) struct Anchored<'a> {
 }
 
 pub(crate) trait Kernels: Send + Sync {
-    /// The caller keeps the sum of the products' magnitudes within `i32`.
+    /// The integer dot product. The caller must ensure that the sum of the products' magnitudes
+    /// fits in an `i32`.
     fn dot(&self, a: &[WideBlock], b: &[Block]) -> i32;
     fn hamming(&self, a: &[Block], b: &[Block]) -> u32;
     fn widen(&self, codes: &[Block], wide: &mut [WideBlock]);
@@ -50,12 +51,13 @@ pub(crate) fn for_level(level: Level) -> Box<dyn Kernels> {
     fearless_simd::dispatch!(level, simd => Box::new(Compiled(simd, portable_dot)) as Box<dyn Kernels>)
 }
 
-/// Starts loading `values` into the cache. Only x86 offers this to safe code.
+/// Prefetches `values` into the CPU cache. A no-op except on x86, the only target where safe code
+/// can prefetch.
 #[inline]
 pub(crate) fn prefetch<T>(values: &[T]) {
     #[cfg(target_arch = "x86_64")]
     if let Some(sse2) = Level::baseline().as_sse2() {
-        // The hardware prefetcher continues longer rows by itself.
+        // Beyond the first 512 bytes, the hardware prefetcher takes over.
         for offset in (0..size_of_val(values).min(512)).step_by(64) {
             x86::prefetch(sse2, values.as_ptr().cast::<i8>().wrapping_add(offset));
         }
@@ -64,7 +66,8 @@ pub(crate) fn prefetch<T>(values: &[T]) {
     let _ = values;
 }
 
-/// The portable loops compiled for an instruction set, and its dot product.
+/// The kernels for one instruction set: `S` selects how the portable loops are compiled, and `Dot`
+/// is the dot product implementation.
 struct Compiled<S, Dot>(S, Dot);
 
 impl<S: Simd, Dot: Fn(S, &[WideBlock], &[Block]) -> i32 + Send + Sync> Kernels

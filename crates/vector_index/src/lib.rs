@@ -4,8 +4,8 @@
 //! [`rescored`] results and orders them by the exact [`score`] of the original vectors.
 //!
 //! The crate is deterministic: the same insertions give the same graph, bytes and results on every
-//! CPU. It has no deletion; searches take the set of allowed nodes, and [`Graph::compacted`] drops
-//! the others.
+//! CPU. Nodes cannot be deleted in place: a search takes the set of allowed nodes, and
+//! [`Graph::compacted`] makes a copy with only the live ones.
 #![forbid(unsafe_code)]
 
 mod compaction;
@@ -51,11 +51,12 @@ pub enum Vector {
 /// The parameters of a [`Graph`]. Values out of range are clamped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// From 1 to [`DIMENSIONS_MAX`]; for bit vectors, the number of bits.
+    /// The number of dimensions, from 1 to [`DIMENSIONS_MAX`]; for bit vectors, the number of bits.
     pub dimensions: usize,
-    /// The order of search results.
+    /// The similarity measure by which search results are ranked.
     pub similarity: Similarity,
-    /// HNSW's `M`, from 2 to 512: the edges per node and level. The lowest level has twice as many.
+    /// HNSW's `M`, from 2 to 512: the maximum number of edges per node and level. Level 0 allows
+    /// twice as many.
     pub max_edges: usize,
     /// HNSW's `efConstruction`: the number of candidates for the edges of a new node.
     pub edge_candidates: usize,

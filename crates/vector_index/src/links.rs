@@ -1,15 +1,15 @@
 //! The edges of a graph, without its vectors.
 //!
 //! A node is either linked, with one list of edges for each of its levels, or a duplicate of an
-//! earlier linked node. Duplicates have no edges, because a large group of them would link only to
-//! itself; searches reach them through their original.
+//! earlier linked node. Duplicates have no edges, because many equal vectors would link only to
+//! each other and trap a search; searches reach them through their original.
 
 use crate::kernels;
 use crate::rows::Rows;
 use std::iter::Copied;
 use std::slice::Iter;
 
-/// Fills the unused end of a list of edges, and ends a list of duplicates.
+/// A sentinel that fills the unused slots of an edge list, and ends a chain of duplicates.
 const NONE: u32 = u32::MAX;
 pub(crate) const LEVEL_MAX: u8 = 31;
 
@@ -22,7 +22,8 @@ pub(crate) enum Role {
 #[derive(Clone, Copy)]
 struct Node {
     role: Role,
-    /// The row of level 1 in `upper`; higher levels follow it.
+    /// The row in `upper` that holds the node's level 1 edges; its higher levels are in the next
+    /// rows.
     upper_row: u32,
     next_duplicate: u32,
 }
@@ -31,7 +32,7 @@ pub(crate) struct Links {
     nodes: Rows<Node>,
     lowest: Rows<u32>,
     upper: Rows<u32>,
-    /// The first node with the highest level, and that level.
+    /// The entry point of searches and its level: the first node inserted with the highest level.
     entry: Option<(u32, u8)>,
     has_duplicates: bool,
 }
@@ -121,7 +122,8 @@ impl Links {
     #[inline]
     pub fn edges(&self, node: u32, level: u8) -> Copied<Iter<'_, u32>> {
         let row = self.row(node, level);
-        // Counting all slots vectorizes, unlike a search for the first unused one.
+        // The compiler can vectorize a count over all slots, but not a search for the first unused
+        // one.
         let count: u32 = row.iter().map(|&edge| u32::from(edge != NONE)).sum();
         row[..count as usize].iter().copied()
     }
@@ -131,7 +133,7 @@ impl Links {
         kernels::prefetch(self.row(node, level));
     }
 
-    /// Replaces a list with at most `capacity(level)` edges.
+    /// Replaces the edges of `node` on `level`. Panics if there are more than `capacity(level)`.
     pub fn set_edges(&mut self, node: u32, level: u8, edges: impl IntoIterator<Item = u32>) {
         let mut edges = edges.into_iter().fuse();
         self.row_mut(node, level)

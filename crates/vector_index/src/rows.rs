@@ -1,4 +1,5 @@
-//! A table of rows of equal width, allocated in chunks so that growth never copies more than one.
+//! A table of rows of equal width, allocated in chunks so that growth never copies more than one
+//! chunk.
 
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 
@@ -48,7 +49,8 @@ impl<T: Copy> Rows<T> {
         }
         let values = &mut self.chunks[chunk];
         if values.len() == values.capacity() {
-            // The first chunk doubles, which keeps small tables small.
+            // The first chunk grows by doubling, which keeps small tables small. Later chunks are
+            // allocated at full size.
             let more = if chunk == 0 {
                 start.max(self.width)
             } else {

@@ -1,7 +1,8 @@
 //! Exact scores, as MongoDB reports them.
 //!
 //! Members of a cluster must agree on every bit, so sums have a fixed order and no fused
-//! multiply-add. They are taken in float64, where no finite float32 input overflows or underflows.
+//! multiply-add. Sums are computed in float64, where no finite float32 input overflows or
+//! underflows.
 
 use crate::{Similarity, Vector};
 use fearless_simd::{Level, dispatch};
@@ -24,7 +25,8 @@ pub(crate) fn score_at(level: Level, similarity: Similarity, a: &Vector, b: &Vec
     dispatch!(level, _simd => inlined_score(similarity, a, b))
 }
 
-/// Inlined, like the functions below, to be compiled for each instruction set.
+/// Always inlined, like the functions below, so that it is compiled separately for each instruction
+/// set.
 #[inline(always)]
 fn inlined_score(similarity: Similarity, a: &Vector, b: &Vector) -> f32 {
     let score = match (a, b) {
@@ -48,7 +50,7 @@ fn inlined_score(similarity: Similarity, a: &Vector, b: &Vector) -> f32 {
     }
 }
 
-/// `dot_unit` is the dot product that scores 1.
+/// The score of two float32 or int8 vectors. `dot_unit` is the dot product that scores 1.
 #[inline(always)]
 fn numeric_score<T: Copy + Into<f64>>(
     similarity: Similarity,

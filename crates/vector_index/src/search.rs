@@ -1,8 +1,9 @@
 //! Searches: the beam search of HNSW (algorithms 2 and 5 of the paper), and the scan that replaces
 //! it when few nodes are allowed.
 //!
-//! A search passes through nodes that are not allowed, and continues until its beam is full of
-//! allowed ones. A filter therefore costs time rather than recall.
+//! The *allowed* nodes are those that the caller's filter accepts. A search also traverses the
+//! other nodes, and continues until its beam is full of allowed ones. A filter therefore costs time
+//! rather than recall.
 
 use crate::links::LEVEL_MAX;
 use crate::vectors::{Kind, Probe};
@@ -12,12 +13,12 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::sync::PoisonError;
 
-/// A scan measures about this many nodes in the time in which a graph search visits one.
+/// A scan computes about this many distances in the time in which a graph search visits one node.
 const SCANNED_PER_VISIT: usize = 2;
-/// The beam on the upper levels is this many times narrower than on level 0. With the paper's single
-/// node, searches end in the wrong one of several distant clusters.
+/// The beam on the upper levels is this many times narrower than on level 0. With the paper's width
+/// of 1, searches on data with distant clusters can descend into the wrong cluster.
 const UPPER_NARROWING: usize = 8;
-/// How many vectors are being loaded while one is measured.
+/// The number of vectors that are prefetched ahead of the one whose distance is being computed.
 const PREFETCH_DISTANCE: usize = 4;
 
 /// A node and its distance, packed so that integer order is by distance, then by node.
@@ -40,7 +41,7 @@ impl Near {
         f32::from_bits(Near::flip((self.0 >> 32) as i32) as u32)
     }
 
-    /// Converts between sign-magnitude and two's complement order, in either direction.
+    /// Maps a float's bits to an integer with the same order. The mapping is its own inverse.
     #[inline]
     fn flip(bits: i32) -> i32 {
         bits ^ ((bits >> 31) & i32::MAX)
@@ -63,7 +64,7 @@ impl Visited {
         self.nodes.resize(start + nodes.len(), 0);
         let new = &mut self.nodes[start..];
         let mut count = 0;
-        // Whether a node is new is unpredictable, so this does not branch on it.
+        // This loop is branchless, because the CPU cannot predict whether a node is new.
         for node in nodes {
             new[count] = node;
             count += usize::from(!self.set.put(node as usize));
@@ -73,7 +74,7 @@ impl Visited {
     }
 }
 
-/// The nearest nodes so far.
+/// The `width` nearest nodes found so far.
 struct Beam {
     farthest_first: BinaryHeap<Near>,
     width: usize,
@@ -111,7 +112,7 @@ impl Beam {
 
 impl Graph {
     /// The approximately nearest `wanted` nodes among `allowed`, nearest first. Returns fewer only
-    /// if fewer are allowed, and none for a query of another type.
+    /// if fewer are allowed, and none if the query's element type differs from the graph's.
     ///
     /// `candidates` is HNSW's `ef`; more of them give a higher recall. `allowed_count` is the size
     /// of `allowed`, which decides between the graph and a scan.
@@ -129,13 +130,15 @@ impl Graph {
         let mut probe = self.vectors.query_probe(query);
         let width = candidates.max(wanted);
 
-        // To fill its beam, a search expands `width` allowed nodes and all others that are as near.
-        // Up to half of each one's `2 * max_edges` edges lead to new nodes.
+        // Estimate the cost of a graph search. To fill its beam, it expands `width` allowed nodes
+        // plus the disallowed nodes that are as near. Up to half of each expanded node's
+        // `2 * max_edges` edges lead to unvisited nodes.
         let expanded = width.saturating_mul(self.len() as usize) / allowed_count.max(1);
         let visits_expected = expanded.saturating_mul(self.options.max_edges);
         let visits_max = allowed_count / SCANNED_PER_VISIT;
         if visits_expected < visits_max {
-            // The search gives up if the allowed nodes are far from the query.
+            // If the allowed nodes are far from the query, the graph search exceeds `visits_max`
+            // and the scan takes over.
             let found = self.search_graph(&mut probe, wanted, width, allowed, visits_max);
             if let Some(found) = found.filter(|found| found.len() == wanted) {
                 return found;
@@ -165,8 +168,9 @@ impl Graph {
         levels
     }
 
-    /// The nearest nodes among `reached`, searching only level 0 from the entry. The upper levels
-    /// could lead to a part of level 0 that is not connected to those nodes.
+    /// The nearest nodes among `reached`, searching only level 0 from the entry point. The upper
+    /// levels are skipped because they could lead to a part of level 0 that is disconnected from
+    /// `reached`.
     pub(crate) fn nearest_reached(&self, probe: &mut Probe, reached: &FixedBitSet) -> Vec<Near> {
         let starts = self.descend(probe, LEVEL_MAX, 1);
         let is_reached = |node| reached.contains(node as usize);
@@ -213,7 +217,8 @@ impl Graph {
         result
     }
 
-    /// `None` if the search visits more than `visits_max` nodes.
+    /// Searches the graph, without falling back to a scan. Returns `None` if the search visits more
+    /// than `visits_max` nodes.
     pub(crate) fn search_graph(
         &self,
         probe: &mut Probe,
@@ -260,7 +265,8 @@ impl Graph {
         }
     }
 
-    /// The nodes from which to search `target_level`.
+    /// Descends through the levels above `target_level`, and returns the start nodes for searching
+    /// it.
     fn descend(&self, probe: &mut Probe, target_level: u8, width: usize) -> Vec<Near> {
         let Some((entry, entry_level)) = self.links.entry() else {
             return Vec::new();

@@ -1,23 +1,27 @@
 //! The compressed vectors of a graph, and distances to them.
 //!
 //! A numeric vector is stored as `anchor + scale * codes`, with one signed byte per dimension. Int8
-//! vectors are their own codes. Cosine is the Euclidean distance between normalized vectors.
+//! vectors need no quantization. Cosine similarity is computed as the Euclidean distance between
+//! normalized vectors.
 //!
 //! The anchor is normally the origin, and a distance then takes one integer dot product. Where
-//! neighbors are too close for a byte to separate them (data far from the origin, tight clusters,
-//! few dimensions), a vector is stored relative to the anchor of a neighbor, or becomes an anchor
-//! itself. An anchor is a float32 vector; distances that involve one use a slower float kernel.
+//! neighbors are too close for 8-bit quantization to distinguish them (data far from the origin,
+//! tight clusters, few dimensions), a vector is stored relative to the anchor of a neighbor, or
+//! becomes an anchor itself. An anchor is a float32 vector; distances that involve one use a slower
+//! float kernel.
 
 use crate::kernels::{self, Anchored, BLOCK, Block, Kernels, WideBlock};
 use crate::rows::Rows;
 use crate::score::dot;
 use crate::{Options, Similarity, Vector};
 
-/// The anchor of vectors that have none.
+/// The anchor id that stands for the origin (the zero vector), which is not stored.
 pub(crate) const ORIGIN: u32 = u32::MAX;
-/// The first vectors become anchors, because the distance between neighbors is not known yet.
+/// The number of initial vectors that become anchors, because the typical distance between
+/// neighbors is not known yet.
 const FIRST_ANCHORS: u32 = 16;
-/// Limits the memory of anchors to a quarter of that of the codes.
+/// Beyond an initial allowance, at most one anchor is created per this many vectors. This limits
+/// the anchors' memory to a quarter of the codes' memory.
 const VECTORS_PER_ANCHOR_MIN: u32 = 16;
 
 /// Keeps relative distances from a zero vector finite.
@@ -43,10 +47,11 @@ impl Kind {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Header {
     pub scale: f32,
-    /// The length of the vector that the anchor, scale and codes describe.
+    /// The Euclidean norm of the vector that the anchor, scale and codes describe.
     pub norm: f32,
     pub anchor: u32,
-    /// A hash of the float32 vector. It separates duplicates from vectors with equal codes.
+    /// A hash of the float32 vector. It distinguishes true duplicates from different vectors that
+    /// quantize to the same codes.
     pub fingerprint: u32,
 }
 
@@ -63,23 +68,23 @@ impl Header {
 pub(crate) struct Encoded {
     pub header: Header,
     pub codes: Vec<Block>,
-    /// Set if the vector becomes the anchor that its header names.
+    /// Set if the vector itself becomes a new anchor, whose id is already in `header`.
     pub new_anchor: Option<Vec<f32>>,
 }
 
-/// What a probe measures. Lower is nearer.
+/// The distance function of a probe. Lower is nearer.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Measure {
     SquaredDistance,
     NegatedDotProduct,
-    /// The squared distance divided by both norms, which chooses the edges. By plain distance short
-    /// vectors would be the neighbors of all others, and by dot product long ones, and the rest would
-    /// be unreachable. Among vectors of similar norm, this orders like the distance.
+    /// The squared distance divided by both norms, used to choose edges. With the plain distance,
+    /// short vectors would become the neighbors of all others (with the dot product, long ones),
+    /// leaving the rest unreachable. Vectors of similar norm are ordered as by the plain distance.
     #[default]
     RelativeDistance,
 }
 
-/// A vector in the form in which it is compared with stored vectors.
+/// A query or stored vector, prepared for computing its distances to stored vectors.
 #[derive(Default)]
 pub(crate) struct Probe {
     measure: Measure,
@@ -87,7 +92,8 @@ pub(crate) struct Probe {
     norm: f64,
     wide: Vec<WideBlock>,
     bits: Vec<Block>,
-    /// Empty until needed, if `scale * wide` is exact.
+    /// The float32 form, for distances to anchored vectors. If `scale * wide` is exact, it is
+    /// filled lazily.
     floats: Vec<f32>,
 }
 
@@ -161,7 +167,7 @@ impl Vectors {
         probe
     }
 
-    /// Makes `probe` stand for a stored vector.
+    /// Loads the stored vector of `node` into `probe`.
     pub fn load(&self, node: u32, probe: &mut Probe) {
         self.load_codes(self.header(node), self.codes.get(node), probe);
     }
@@ -172,7 +178,7 @@ impl Vectors {
         kernels::prefetch(self.headers.get(node));
     }
 
-    /// Lower is nearer. Never NaN.
+    /// The distance from `probe` to `node`. Lower is nearer, and it is never NaN.
     #[inline(always)]
     pub fn distance(&self, probe: &mut Probe, node: u32) -> f32 {
         let codes = self.codes.get(node);
@@ -212,8 +218,9 @@ impl Vectors {
             return self.quantize(&probe.floats, original.anchor, fingerprint).0;
         }
 
-        // The error must be small beside the distance to the second neighbor; a single near
-        // duplicate is left to rescoring. With few dimensions, errors do not average out.
+        // The quantization error must be small relative to the distance to the second-nearest
+        // neighbor; a single near-duplicate is left for exact rescoring to resolve. The bound is
+        // tighter with few dimensions, where errors do not average out.
         probe.measure = Measure::SquaredDistance;
         let spacing = match nearest.get(1) {
             Some(&node) if self.headers.len() >= FIRST_ANCHORS => self.distance(probe, node),
@@ -245,7 +252,7 @@ impl Vectors {
         }
     }
 
-    /// Whether `node` is stored exactly like this.
+    /// Whether `node` is stored with exactly this header and these codes.
     pub fn is_stored_as(&self, node: u32, header: &Header, codes: &[Block]) -> bool {
         self.header(node) == header && self.codes.get(node) == codes
     }
@@ -285,7 +292,7 @@ impl Vectors {
         }
     }
 
-    /// Also returns the squared error.
+    /// Quantizes `floats` relative to `anchor`. Returns the encoding and its squared error.
     fn quantize(&self, floats: &[f32], anchor: u32, fingerprint: u32) -> (Encoded, f64) {
         let mut offsets = floats.to_vec();
         if anchor != ORIGIN {
@@ -367,7 +374,8 @@ impl Vectors {
         }
     }
 
-    /// Rounds as finely as an `i32` dot product allows: to at least 12 bits.
+    /// Quantizes the probe's floats as finely as possible without overflowing an `i32` dot product,
+    /// which leaves at least 12 bits.
     fn round_floats(&self, probe: &mut Probe) {
         let code_max = (i32::MAX as usize / (128 * probe.floats.len())).min(i16::MAX as usize);
         let (scale, wide, norm) = round(&probe.floats, code_max as i16);
@@ -395,7 +403,8 @@ impl Vectors {
             self.kernels
                 .anchored_squared_distance(&probe.floats, stored)
         };
-        // Overflow can produce NaN, whose sign depends on the CPU.
+        // Overflow can produce a NaN, whose sign depends on the CPU and would make the order
+        // nondeterministic.
         if distance.is_nan() {
             f32::INFINITY
         } else {
@@ -407,9 +416,10 @@ impl Vectors {
 /// Rounds finite `values` to multiples of a scale. Returns the scale, the multipliers (at most
 /// `code_max` in magnitude) and the norm of the rounded vector.
 fn round(values: &[f32], code_max: i16) -> (f32, Vec<WideBlock>, f64) {
-    // Adding this leaves the nearest integer in the low bits; unlike `f32::round`, it vectorizes.
+    // Adding this constant leaves the nearest integer in the float's low bits. Unlike `f32::round`,
+    // the addition can be vectorized.
     const ROUNDER: f32 = (3 << 22) as f32;
-    // Magnitudes order like their bits.
+    // Non-negative floats sort like their bit patterns, so an integer maximum suffices.
     let largest = values
         .iter()
         .map(|value| value.abs().to_bits() as i32)

@@ -1,7 +1,7 @@
 //! Executes a query: selects candidates in an index, and scores documents exactly.
 //!
 //! For an exact search, a document is a candidate if and only if it has a score. Every candidate of
-//! an approximate search has one.
+//! an approximate search also has a score.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -23,13 +23,14 @@ use crate::vector;
 #[derive(Debug)]
 pub struct BoundQuery {
     definition: Arc<Definition>,
-    /// A position in the definition's vector fields.
+    /// The index of the searched field in the definition's `vectors`.
     field: usize,
     vector: Vector,
     limit: usize,
     method: Method,
     document_filter: Filter,
-    /// Matches everything unless the vector field is nested.
+    /// The filter on children (the documents at `nestedRoot`). It matches everything unless the
+    /// vector field is nested.
     child_filter: Filter,
     score_mode: ScoreMode,
     returns_stored_source: bool,
@@ -37,7 +38,7 @@ pub struct BoundQuery {
 
 impl Query {
     /// Checks the path, vector and filters against a definition, in order to execute the query.
-    /// Rejects `explainOptions`, which is valid only if the query is explained instead.
+    /// Rejects `explainOptions`, which is valid only under `explain`.
     pub fn bind(&self, definition: &Arc<Definition>) -> Result<BoundQuery, DocumentError> {
         let error = |message: &str| invalid(format!("$vectorSearch: {message}"));
         let path = &self.path;
@@ -99,7 +100,7 @@ impl BoundQuery {
         self.candidates_until(index, masked, &|| false)
     }
 
-    /// Like [`BoundQuery::candidates`], but calls `stop` between passes over the index. Once that
+    /// Like [`BoundQuery::candidates`], but calls `stop` between passes over the index. Once `stop`
     /// returns true, the result is empty and the caller must fail the search.
     pub fn candidates_until(
         &self,
@@ -121,7 +122,8 @@ impl BoundQuery {
         };
         let wanted = match self.score_mode {
             ScoreMode::Max => vector_index::rescored(self.limit),
-            // The nearest child is only a hint of the average, so score all candidates.
+            // A document's nearest child says little about its average score, so all candidates are
+            // scored.
             ScoreMode::Average => vector_index::rescored(self.limit).max(candidates),
         };
         let explored = if field.is_flat {
@@ -136,8 +138,8 @@ impl BoundQuery {
         if field.path.level == Level::Document {
             return search(wanted).into_iter().map(document).collect();
         }
-        // The nearest children can belong to few documents. Widen the search until there are
-        // enough.
+        // Many of the nearest children may belong to the same few documents, so widen the search
+        // until it yields enough distinct documents.
         let mut count = wanted.max(candidates);
         while !stop() {
             let mut seen = BTreeSet::new();

@@ -1,8 +1,8 @@
 //! Vector search: index definitions, the `$vectorSearch` specification, and an in-memory index.
 //!
 //! A [`Query`] is bound to a [`Definition`]. The resulting [`BoundQuery`] selects candidates in an
-//! [`Index`] and computes the exact score of a document. It needs no index for the latter, so that
-//! scoring every document is both the exact search and the reference for the approximate one.
+//! [`Index`] and computes the exact score of a document. Scoring needs no index, so scoring every
+//! document serves both as the exact search and as the reference for the approximate search.
 //!
 //! The caller numbers documents 0, 1, 2, ... in the order of insertion, and fetches, ranks and
 //! limits the candidates. Everything here is deterministic: no clock, thread, file or entropy.

@@ -26,7 +26,7 @@ pub fn type_name(value: RawBsonRef<'_>) -> &'static str {
 /// A document of options.
 pub struct Options<'a> {
     document: &'a RawDocument,
-    /// Locates the document in error messages.
+    /// The document's location in the specification, as a prefix for error messages.
     context: String,
 }
 

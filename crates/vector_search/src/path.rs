@@ -13,8 +13,8 @@ pub fn single_value<'d>(mut document: &'d RawDocument, mut path: &str) -> Option
     raw::field(document, path)
 }
 
-/// Visits every value at `path`. Arrays are searched at any depth; one at the end of the path is
-/// visited itself, and so are its elements.
+/// Visits every value at `path`. Arrays are traversed at any depth. An array at the end of the path
+/// is visited itself, and so are its elements.
 pub fn each_value<'d>(
     document: &'d RawDocument,
     path: &str,

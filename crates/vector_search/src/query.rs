@@ -1,7 +1,7 @@
 //! Parses the specification of a `$vectorSearch` stage, with every check that needs no index.
 //!
-//! As in MongoDB, unknown top-level options are ignored, and `limit` and `filter` have error codes
-//! of their own and are checked first.
+//! As in MongoDB, unknown top-level options are ignored, and `limit` and `filter` have their own
+//! error codes and are checked first.
 
 use bson::raw::{RawBsonRef, RawDocument};
 use document::number::Numeric;
@@ -61,7 +61,8 @@ impl Query {
             Some(filter) => ParsedFilter::parse(filter).map_err(|error| invalid(error.message))?,
             None => ParsedFilter::EVERYTHING,
         };
-        // This chooses among MongoDB's search nodes, and has no effect on the results.
+        // `searchNodePreference` is validated but ignored: it only chooses among MongoDB's search
+        // nodes.
         if let Some(preference) = options.options("searchNodePreference")? {
             preference.required("key", Options::string)?;
         }

@@ -51,7 +51,8 @@ impl StoredSource {
         writer.finish()
     }
 
-    /// `prefix` is empty or the path of `document` with a final dot.
+    /// Writes the projected fields of `document`. `prefix` is its path with a trailing dot, or
+    /// empty at the top level.
     fn copy_fields(&self, document: &RawDocument, prefix: &mut String, out: &mut DocumentWriter) {
         let prefix_length = prefix.len();
         for field in raw::elements(document) {
@@ -68,7 +69,7 @@ impl StoredSource {
         }
     }
 
-    /// Copies a value below which some paths are listed. Returns whether it wrote anything.
+    /// Projects a value that has listed paths below it. Returns whether anything was written.
     fn copy_part(
         &self,
         name: &str,

@@ -19,7 +19,7 @@ const INT8: u8 = 0x03;
 const FLOAT32: u8 = 0x27;
 const PACKED_BIT: u8 = 0x10;
 
-/// A number below [`ELEMENT_TYPES`].
+/// The index of the vector's element type, which is less than [`ELEMENT_TYPES`].
 pub fn element_type(vector: &Vector) -> usize {
     match vector {
         Vector::Float32(_) => 0,
@@ -36,7 +36,8 @@ pub fn dimensions(vector: &Vector) -> usize {
     }
 }
 
-/// Reads a query vector. The error is a predicate for a sentence about the vector.
+/// Reads a query vector. An error is a phrase such as "must have no padding", to follow the
+/// option's name in a message.
 pub fn of_query(value: RawBsonRef<'_>) -> Result<Vector, String> {
     let vector = match value {
         RawBsonRef::Binary(binary) => of_binary(binary)?,
@@ -80,7 +81,7 @@ pub fn of_document(
     (dimensions(&vector) == expected && check(&vector, similarity).is_ok()).then_some(vector)
 }
 
-/// Whether `similarity` is defined for this vector. The error is as in [`of_query`].
+/// Checks that `similarity` is defined for this vector. An error is a phrase, as in [`of_query`].
 pub fn check(vector: &Vector, similarity: Similarity) -> Result<(), &'static str> {
     let is_zero = match vector {
         Vector::Float32(elements) => {
@@ -118,8 +119,8 @@ fn of_binary(binary: RawBinaryRef<'_>) -> Result<Vector, &'static str> {
     }
 }
 
-/// Exactly `count` numbers of any types. This is common too: JavaScript writes whole numbers as
-/// integers.
+/// The general path: reads an array of exactly `count` numbers of any numeric types. Mixed arrays
+/// are common, because JavaScript writes whole numbers as integers.
 fn numbers(array: &RawArray, count: usize) -> Option<Vec<f32>> {
     fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
         let (taken, rest) = bytes.split_first_chunk()?;
@@ -147,8 +148,8 @@ fn numbers(array: &RawArray, count: usize) -> Option<Vec<f32>> {
     (*bytes == [0]).then_some(elements)
 }
 
-/// The fast path for what drivers write: exactly `count` doubles named "0", "1", and so on.
-/// Elements whose names are equally long lie at a fixed stride, so no name has to be measured.
+/// The fast path for the usual driver output: exactly `count` doubles named "0", "1", and so on.
+/// Elements with names of equal length lie at a fixed stride, so no name has to be scanned.
 fn doubles(array: &RawArray, count: usize) -> Option<Vec<f32>> {
     let mut elements = Vec::with_capacity(count);
     let bytes = array.as_bytes().get(4..)?;
@@ -167,7 +168,8 @@ fn append_doubles<'b, const STRIDE: usize>(
     elements: &mut Vec<f32>,
 ) -> Option<&'b [u8]> {
     let (run, rest) = bytes.split_at_checked((count - elements.len()) * STRIDE)?;
-    // Compare the type, the high half of each digit and the name's terminator as one word.
+    // Check the type byte, the high nibble of each digit of the name and the name's terminator in
+    // one 64-bit comparison.
     let digits = ((1u64 << (8 * (STRIDE - 10))) - 1) << 8;
     let mask = 0xff | (digits & 0xf0f0_f0f0_f0f0_f0f0) | (0xff << (8 * (STRIDE - 9)));
     let header = ElementType::Double as u64 | (digits & 0x3030_3030_3030_3030);

@@ -1,4 +1,4 @@
-//! Writing and reading.
+//! Tests of graph serialization.
 
 use super::*;
 use std::io::ErrorKind;
@@ -57,7 +57,7 @@ fn corrupt_input_gives_an_error_or_a_usable_graph() {
     let graph = build(Similarity::Euclidean, &vectors);
     let bytes = serialized(&graph);
     let mut rejected = 0;
-    // Every word of the header, and a sample of the others.
+    // Corrupt every word of the header, and a sample of the remaining words.
     for offset in (0..24).step_by(4).chain((24..bytes.len()).step_by(20)) {
         let error = Graph::read(graph.options, &mut &bytes[..offset]).err();
         assert_eq!(

@@ -13,7 +13,7 @@ const SIMILARITIES: [Similarity; 3] = [
     Similarity::Euclidean,
 ];
 
-/// Roughly normal, with a variance of 1.
+/// A random number from a roughly normal distribution with mean 0 and variance 1.
 fn normal(random: &mut Random) -> f32 {
     let bytes = random.next().to_le_bytes();
     (bytes.iter().map(|&byte| f32::from(byte)).sum::<f32>() - 1020.0) / 209.0

@@ -16,7 +16,7 @@ struct Model {
 }
 
 impl Model {
-    /// The last vectors become the queries.
+    /// Uses the last `QUERIES` vectors as queries, and builds a graph from the rest.
     fn new(similarity: Similarity, mut vectors: Vec<Vector>) -> Model {
         let queries = vectors.split_off(vectors.len() - QUERIES);
         Model {
@@ -43,8 +43,8 @@ impl Model {
         }
     }
 
-    /// Checks recall@10 of the public search, and of the graph without the fallback to a scan, which
-    /// would hide a bad graph of this size.
+    /// Checks recall@10 of the public search, and also of the graph search alone, because at this
+    /// size the fallback to a scan would hide a bad graph.
     #[track_caller]
     fn assert_recall(&self, allowed: &FixedBitSet, case: &str) {
         let (graph, wanted, count) = (&self.graph, rescored(10), allowed.count_ones(..));
@@ -153,7 +153,7 @@ fn filters_and_deletions() {
     let model = Model::new(Similarity::Cosine, floats(&data));
     let count = model.vectors.len();
     let mut cases = Vec::from([900, 500, 100, 10, 1, 0].map(|share| sample(share, count, share)));
-    // Half of the queries are far from all of these.
+    // A filter that correlates with position: half of the queries are far from all allowed nodes.
     cases.push((0..count).filter(|&node| data[node][0] > 0.3).collect());
     cases.push(
         (0..count)
@@ -192,7 +192,7 @@ fn thousands_of_duplicates() {
         let mut model = Model::new(Similarity::Euclidean, vectors);
         model.queries[0] = model.vectors[0].clone();
         model.assert_recall(&model.all(), "all");
-        // Most originals die, while some of their duplicates stay.
+        // Most original nodes are removed, while some of their duplicates remain.
         let live = sample(8, model.vectors.len(), 300);
         model.assert_recall(&live, "filtered");
         let compacted = model.compacted(&live);

@@ -8,7 +8,7 @@ use super::{Definition, VectorField};
 use crate::options::{Options, invalid, unsupported};
 use crate::stored_source::StoredSource;
 
-/// Bounds the memory for paths that repeat their parents' names.
+/// The maximum length of a path. It bounds memory, because every path repeats its parents' names.
 const PATH_BYTES_MAX: usize = 1024;
 
 impl Definition {

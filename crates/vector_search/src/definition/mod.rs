@@ -15,10 +15,11 @@ use crate::options::{Options, invalid, unsupported};
 use crate::stored_source::StoredSource;
 use crate::{path, vector};
 
-/// Each nested vector costs a graph search, and the indexing of a document cannot be interrupted.
+/// The maximum number of children indexed per document. Each nested vector costs a graph search,
+/// and the indexing of a document cannot be interrupted.
 const CHILDREN_MAX: usize = 10_000;
 
-/// Every field is looked up in every document.
+/// The maximum number of vector and filter fields, each of which is looked up in every document.
 const FIELDS_MAX: usize = 1000;
 
 /// A valid definition, with at least one vector field.
@@ -28,7 +29,7 @@ pub struct Definition {
     pub(crate) filters: Vec<FilterField>,
     pub(crate) stored_source: Option<StoredSource>,
     nested_root: Option<String>,
-    /// The vector and filter fields as written, including repeated ones.
+    /// The number of vector and filter fields listed in the definition, including repeated paths.
     listed_fields: usize,
 }
 
@@ -68,7 +69,8 @@ impl Definition {
     pub fn parse(definition: &RawDocument) -> Result<Definition, DocumentError> {
         let options = Options::new(definition, "definition");
         options.allow_only(&["fields", "nestedRoot", "storedSource", "numPartitions"])?;
-        // Partitions only distribute an index over MongoDB's search nodes.
+        // `numPartitions` is validated but ignored: it only distributes an index over MongoDB's
+        // search nodes.
         options.integer("numPartitions", 1..=4)?;
         if options.value("storedSource").and_then(|it| it.as_bool()) == Some(true) {
             let problem = "cannot be true in a vector index; use \"include\" or \"exclude\"";
@@ -100,7 +102,8 @@ impl Definition {
         Ok(parsed)
     }
 
-    /// The top-level fields that the index reads. Never `None`, which would stand for all.
+    /// The top-level fields that the index reads. Always `Some`; the `Option` matches the text
+    /// index, where `None` means all fields.
     pub fn top_level_fields(&self) -> Option<BTreeSet<String>> {
         let vectors = self.vectors.iter().map(|field| &field.path.full);
         let paths = vectors.chain(self.filters.iter().map(|field| &field.path.full));
@@ -217,7 +220,8 @@ impl VectorField {
             field.integer(name, 1..=vector_index::DIMENSIONS_MAX)
         })?;
         let similarity = field.required("similarity", |it, name| it.choice(name, SIMILARITIES))?;
-        // The graph always holds int8 and the scores are always exact, so this is only validated.
+        // `quantization` is validated but ignored: the graph always holds int8 codes, and the
+        // scores are always exact.
         let multiples = [("none", 1), ("scalar", 1), ("binary", 8)];
         if dimensions % field.choice("quantization", &multiples)?.unwrap_or(1) != 0 {
             let problem = "must be a multiple of 8 for binary quantization";

@@ -11,10 +11,10 @@ use crate::path;
 
 pub type Key = Vec<u8>;
 
-/// The distinct keys of a row that has the field, in ascending order.
+/// The distinct keys of one filter field in one row (a document or child), in ascending order.
 pub struct RowKeys(pub Vec<Key>);
 
-/// Values that are comparable with each other. The numbers are part of the stored format.
+/// A class of mutually comparable values. The discriminants are part of the stored format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     Null = 0,

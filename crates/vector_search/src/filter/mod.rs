@@ -30,10 +30,12 @@ pub enum Tree<T> {
     Test(T),
 }
 
-/// A filter as written, with paths and values. The operators on a field share its path.
+/// A filter as written, whose tests hold a path and BSON values. All operators on a field share one
+/// copy of its path.
 pub type ParsedFilter = Tree<(Arc<str>, Comparison)>;
 
-/// A filter for one definition, with positions in its filter fields, and keys.
+/// A filter bound to a definition, whose tests hold an index into its filter fields and encoded
+/// keys.
 pub type Filter = Tree<(usize, Condition)>;
 
 #[derive(Debug)]
@@ -44,13 +46,13 @@ pub enum Comparison {
     Below { value: RawBson, or_equal: bool },
 }
 
-/// Holds if any value of the field satisfies it.
+/// A test on a field's encoded keys. It holds if any value of the field satisfies it.
 #[derive(Debug)]
 pub enum Condition {
     Exists,
-    /// Sorted and distinct.
+    /// Equality with any of these keys, which are sorted and distinct.
     In(Vec<Key>),
-    /// The lower bound is less than the upper one.
+    /// A range of keys, whose lower bound is less than its upper bound.
     Range((Bound<Key>, Bound<Key>)),
 }
 
@@ -95,7 +97,8 @@ impl ParsedFilter {
                 if field.path.level == level {
                     Tree::Test((position, comparison.bind(field)))
                 } else {
-                    // As in MongoDB, a field of the other level is missing at this one.
+                    // As in MongoDB, a child's field counts as missing in a filter on documents,
+                    // and vice versa, so the test matches nothing.
                     Tree::Or(Vec::new())
                 }
             }
@@ -109,7 +112,8 @@ impl Filter {
         self.holds(fields, row, &mut BTreeMap::new())
     }
 
-    /// `read` has the keys by field, so that many tests of a large array read it once.
+    /// Evaluates the filter. `read` caches each field's keys, so that a large array is read only
+    /// once however many tests use it.
     fn holds(
         &self,
         fields: &[FilterField],
@@ -131,7 +135,7 @@ impl Filter {
 }
 
 impl Condition {
-    /// `keys` are sorted.
+    /// Whether any of a row's `keys`, which must be sorted, satisfies the condition.
     fn holds(&self, keys: &[Key]) -> bool {
         match self {
             Condition::Exists => true,

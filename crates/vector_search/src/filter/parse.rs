@@ -1,5 +1,5 @@
-//! Parses a filter. As in MongoDB, what is invalid in any query gets the query language's error
-//! code, and what is valid there but not in a vector search gets code 8.
+//! Parses a filter. As in MongoDB, a filter that would be invalid in any query gets the query
+//! language's error code, and one that is only unsupported in a vector search gets code 8.
 
 use std::sync::Arc;
 
@@ -10,13 +10,14 @@ use super::key::Class;
 use super::{Comparison, ParsedFilter, Tree};
 use crate::options::{invalid, type_name};
 
-/// Each operator can cost a pass over the index. An `$in` counts once, however long it is.
+/// The maximum number of operators in a filter, each of which can cost a pass over the index. An
+/// `$in` counts once, however long it is.
 const OPERATORS_MAX: usize = 1024;
 
 /// Bounds the recursion, and the number of bit sets that an evaluation holds at once.
 const DEPTH_MAX: usize = 50;
 
-/// The query language's other operators on a field.
+/// The field operators of the query language that a vector search filter does not support.
 const UNSUPPORTED_OPERATORS: &[&str] = &[
     "$all",
     "$bitsAllClear",
@@ -201,7 +202,7 @@ fn operands(
     Err(invalid(format!("{operator} on '{path}' {problem}")))
 }
 
-/// The error for an operator on a field that filters do not have.
+/// The error for an unsupported or unknown field operator.
 fn rejection(operator: &str) -> DocumentError {
     const NEAR_NOT_ALLOWED: i32 = 5_626_500;
     if matches!(operator, "$near" | "$nearSphere" | "$geoNear") {

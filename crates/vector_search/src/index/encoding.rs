@@ -1,5 +1,5 @@
 //! The primitives of the stored form: little-endian 32-bit numbers, and lists with a length prefix.
-//! Reading allocates only as much as the input holds, whatever a length claims.
+//! Reading allocates only as input arrives, so a corrupt length cannot cause a huge allocation.
 
 use std::io::{self, Read, Write};
 

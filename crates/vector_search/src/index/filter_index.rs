@@ -18,7 +18,8 @@ pub struct FilterIndex {
     postings_bytes: usize,
 }
 
-/// The rows that have a key. Most keys of a field such as a date or an id have only one.
+/// The rows that have a given key. The single-row case is stored inline, because most keys of a
+/// field such as a date or an id occur only once.
 enum Postings {
     One(u32),
     Many(Box<RoaringBitmap>),
@@ -28,7 +29,8 @@ impl FilterIndex {
     pub fn insert(&mut self, row: u32, keys: RowKeys) {
         self.present.insert(row);
         for key in keys.0 {
-            // A copy has no spare capacity, whereas shrinking in place might not release it.
+            // Copy the key to drop its spare capacity; shrinking it in place might not release that
+            // memory.
             match self.postings.entry(key.as_slice().into()) {
                 Entry::Vacant(entry) => {
                     self.postings_bytes += entry_bytes(&key);
@@ -158,7 +160,8 @@ fn entry_bytes(key: &[u8]) -> usize {
 
 /// The memory of a bitmap, with an allowance for the spare capacity of its vectors.
 fn bitmap_bytes(bitmap: &RoaringBitmap) -> usize {
-    /// A bitmap has a container for each 2^16 rows, and allocates room for four at first.
+    /// The size of a container. A roaring bitmap has one per 2^16 rows, and initially allocates
+    /// room for four.
     const CONTAINER_BYTES: usize = 40;
     let span = bitmap.max().unwrap_or(0) - bitmap.min().unwrap_or(0);
     let containers = ((span >> 16) as usize).min(bitmap.len() as usize).max(4);

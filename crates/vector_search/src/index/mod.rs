@@ -28,7 +28,8 @@ pub struct Index {
     definition: Arc<Definition>,
     /// Has a bit for every document, set unless the document was removed.
     live: FixedBitSet,
-    /// The number of each document's first child, followed by the number of children.
+    /// The row number of each document's first child, with the total number of children as the last
+    /// element.
     child_starts: Vec<u32>,
     /// [`ELEMENT_TYPES`] graphs for each vector field.
     graphs: Vec<RowGraph>,
@@ -42,12 +43,12 @@ pub struct Prepared {
     keys: Vec<Entry<RowKeys>>,
 }
 
-/// What one row of a prepared document adds to one graph or filter index.
+/// The vector or keys that one row of a prepared document adds to one graph or filter index.
 struct Entry<T> {
     /// A position in `Index::graphs` or `Index::filters`.
     target: usize,
     level: Level,
-    /// Counts from the document's first row at `level`.
+    /// The row's offset from the document's first row at `level`.
     row_offset: u32,
     value: T,
 }
@@ -202,7 +203,8 @@ impl Index {
         encoding::write_numbers(out, &removed)
     }
 
-    /// Reads what [`Index::write`] wrote for the same definition, and no further.
+    /// Reads an index that [`Index::write`] wrote for the same definition, consuming no bytes
+    /// beyond its end.
     pub fn read(definition: Arc<Definition>, input: &mut dyn io::Read) -> io::Result<Index> {
         let child_starts = encoding::read_numbers(input)?;
         encoding::check(child_starts.first() == Some(&0) && child_starts.is_sorted())?;
@@ -267,7 +269,7 @@ impl Index {
         Some(rows)
     }
 
-    /// A document's rows; none if it is unknown.
+    /// The rows of the document `number` at `level`; empty if there is no such document.
     pub(crate) fn rows_of(&self, level: Level, number: u32) -> Range<u32> {
         match (self.child_starts.get(number as usize..), level) {
             (Some([_, _, ..]), Level::Document) => number..number + 1,

@@ -19,8 +19,8 @@ pub struct RowGraph {
 
 pub enum NewNode {
     Prepared(Insertion),
-    /// The vector of a later child. Its neighbors may include its siblings, so the search for them
-    /// has to wait until those are in the graph.
+    /// The vector of any child but a document's first. Its neighbors may include its siblings, so
+    /// its neighbor search is deferred until they are in the graph.
     Unprepared(Vector),
 }
 
@@ -82,7 +82,7 @@ impl RowGraph {
         self.live_count += 1;
     }
 
-    /// Must be called at most once for a row.
+    /// Marks the row's node as dead, if it has one. Must be called at most once per row.
     pub fn remove(&mut self, row: u32) {
         if let Some(node) = self.node(row) {
             self.live.remove(node);
@@ -90,7 +90,7 @@ impl RowGraph {
         }
     }
 
-    /// `renumbering` must drop exactly the removed rows.
+    /// A copy without the dead nodes. `renumbering` must drop exactly the removed rows.
     pub fn compacted(
         &self,
         renumbering: &Renumbering,
@@ -109,7 +109,7 @@ impl RowGraph {
         size_of::<RowGraph>() + self.graph.memory_bytes() + rows + self.live.len() / 8
     }
 
-    /// Does not record which nodes are live.
+    /// Writes the graph and the row mapping. The live set is not written; the index restores it.
     pub fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
         encoding::write_numbers(out, &self.rows)?;
         self.graph.write(out)

@@ -1,4 +1,4 @@
-//! Compares an index with scoring every document, through random histories.
+//! Compares index searches with brute-force scoring, over random sequences of operations.
 
 use bson::raw::RawArrayBuf;
 use bson::{DateTime, Decimal128, rawbson};
@@ -65,7 +65,8 @@ fn usable_vector(random: &mut Random, allows_bits: bool) -> RawBson {
     }
 }
 
-/// Some of the fields `a`, `b`, `v` and `w`. If `is_uniform`, `v` always holds float32.
+/// A random document with some of the fields `a`, `b`, `v` and `w`. If `is_uniform`, `v` is always
+/// a float32 vector.
 fn row(random: &mut Random, is_uniform: bool) -> RawDocumentBuf {
     let mut writer = DocumentWriter::new();
     for name in ["a", "b", "v", "w"] {

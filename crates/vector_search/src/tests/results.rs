@@ -5,7 +5,7 @@ use bson::{Decimal128, rawbson};
 
 use super::*;
 
-/// The documents that match, according to both the index and the scores.
+/// The numbers of the matching documents. Asserts that the index and exact scoring agree on them.
 fn matches(
     definition: &Arc<Definition>,
     documents: &[RawDocumentBuf],

@@ -1,6 +1,7 @@
-//! The part of continuous backup that runs in every member, on three threads of low priority: one
-//! ships the WAL, one takes backups and applies retention, and one keeps the timeline and the
-//! status current while the others wait for the store. None of them can block a write.
+//! The backup agent, which runs in every member on three low-priority threads. One ships the WAL,
+//! and one takes backups and applies retention. The third samples the applied index (see
+//! `timeline.rs`) and publishes the status, even while the other two wait for the store. None of
+//! them can block a write.
 
 mod backup;
 mod claim;
@@ -27,7 +28,7 @@ use shipper::Shipper;
 use crate::error::Error;
 use crate::repository::Repository;
 
-/// The precision of the timeline.
+/// The polling interval of the agent's threads, and thus the time resolution of the timeline.
 const TICK: Duration = Duration::from_millis(200);
 const NICENESS: i32 = 10;
 /// How long a shutdown waits for the last writes to be shipped.
@@ -37,7 +38,8 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 pub struct Agent {
     member: Arc<NodeMember>,
     context: Arc<Context>,
-    /// Carries no messages; it is disconnected when the shipper has ended.
+    /// Used only to wait for the shipper thread: it carries no messages, and disconnects when that
+    /// thread exits.
     shipping: mpsc::Receiver<Infallible>,
 }
 
@@ -92,7 +94,8 @@ impl Agent {
     }
 }
 
-/// A panic ends the task and raises its alert, but the member keeps serving.
+/// Runs `work` on a low-priority thread. A panic ends the thread and is reported as the task's
+/// error, but the member keeps serving.
 fn spawn(
     name: &str,
     context: &Arc<Context>,

@@ -10,7 +10,7 @@ use crate::manifest::Manifest;
 use crate::names::BackupName;
 use crate::repository::ClusterDirectory;
 
-/// Objects in flight or waiting for the reader; each has about 8 MiB at most.
+/// The maximum number of objects in flight or waiting for the reader. Each is at most about 8 MiB.
 const PARALLEL_REQUESTS: usize = 8;
 
 /// Applies `fetch` to the items on other threads, and yields the results in order.
@@ -33,7 +33,7 @@ pub(crate) fn in_parallel<T: Send + 'static, U: Send + 'static>(
     })
 }
 
-/// The verified content of a backup.
+/// Reads the content of a backup, verifying each object.
 pub(crate) struct ContentReader {
     objects: Box<dyn Iterator<Item = Result<Vec<u8>, Error>>>,
     current: Cursor<Vec<u8>>,
@@ -55,7 +55,7 @@ impl ContentReader {
             return Ok(None);
         }
         self.read_exact(&mut length[1..])?;
-        // The receiver rejects a short chunk.
+        // A truncated chunk is not detected here; the consumer of the checkpoint rejects it.
         let mut chunk = Vec::new();
         let length = u32::from_le_bytes(length);
         self.take(length.into()).read_to_end(&mut chunk)?;

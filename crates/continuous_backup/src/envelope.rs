@@ -1,5 +1,5 @@
 //! The envelope of every object: a checksum and, with a key, authenticated encryption. Both cover
-//! the object's name, so one object cannot stand in for another.
+//! the object's name, so one object cannot be substituted for another.
 //!
 //! Each object is encrypted by AES-256-GCM under a key of its own, which HKDF derives from the key
 //! file and a random salt. The nonce can therefore be constant.
@@ -13,7 +13,7 @@ use ring::{aead, digest, hkdf, hmac};
 use crate::error::Error;
 
 const MAGIC: &[u8; 8] = b"CSTOREOB";
-/// Also the version of everything inside an envelope.
+/// The version of the envelope's format, which also covers the formats of the content inside it.
 const VERSION: u8 = 1;
 const PLAIN: u8 = 0;
 const ENCRYPTED: u8 = 1;
@@ -23,22 +23,25 @@ const SALT_BYTES: usize = 32;
 const ENCRYPTED_HEAD_BYTES: usize = PLAIN_HEAD_BYTES + KEY_ID_BYTES + SALT_BYTES;
 const TAG_BYTES: usize = 16;
 const CHECKSUM_BYTES: usize = 4;
-/// There is no key stretching, so a key file must hold a random secret rather than a password.
+/// The allowed size of the secret. There is no key stretching, so a key file must hold a random
+/// secret rather than a password.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 32..=4096;
 
 /// The secret that encrypts a repository.
 #[derive(Clone)]
 pub struct Key {
     secret: hkdf::Prk,
-    /// Names objects without revealing which known content they have.
+    /// The HMAC key for content-derived object names. A plain hash would reveal whether an object
+    /// holds some known content.
     names: hmac::Key,
-    /// Distinguishes a wrong key from an altered object.
+    /// The key's id, stored in each object to distinguish a wrong key from an altered object.
     id: [u8; KEY_ID_BYTES],
 }
 
 impl Key {
     /// Reads a key file. Whitespace and a byte order mark in a text file are not part of the
-    /// secret, so that an editor or a password manager cannot change it.
+    /// secret, so that saving the file with an editor or a password manager does not change the
+    /// key.
     pub fn load(path: &Path) -> Result<Key, Error> {
         let unusable = |reason: String| Error::KeyFile {
             path: path.to_owned(),
@@ -131,7 +134,8 @@ pub(crate) fn seal(key: Option<&Key>, name: &str, content: &[u8]) -> Vec<u8> {
     object
 }
 
-/// The content of an object. `url` is for messages.
+/// Verifies an object, decrypts it if necessary, and returns its content. `url` is used in error
+/// messages.
 pub(crate) fn open(
     key: Option<&Key>,
     name: &str,

@@ -13,59 +13,61 @@ pub enum Error {
     /// The key file is unusable.
     #[error("the key file {}: {reason}", path.display())]
     KeyFile {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// The problem.
+        /// Why the file is unusable.
         reason: String,
     },
     /// An object does not have the content that was written.
     #[error("{url} is corrupt or was altered: {reason}")]
     Altered {
-        /// The object.
+        /// The object's URL.
         url: String,
-        /// The mismatch.
+        /// Which check failed.
         reason: &'static str,
     },
-    /// An object does not fit the key, or the absence of one.
+    /// An object was encrypted with another key, or only one of the object and the configuration
+    /// uses encryption.
     #[error("{url} {reason}")]
     WrongKey {
-        /// The object.
+        /// The object's URL.
         url: String,
-        /// How it differs.
+        /// A description of the mismatch.
         reason: &'static str,
     },
-    /// Written by a newer release.
+    /// An object was written by a newer release, in a format that this one cannot read.
     #[error("{url} has format {found}, which this version cannot read; use a newer cstore")]
     Newer {
-        /// The object.
+        /// The object's URL.
         url: String,
-        /// Its format version.
+        /// The object's format version.
         found: u8,
     },
     /// The repository has no backup, or not the requested one.
     #[error("{url} contains no {wanted}")]
     NoBackup {
-        /// The repository.
+        /// The repository's URL.
         url: String,
-        /// A description such as "complete backup".
+        /// What was looked for, such as "complete backup".
         wanted: String,
     },
-    /// The location is one level too deep.
+    /// The location is one cluster's directory rather than the repository that contains it.
     #[error("{url} is the directory of one cluster; use its parent, which is the repository")]
     ClusterDirectory {
-        /// The location.
+        /// The location that was given.
         url: String,
     },
-    /// A backup is from before or after a rollback that the WAL does not share.
+    /// A backup and the shipped WAL belong to different histories of the cluster, because of a
+    /// rollback between them.
     #[error(
         "backup {backup} belongs to another history of the cluster than {segment}; restore it \
          without the WAL (--backup {backup} --to-index {}), or choose another one with --backup",
         backup.index
     )]
     ForeignBackup {
-        /// The backup.
+        /// The backup's name.
         backup: BackupName,
-        /// The segment whose entry at the backup's index differs.
+        /// The URL of the segment whose entry at the backup's index differs.
         segment: String,
     },
     /// The recovery target is before all backups.
@@ -74,17 +76,17 @@ pub enum Error {
         format_time(*taken_ms)
     )]
     TooEarly {
-        /// That backup's time.
+        /// The time of the earliest backup, in milliseconds since the epoch.
         taken_ms: i64,
-        /// Its log index.
+        /// The log index of the earliest backup.
         index: u64,
     },
-    /// A restore could use the backups of several clusters.
+    /// The repository has backups of several clusters, and the restore did not choose one.
     #[error("{url} contains backups of several clusters; choose one with --cluster-id: {clusters}")]
     SeveralClusters {
-        /// The repository.
+        /// The repository's URL.
         url: String,
-        /// Their ids and latest backups.
+        /// The clusters' ids, each with the time of its latest backup.
         clusters: String,
     },
     /// Entries are missing between two segments.
@@ -103,9 +105,9 @@ pub enum Error {
     /// The WAL ends before the requested index.
     #[error("the WAL ends at entry {last}, before the requested entry {asked}")]
     Ends {
-        /// The last entry.
+        /// The index of the WAL's last entry.
         last: u64,
-        /// The requested one.
+        /// The requested index.
         asked: u64,
     },
     /// The cluster was rolled back, or a copy of it writes to the same repository.
@@ -116,7 +118,7 @@ pub enum Error {
     OtherHistory {
         /// The cluster's directory in the repository.
         url: String,
-        /// An entry that the member's log lacks, or has with another content.
+        /// The index of an entry that is missing from the member's log or differs from it.
         index: u64,
     },
     /// A backup file is invalid, or could not be written.
@@ -125,7 +127,7 @@ pub enum Error {
     /// The new data directory could not be built.
     #[error(transparent)]
     Restore(#[from] offline_tools::RestoreError),
-    /// The member or the machine failed.
+    /// A local failure, in the member or its machine rather than in the repository.
     #[error("{0}")]
     Local(String),
 }

@@ -12,24 +12,24 @@ use crate::wal::{Segment, chain};
 /// The backups and the WAL of one cluster.
 pub struct Inventory {
     cluster: ClusterDirectory,
-    /// Oldest first.
+    /// The complete backups, oldest first.
     pub backups: Vec<ListedBackup>,
     segments: Vec<Segment>,
 }
 
 /// A complete backup.
 pub struct ListedBackup {
-    /// Its name.
+    /// The backup's name.
     pub name: BackupName,
     manifest: Result<Manifest, Error>,
 }
 
-/// A period to every point of which the cluster can be restored.
+/// A recovery window: a period within which the cluster can be restored to any point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     /// The log index and the time of the first point.
     pub from: (u64, i64),
-    /// Those of the last one.
+    /// The log index and the time of the last point.
     pub to: (u64, i64),
 }
 
@@ -40,9 +40,11 @@ pub struct Verified {
     pub backups: Vec<BackupName>,
     /// The number of intact WAL segments.
     pub segments: u64,
-    /// Every missing or altered object, and every gap that no backup follows.
+    /// A message for every missing or altered object, and for every WAL gap after the newest
+    /// backup.
     pub problems: Vec<String>,
-    /// The gaps before a later backup. They cannot be repaired, and expire with the earlier one.
+    /// The WAL gaps that a later backup covers. They cannot be repaired, and disappear when the
+    /// backup before them expires.
     pub past_gaps: Vec<String>,
 }
 
@@ -79,7 +81,8 @@ impl Repository {
 }
 
 impl ListedBackup {
-    /// Its size, and the part of it that was uploaded; or why its manifest is unreadable.
+    /// The backup's total size and the number of bytes that it had to upload, or the error if its
+    /// manifest is unreadable.
     pub fn bytes(&self) -> Result<(u64, u64), &Error> {
         let manifest = self.manifest.as_ref()?;
         Ok((manifest.bytes(), manifest.uploaded_bytes))
@@ -87,7 +90,7 @@ impl ListedBackup {
 }
 
 impl Inventory {
-    /// The cluster.
+    /// The cluster's id.
     pub fn cluster_id(&self) -> [u8; 16] {
         self.cluster.id
     }
@@ -117,7 +120,8 @@ impl Inventory {
         windows
     }
 
-    /// Downloads and checks every object once. `progress` receives the bytes done and their total.
+    /// Downloads and checks every object once. `progress` receives the bytes checked so far and the
+    /// total.
     pub fn verify(&self, progress: impl Fn(u64, u64)) -> Result<Verified, Error> {
         let items = self.items();
         let total = items.iter().map(|(bytes, _)| bytes).sum();
@@ -136,10 +140,10 @@ impl Inventory {
             match (item, outcome) {
                 (Item::Data(..), Ok(())) => {}
                 (Item::Segment(_), Ok(())) => verified.segments += 1,
-                // An outage says nothing about the objects.
+                // A store outage is not evidence of corruption, so the verification fails instead.
                 (_, Err(error @ Error::Store(_))) if !error.is_not_found() => return Err(error),
                 (Item::Data(backup, object), Err(error)) => {
-                    // Later backups would keep referring to it.
+                    // Later backups would keep reusing a corrupt object, so advise deleting it.
                     let is_present = matches!(error, Error::Altered { .. });
                     let hint =
                         is_present.then_some("; delete it, so that the next backup replaces it");
@@ -197,7 +201,8 @@ impl Inventory {
     }
 
     fn add_gaps(&self, backups: &[BackupName], verified: &mut Verified) {
-        // A manual backup may be older than continuous backup, and then has no WAL.
+        // Start at the first scheduled backup: a manual one may predate continuous backup, and then
+        // has no WAL after it.
         let scheduled = backups.iter().find(|it| it.owner != Owner::Manual);
         let mut from = scheduled.or(backups.last()).map(|it| it.index);
         while let Some(index) = from {

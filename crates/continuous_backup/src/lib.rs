@@ -7,9 +7,10 @@
 //!
 //! Members coordinate through the repository alone, and only to avoid duplicate work. Two members
 //! may ship the same entries or take a backup at once without harm: segments may overlap, and each
-//! member keeps its backups' data apart and deletes only its own.
+//! member stores its backups' data in its own directory and deletes only from there.
 //!
-//! The store must list an object once its upload has succeeded.
+//! The store's listings must be strongly consistent: an object must appear as soon as its upload
+//! has succeeded.
 #![forbid(unsafe_code)]
 
 mod agent;

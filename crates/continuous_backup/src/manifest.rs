@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the content of a backup is.
+/// The format of a backup's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Content {
-    /// The chunks of a checkpoint, each after its length as a little-endian `u32`.
+    /// The chunks of a checkpoint, each prefixed with its length as a little-endian `u32`.
     Checkpoint,
     /// A backup file.
     File,
@@ -17,18 +17,19 @@ pub(crate) struct Manifest {
     pub content: Content,
     /// The term of the last entry. Its index is in the backup's name.
     pub term: u64,
-    /// That entry's fingerprint, if its member still had it.
+    /// The fingerprint of the last entry, if it was still in the member's WAL.
     pub last_entry: Option<String>,
     pub replica_set: Option<String>,
-    /// The part of the content that the repository did not have yet.
+    /// The number of content bytes that were uploaded because the repository did not have them yet.
     pub uploaded_bytes: u64,
     pub sections: Vec<Section>,
 }
 
-/// A part of the content that starts a new object.
+/// A part of the content, such as one SSTable. Each section starts a new object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Section {
-    /// Set for an SSTable. A later backup refers to the same objects without reading the table.
+    /// The SSTable's name, if the section is one. A later backup can then refer to the same objects
+    /// without reading the table.
     pub name: Option<String>,
     pub objects: Vec<DataObject>,
 }

@@ -1,5 +1,5 @@
-//! The names of backups and WAL segments. They hold everything that scheduling, retention and the
-//! choice of a backup need, so those only list objects.
+//! The names of backups and WAL segments. The names contain all the information that scheduling,
+//! retention and the choice of a backup need, so these tasks can decide from a listing alone.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,23 +8,24 @@ use jiff::Timestamp;
 
 const TIME_LAYOUT: &str = "%Y%m%dT%H%M%S%.3fZ";
 
-/// Who took a backup.
+/// The creator of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Owner {
-    /// A member, on schedule.
+    /// A scheduled backup, taken by the member with this id.
     Member(u64),
-    /// `cstore backup`.
+    /// A backup taken with `cstore backup`.
     Manual,
 }
 
-/// Identifies a backup of a cluster. Later states sort last, whatever the members' clocks say.
+/// Identifies a backup of a cluster. Names are ordered by log index first, so clock skew between
+/// members cannot reorder backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BackupName {
-    /// The last log entry in it.
+    /// The index of the last log entry in the backup.
     pub index: u64,
-    /// When it was taken, in milliseconds since the epoch.
+    /// When the backup was taken, in milliseconds since the epoch.
     pub taken_ms: i64,
-    /// Who took it.
+    /// The member or command that took the backup.
     pub owner: Owner,
 }
 
@@ -36,12 +37,13 @@ pub(crate) struct SegmentName {
     /// The time of the last entry.
     pub last_ms: i64,
     pub member: u64,
-    /// A fingerprint of the last entry, by which a member recognizes its own history.
+    /// A fingerprint of the last entry, by which a member checks that the segment matches its own
+    /// log.
     pub last_entry: String,
 }
 
 impl BackupName {
-    /// The directory of its data objects, which a member's backups share.
+    /// The directory of the backup's data objects. All backups of one member share a directory.
     pub(crate) fn data_directory(&self) -> String {
         match self.owner {
             Owner::Member(id) => member_directory(id),
@@ -88,7 +90,8 @@ impl FromStr for BackupName {
 }
 
 impl SegmentName {
-    /// A text that sorts after the names of exactly the segments that end at or before `index`.
+    /// A listing bound: exactly the segments that end at or before `index` have names that sort
+    /// before it.
     pub fn bound(index: u64) -> String {
         format!("{index:020}.")
     }

@@ -1,5 +1,5 @@
 //! The layout of a repository, and typed access to its objects. Each cluster has a directory, named
-//! by its id. Objects with other names than ours are ignored and never deleted.
+//! by its id. Objects whose names do not follow this layout are ignored and never deleted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ impl ClusterDirectory {
         hex(&envelope::fingerprint(self.key(), content))
     }
 
-    /// The size of an object whose content has `bytes`.
+    /// The stored size of an object with `bytes` bytes of content.
     pub fn stored_bytes(&self, bytes: u64) -> u64 {
         bytes + envelope::overhead(self.key()) as u64
     }
@@ -123,7 +123,7 @@ impl ClusterDirectory {
         Ok(self.store().put(&key, object)?)
     }
 
-    /// Returns false if the object exists.
+    /// Creates an object with a conditional PUT. Returns false if it already exists.
     pub fn create(&self, name: &str, content: &[u8]) -> Result<bool, Error> {
         let key = self.key_of(name);
         let object = envelope::seal(self.key(), &key, content);
@@ -135,8 +135,8 @@ impl ClusterDirectory {
         envelope::open(self.key(), &key, &self.url(name), self.store().get(&key)?)
     }
 
-    /// The objects below `directory` that sort after `after`. Both their keys and `after` are
-    /// relative to it.
+    /// The objects below `directory` whose keys sort after `after`. The returned keys and `after`
+    /// are relative to `directory`.
     pub fn list(&self, directory: &str, after: Option<&str>) -> Result<Vec<Object>, Error> {
         let directory = self.key_of(directory);
         let after = after.map(|after| format!("{directory}/{after}"));
@@ -155,7 +155,8 @@ impl ClusterDirectory {
         Ok(())
     }
 
-    /// Fails unless the directory is new or uses this key. A mixture could not be restored.
+    /// Fails unless the cluster's directory is new or uses this repository's encryption key. A
+    /// directory with objects under different keys could not be restored.
     pub fn check_key(&self) -> Result<(), Error> {
         if !self.create(KEY_CHECK, b"")? {
             self.get(KEY_CHECK)?;
@@ -163,7 +164,7 @@ impl ClusterDirectory {
         Ok(())
     }
 
-    /// The complete backups in order, each with the store's time of its completion.
+    /// The complete backups in order, each with its completion time by the store's clock.
     pub fn dated_backups(&self) -> Result<Vec<(BackupName, i64)>, Error> {
         let objects = self.list(BACKUPS, None)?.into_iter();
         let parse = |it: Object| Some((it.key.parse().ok()?, it.modified_ms));

@@ -21,9 +21,10 @@ use crate::wal::chain;
 /// What to restore.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// Required if several clusters have backups, unless `backup` is set.
+    /// The id of the cluster to restore. Required if several clusters have backups, unless `backup`
+    /// is set.
     pub cluster: Option<[u8; 16]>,
-    /// By default, the latest one that is not after `until`.
+    /// The backup to start from. By default, the latest one that is not after `until`.
     pub backup: Option<BackupName>,
     /// Where the replay stops.
     pub until: Until,
@@ -36,12 +37,13 @@ pub struct RestorePlan {
     manifest: Manifest,
     until: Until,
     segments: Vec<SegmentName>,
-    /// The gap after those segments.
+    /// The error to report if the replay runs past `segments` into a gap in the WAL.
     gap: Option<Error>,
 }
 
 impl Repository {
-    /// Fails if the names of the objects already show that the target cannot be reached.
+    /// Chooses the backup and the WAL segments for `target`. Fails early if the objects' names
+    /// already show that the target cannot be reached.
     pub fn plan(&self, target: Target) -> Result<RestorePlan, Error> {
         let (cluster, backup) = self.choose(target)?;
         let manifest = cluster.manifest(&backup)?;
@@ -84,7 +86,7 @@ impl Repository {
         }
         clusters.retain(|(_, backups)| !backups.is_empty());
         let url = self.url();
-        // Log indexes, and even times, of different clusters say nothing about which one is meant.
+        // Do not guess: neither log indexes nor times indicate which cluster the user means.
         if clusters.len() > 1 {
             let described = clusters.iter().map(|(cluster, backups)| {
                 let time = format_time(backups[backups.len() - 1].taken_ms);
@@ -114,12 +116,12 @@ impl RestorePlan {
         self.backup
     }
 
-    /// Its cluster and log position.
+    /// The chosen backup's cluster and log position.
     pub fn head(&self) -> BackupHead {
         self.cluster.head(&self.backup, &self.manifest)
     }
 
-    /// Its size.
+    /// The chosen backup's size.
     pub fn bytes(&self) -> u64 {
         self.manifest.bytes()
     }
@@ -194,8 +196,8 @@ pub(crate) struct Log {
     until: Until,
     /// The last index that was taken from a segment.
     read: u64,
-    /// Entries whose time is after the target but only an upper bound. They are replayed if a later
-    /// entry is.
+    /// Entries whose time is after the target but is only an upper bound, so they may really
+    /// precede it. They are replayed only if a later entry is.
     undecided: Vec<ArchivedEntry>,
     ready: VecDeque<ArchivedEntry>,
     is_at_target: bool,

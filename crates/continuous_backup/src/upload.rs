@@ -11,7 +11,8 @@ use crate::manifest::{Content, DataObject, Manifest, Section};
 use crate::names::{BackupName, Owner};
 use crate::repository::{ClusterDirectory, DATA, Repository, data_name, manifest_name};
 
-/// Bounds the memory of an upload, and the work that a failed request loses.
+/// The maximum size of a data object. It bounds the memory of an upload, and the work lost when a
+/// request fails.
 const OBJECT_BYTES_MAX: usize = 8 << 20;
 
 /// A backup in progress. It is not listed before [`BackupUpload::finish`].
@@ -27,8 +28,8 @@ pub struct BackupUpload {
 }
 
 impl Repository {
-    /// Begins a manual backup, to which the caller writes a backup file with this head.
-    /// `digest` is the SHA-256 of the last entry, if the member has reported it.
+    /// Begins a manual backup, to which the caller writes a backup file with this head. `digest` is
+    /// the SHA-256 of the backup's last log entry, if the member has reported it.
     pub fn upload(&self, head: &BackupHead, digest: Option<&[u8]>) -> Result<BackupUpload, Error> {
         let cluster = self.cluster(head.cluster_id);
         let last_entry = digest.map(|it| cluster.digest_fingerprint(it));
@@ -71,7 +72,8 @@ impl BackupUpload {
         self.stored.get(&object.id) == Some(&self.cluster.stored_bytes(object.bytes))
     }
 
-    /// Adds a section of an earlier backup, unless one of its objects is missing.
+    /// Adds a section of an earlier backup without uploading it. Returns false, and adds nothing,
+    /// if one of its objects is missing.
     pub(crate) fn reuse(&mut self, section: &Section) -> bool {
         assert!(
             self.pending.is_empty() && self.objects.is_empty(),
@@ -133,7 +135,8 @@ impl BackupUpload {
         if !(self.pending.is_empty() && self.objects.is_empty()) {
             self.end_section(None)?;
         }
-        // A long upload can outlast an object that it relies on, for example under a lifecycle rule.
+        // Check that all objects still exist: one may have been deleted during a long upload, for
+        // example by a bucket lifecycle rule.
         self.stored = stored_objects(&self.cluster, &self.name)?;
         if let Some(lost) = self.manifest.objects().find(|object| !self.has(object)) {
             let url = self.cluster.url(&data_name(&self.name, &lost.id));

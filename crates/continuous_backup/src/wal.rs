@@ -9,7 +9,7 @@ use crate::manifest::Manifest;
 use crate::names::{BackupName, SegmentName};
 use crate::repository::{ClusterDirectory, WAL};
 
-/// Hexadecimal digits of [`SegmentName::last_entry`].
+/// The length of [`SegmentName::last_entry`], in hexadecimal digits.
 const FINGERPRINT_DIGITS: usize = 16;
 
 /// A stored segment.
@@ -19,12 +19,12 @@ pub(crate) struct Segment {
     pub bytes: u64,
 }
 
-/// The fewest segments that continue the log after some index.
+/// The shortest sequence of segments that continues the log without a gap after some index.
 pub(crate) struct Chain<'a> {
     pub segments: Vec<&'a Segment>,
-    /// The last index, or the starting one if there are no segments.
+    /// The last log index covered, or the starting index if the chain is empty.
     pub end: u64,
-    /// The first segment after a gap that ends the chain.
+    /// If the chain ends at a gap, the first segment after that gap.
     pub beyond: Option<&'a Segment>,
 }
 
@@ -71,13 +71,14 @@ impl ClusterDirectory {
         self.digest_fingerprint(digest(&SHA256, &entry.payload).as_ref())
     }
 
-    /// The fingerprint of the entry with this SHA-256, which a member can tell a client.
+    /// The fingerprint of an entry, computed from its SHA-256. A member can report that digest to a
+    /// client, so a manual backup needs no access to the entry.
     pub fn digest_fingerprint(&self, digest: &[u8]) -> String {
         self.fingerprint(digest)[..FINGERPRINT_DIGITS].to_owned()
     }
 
-    /// Fails if the segments have another entry at the backup's index than the backup had. Their
-    /// later entries would then be replayed on a state that they did not follow.
+    /// Fails if the shipped entry at the backup's index differs from the backup's last entry. The
+    /// later WAL then belongs to another history, and must not be replayed onto this backup.
     pub fn check_history(
         &self,
         backup: BackupName,
@@ -102,7 +103,8 @@ impl ClusterDirectory {
         Ok(())
     }
 
-    /// Stores the entries from `first` on. Panics if there are none.
+    /// Stores `entries`, which start at the log index `first`, as one segment. Panics if there are
+    /// none.
     pub fn put_segment(
         &self,
         member: u64,

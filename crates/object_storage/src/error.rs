@@ -8,7 +8,7 @@ pub enum Error {
     /// The object does not exist. A missing bucket is [`Error::Failed`].
     #[error("{url} does not exist")]
     NotFound {
-        /// The object.
+        /// The object's URL.
         url: String,
     },
     /// The store is unreachable or rejected the call, or the key or the settings are invalid.
@@ -16,15 +16,16 @@ pub enum Error {
     Failed {
         /// A verb, such as "read".
         action: &'static str,
-        /// The object or directory.
+        /// The URL of the object or directory.
         url: String,
         /// What happened and, if known, what to do.
         cause: String,
     },
-    /// The text does not name a location. It is not repeated, because it may contain a password.
+    /// The text is not a valid location. The message omits the text, because it may contain a
+    /// password.
     #[error("invalid storage location: {reason}")]
     InvalidLocation {
-        /// What is wrong with it.
+        /// What is wrong with the text.
         reason: String,
     },
 }

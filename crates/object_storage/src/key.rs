@@ -1,6 +1,7 @@
-//! The syntax of keys. It is the same for every store, and no valid key leaves its location.
+//! The syntax of keys. It is the same for every store, and a valid key cannot refer to anything
+//! outside the store's location.
 
-/// Starts the names of the directory store's own files, which are not objects.
+/// The name prefix of the directory store's temporary and lock files, which are not objects.
 pub(crate) const RESERVED_PREFIX: &str = ".cstore-partial";
 
 /// Checks the key of an object, and returns the reason if it is invalid.

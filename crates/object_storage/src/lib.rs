@@ -32,19 +32,19 @@ pub struct Options {
 /// An entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Relative to the store's location, not to the listed directory.
+    /// The object's key, relative to the store's location, not to the listed directory.
     pub key: String,
     /// The size of the content.
     pub bytes: u64,
-    /// Milliseconds since the Unix epoch, by the store's clock.
+    /// The modification time in milliseconds since the Unix epoch, by the store's clock.
     pub modified_ms: i64,
 }
 
 /// The objects below one [`Location`].
 ///
 /// Keys are relative to the location, with `/` as separator. A segment must not be empty, `.` or
-/// `..`, and a key must not also be the directory of another key. All calls block, and may be made
-/// concurrently from any thread outside an async runtime's workers.
+/// `..`, and a key must not also be the directory of another key. All calls block. They may be made
+/// concurrently, from any thread except an async runtime's workers.
 pub trait Store: Send + Sync {
     /// The address of an object, for messages. The key `""` gives the location.
     fn url(&self, key: &str) -> String;

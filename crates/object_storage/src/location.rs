@@ -17,7 +17,7 @@ pub enum Location {
     S3 {
         /// The name of the bucket.
         bucket: String,
-        /// Has no leading or trailing `/`, and may be empty.
+        /// The key prefix, without a leading or trailing `/`. It may be empty.
         prefix: String,
     },
 }
@@ -25,8 +25,8 @@ pub enum Location {
 impl Location {
     /// Parses `s3://bucket[/prefix]`, `file:///path` or a path.
     ///
-    /// # Errors
-    /// For another URL (see [`Location::is_url`]), an empty text, or an invalid bucket or prefix.
+    /// # Errors Fails for any other URL (see [`Location::is_url`]), an empty text, or an invalid
+    /// bucket or prefix.
     pub fn parse(text: &str) -> Result<Location, Error> {
         match Url::of(text) {
             None if text.is_empty() => Err(invalid(format!("it is empty; {FORMS}"))),
@@ -42,8 +42,9 @@ impl Location {
         }
     }
 
-    /// Whether the text is meant as a URL: it starts with `scheme://`, `s3:/` or `file:/`. What is
-    /// not a supported URL is a path if its first component, such as `a:`, is a directory.
+    /// Whether the text is meant as a URL: it starts with `scheme://`, `s3:/` or `file:/`. An
+    /// unsupported or malformed URL counts as a path instead if its first component, such as `a:`,
+    /// is an existing directory.
     #[must_use]
     pub fn is_url(text: &str) -> bool {
         Url::of(text).is_some()
@@ -90,7 +91,8 @@ impl fmt::Display for Location {
     }
 }
 
-/// Supported URLs hold the text after `://`, and the others their scheme.
+/// A text that looks like a URL. `S3` and `File` hold the text after `://`; the two invalid forms
+/// hold their scheme.
 enum Url<'a> {
     S3(&'a str),
     File(&'a str),

@@ -61,7 +61,7 @@ pub fn keys(store: &dyn Store, directory: &str, after: Option<&str>) -> Vec<Stri
     objects.into_iter().map(|object| object.key).collect()
 }
 
-/// Bytes whose period divides no part size, so that swapped parts are noticed.
+/// Test data whose period divides no part size, so that swapped parts are detected.
 pub fn pattern(bytes: usize) -> Vec<u8> {
     let mut content = (0..251).collect::<Vec<u8>>().repeat(bytes / 251 + 1);
     content.truncate(bytes);

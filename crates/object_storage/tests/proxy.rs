@@ -10,7 +10,7 @@ use test_support::Minio;
 #[derive(Clone, Copy)]
 pub enum Fault {
     None,
-    /// The server handles the request, but the connection closes in place of the reply.
+    /// The server handles the request, but the connection is closed before the reply is forwarded.
     LoseReply,
     /// The proxy answers the request itself, with this status and body.
     Answer(u16, &'static str),
@@ -18,7 +18,8 @@ pub enum Fault {
     Slow,
 }
 
-/// The environment of a client whose first connections have these faults.
+/// Starts a proxy that applies `faults` to its first connections, and returns the environment
+/// variables for a client of that proxy.
 pub fn environment(minio: &Minio, faults: Vec<Fault>) -> Vec<(&'static str, String)> {
     let mut environment = minio.environment();
     let endpoint = environment.iter_mut().find(|it| it.0 == "AWS_ENDPOINT_URL");

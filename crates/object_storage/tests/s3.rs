@@ -82,7 +82,7 @@ fn create_is_exact_despite_lost_replies_and_conflicts() {
     };
     assert_eq!(create("lost", vec![Fault::LoseReply]), Ok(true));
     assert_eq!(create("lost", vec![Fault::LoseReply]), Ok(false));
-    // More conflicts than the client retries by itself.
+    // Inject more conflicts than the S3 client retries by itself.
     assert_eq!(create("conflict", vec![CONFLICT; 6]), Ok(true));
     assert_eq!(create("conflict", vec![CONFLICT]), Ok(false));
     assert_eq!(create("busy", vec![Fault::Answer(503, ""); 2]), Ok(true));

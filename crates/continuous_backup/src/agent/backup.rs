@@ -13,7 +13,7 @@ use crate::manifest::{Content, Manifest, Section};
 use crate::names::{BackupName, Owner};
 use crate::upload::BackupUpload;
 
-/// The SSTables that this member has uploaded, by name, also those of failed attempts.
+/// The SSTables that this member has uploaded, keyed by name, including those from failed attempts.
 #[derive(Default)]
 pub(super) struct UploadedTables(BTreeMap<String, Section>);
 
@@ -24,14 +24,15 @@ impl UploadedTables {
     }
 }
 
-/// Uploads the member's state. `previous` is its last backup.
+/// Uploads the member's state as a new backup. `previous` is this member's last backup.
 pub(super) fn take(
     context: &Context,
     mut claim: Claim,
     previous: Option<BackupName>,
     tables: &mut UploadedTables,
 ) -> Result<(BackupName, Manifest), Error> {
-    // Without the manifest, the tables are read again, but their objects are still recognized.
+    // An unreadable manifest is not fatal: the SSTables are then read again, but objects that are
+    // already stored are still not uploaded twice.
     if let Some(Ok(manifest)) = previous.map(|it| context.cluster.manifest(&it)) {
         tables.add(manifest.sections);
     }
@@ -43,7 +44,8 @@ pub(super) fn take(
     let mut pace = |bytes: usize| {
         let (rate, now) = (context.settings.bytes_per_second, context.member.now());
         if rate > 0 {
-            // Time spent on an upload counts, but earns no burst beyond a second.
+            // Rate limiting: time spent uploading counts towards the allowance, but at most one
+            // second of it can accumulate as a burst.
             due = due.max(now.saturating_sub(Duration::from_secs(1)));
             due += Duration::from_secs_f64(bytes as f64 / rate as f64);
         }

@@ -1,8 +1,9 @@
-//! Decides which member takes a backup: the one whose conditional PUT creates the claim.
+//! Decides which member takes a backup. A *claim* is a lease stored as an object in the repository;
+//! the member whose conditional PUT creates it takes the backup.
 //!
-//! A claim is named after the backup that the new one follows, and an attempt number. Its holder
-//! rewrites it while it works. Another member that sees it unchanged for a while creates the next
-//! attempt, so no clocks are compared.
+//! A claim is named after the previous backup and an attempt number. Its holder rewrites it
+//! periodically as a heartbeat. A member that sees the claim unchanged for too long creates the
+//! claim for the next attempt, so the members' clocks are never compared.
 
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use crate::repository::CLAIMS;
 
 /// A claim is abandoned after this many WAL intervals without a change.
 const ABANDONED_AFTER: f64 = 6.0;
-/// Stands for the predecessor of the first backup.
+/// Replaces the previous backup's name in the claim for the very first backup.
 const NO_BACKUP: &str = "first";
 
 #[derive(Default)]
 pub(super) struct Claims {
-    /// Another member's claim, its content, and since when it has had that content.
+    /// The name and content of another member's claim, and when this member first saw that content.
     watched: Option<(String, Vec<u8>, Duration)>,
 }
 
@@ -30,7 +31,8 @@ pub(super) struct Claim {
 }
 
 impl Claims {
-    /// `None` if another member is taking the backup that follows `previous`.
+    /// Tries to claim the backup that follows `previous`. Returns `None` if another member is
+    /// taking it.
     pub fn acquire(
         &mut self,
         context: &Context,
@@ -71,7 +73,8 @@ impl Claims {
 }
 
 impl Claim {
-    /// Shows the other members that this one is still working.
+    /// Rewrites the claim, at most once per WAL interval, to show the other members that its holder
+    /// is still working.
     pub fn renew(&mut self, context: &Context) -> Result<(), Error> {
         if context.member.now() < self.renewed_at + context.periods(1.0) {
             return Ok(());
@@ -89,7 +92,7 @@ impl Claim {
     }
 }
 
-/// Deletes the claims of backups up to `newest`.
+/// Deletes the claims for the completed backups up to and including `newest`.
 pub(super) fn delete_fulfilled(context: &Context, newest: BackupName) -> Result<(), Error> {
     let is_fulfilled = |key: &String| match key.split_once('/') {
         Some((NO_BACKUP, _)) => true,

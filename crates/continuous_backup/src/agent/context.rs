@@ -17,13 +17,14 @@ use crate::repository::ClusterDirectory;
 pub struct AgentSettings {
     /// The time between backups.
     pub interval: Duration,
-    /// How far back a restore must reach.
+    /// The retention period: how far into the past a restore must be possible.
     pub retention: Duration,
-    /// The longest that the leader keeps a write unshipped. The other waits are multiples of it.
+    /// The *WAL interval*: the longest time that the leader leaves a write unshipped. The agent's
+    /// other delays are multiples of it.
     pub wal_interval: Duration,
-    /// The rate at which a backup is read; 0 is unlimited.
+    /// The rate limit for reading a backup's data; 0 means unlimited.
     pub bytes_per_second: u64,
-    /// The name of the replica set, which backups record.
+    /// The name of the replica set, which is recorded in each backup.
     pub replica_set: String,
 }
 
@@ -48,13 +49,15 @@ pub(crate) struct Context {
 #[derive(Default)]
 pub(crate) struct Progress {
     pub timeline: Timeline,
-    /// Every entry up to here is shipped, or is not in this member's WAL.
+    /// Every entry up to this log index has been shipped, or is not in this member's WAL.
     pub shipped: u64,
-    /// The last index and time of the newest known segment.
+    /// The log index and time of the last entry of the newest known WAL segment.
     pub newest_segment: Option<(u64, i64)>,
-    /// The repository's WAL matches this member's, and so does its encryption key.
+    /// Whether the repository has been verified to match this member's log history and encryption
+    /// key.
     pub is_own_history: bool,
-    /// When entries were found to have left the WAL unshipped.
+    /// When this member noticed that entries were truncated from its WAL before it saw them
+    /// shipped.
     pub gap_at: Option<Duration>,
     pub newest_backup: Option<BackupName>,
     /// The current error of each task, indexed by [`Task`].
@@ -78,18 +81,18 @@ impl Context {
         })
     }
 
-    /// A multiple of the WAL interval.
+    /// The duration of `count` WAL intervals.
     pub fn periods(&self, count: f64) -> Duration {
         self.settings.wal_interval.mul_f64(count)
     }
 
-    /// The fingerprint of an applied entry, unless it has left the WAL.
+    /// The fingerprint of an applied entry; `None` if the entry is no longer in the WAL.
     pub fn fingerprint_at(&self, index: u64) -> Result<Option<String>, Error> {
         let entries = self.member.entries(index, 1, &|_| 0)?;
         Ok(entries.first().map(|it| self.cluster.entry_fingerprint(it)))
     }
 
-    /// Extends the timeline, and returns the status.
+    /// Adds a sample of the member's progress to the timeline, and returns the current status.
     pub fn sample(&self) -> BackupStatus {
         let view = self.member.view();
         // Also ship an idle cluster's periodic no-op entries up to the newest backup; otherwise they
@@ -117,7 +120,8 @@ impl Context {
         }
     }
 
-    /// Records a task's outcome, and logs the first failure and the recovery.
+    /// Records a task's outcome. Only the first of consecutive failures is logged, and then the
+    /// recovery.
     pub fn report<T>(&self, task: Task, outcome: Result<T, Error>) -> Option<T> {
         let name = match task {
             Task::Shipping => "WAL shipping",

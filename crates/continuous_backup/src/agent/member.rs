@@ -1,4 +1,5 @@
-//! What the agent needs from its member. Tests provide a simulated one.
+//! The interface between the backup agent and its cluster member. Tests provide a simulated
+//! implementation.
 
 use std::time::Duration;
 
@@ -10,21 +11,23 @@ use platform::{Clock, OsClock};
 
 use crate::error::Error;
 
-/// A member's place in its cluster and its log.
+/// A snapshot of a member's cluster status and log positions.
 #[derive(Debug, Clone)]
 pub(crate) struct View {
     pub id: u64,
     pub leader: Option<u64>,
     pub members: Vec<u64>,
-    /// It belongs to the cluster, and has applied what it knew before its start.
+    /// Whether the member belongs to the cluster and has caught up since its start.
     pub is_ready: bool,
-    /// It leads and has committed an entry, so its log has every committed entry.
+    /// Whether the member is the leader and has committed an entry, so that its log contains every
+    /// committed entry.
     pub is_leader: bool,
     /// The index before the first entry in the WAL.
     pub log_start: u64,
     pub applied: u64,
     pub last: u64,
-    /// The last entry that is worth shipping; 0 if there was none since the start.
+    /// The index of the last entry that counts as a write and so triggers shipping; 0 if there has
+    /// been none since the process started.
     pub last_write: u64,
 }
 
@@ -41,7 +44,7 @@ pub(crate) enum Capture {
 pub(crate) trait Member: Send + Sync {
     fn now(&self) -> Duration;
     fn wall_ms(&self) -> i64;
-    /// Fails if the agent is stopping.
+    /// Sleeps for `duration`. Fails if the agent is stopping.
     fn pause(&self, duration: Duration) -> Result<(), Error>;
     fn view(&self) -> View;
     /// See [`BackupSource::entries`].
@@ -51,7 +54,7 @@ pub(crate) trait Member: Send + Sync {
         bytes_max: usize,
         fallback_ms: &dyn Fn(u64) -> i64,
     ) -> Result<Vec<ArchivedEntry>, Error>;
-    /// The term of an applied entry, unless it has left the WAL.
+    /// The term of an applied entry; `None` if the entry is no longer in the WAL.
     fn term_at(&self, index: u64) -> Result<Option<u64>, Error>;
     /// See [`BackupSource::retain_after`].
     fn retain_after(&self, index: u64);
@@ -59,14 +62,15 @@ pub(crate) trait Member: Send + Sync {
     fn capture(&self) -> Result<(BackupHead, Capture), Error>;
 }
 
-/// A running node.
+/// The production implementation of `Member`, over a running node.
 pub(super) struct NodeMember {
     pub source: BackupSource,
     replica_set: String,
     clock: OsClock,
-    /// The revision of the node's status, and the applied index when it was first seen. A change
-    /// counts as a write: a new member lacks the time marks before its snapshot, and would take
-    /// them for a gap.
+    /// The latest revision of the node's status, and the applied index when it was first seen. A
+    /// status change counts as a write, so that the log is shipped up to it. Otherwise a new
+    /// member, which lacks the periodic no-op entries before its snapshot, would report them as a
+    /// gap.
     changed: Mutex<(u64, u64)>,
     is_stopping: Mutex<bool>,
     stopping: Condvar,
@@ -111,7 +115,7 @@ impl Member for NodeMember {
 
     fn view(&self) -> View {
         let node = self.source.node();
-        // In this order, a leader's `last` is not from before its election.
+        // Read the status first, so that a leader's `last` cannot predate its election.
         let (status, indices) = (node.status(), node.indices());
         let is_uninitiated = node.requires_initiation() && status.is_unconfigured();
         let is_member = status.membership.members.contains_key(&status.id) && !status.removed;
@@ -161,7 +165,8 @@ impl Member for NodeMember {
             cluster_id: status.cluster_id,
             index: position.index,
             term: position.term,
-            // No entry may be later than its backup, even if the leader's clock is ahead.
+            // A backup's time must not precede that of any entry in it, even if the leader's clock
+            // is ahead of this member's.
             taken_ms: self.wall_ms().max(node.written_ms().unwrap_or(0)),
             replica_set: has_name.then(|| self.replica_set.clone()),
         };
@@ -174,7 +179,8 @@ impl Member for NodeMember {
                 let sections = sections.map(|(name, chunks)| {
                     let engine = engine.clone();
                     let chunks = chunks.map(move |chunk| {
-                        // If a snapshot replaces the engine, its files stay while it is referenced.
+                        // Holding the engine keeps its files from being deleted if a snapshot
+                        // transfer replaces it during the backup.
                         let _engine = &engine;
                         chunk.map_err(Error::local)
                     });

@@ -1,10 +1,10 @@
-//! Deletes what no restore within the retention period needs, under the cluster's own id only. The
-//! newest backup and the WAL after it always stay.
+//! Retention: deletes the objects that no restore within the retention period needs, only in this
+//! cluster's directory. The newest backup and the WAL after it are always kept.
 //!
 //! Any member deletes expired manifests and WAL. A member's data objects are deleted only by that
 //! member, between its backups, so none can disappear while a backup is about to refer to it. An
-//! object must also be unreferenced in two passes, because the manifest of an attempt that timed
-//! out may still arrive.
+//! object must also be unreferenced in two consecutive passes, because a manifest upload that timed
+//! out may still take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,28 +19,31 @@ use crate::names::{BackupName, member_directory};
 use crate::repository::{DATA, data_name, is_object_id, manifest_name};
 use crate::wal;
 
-/// WAL intervals between two passes.
+/// The minimum time between two passes, in WAL intervals.
 const PASS_WAIT: f64 = 6.0;
-/// After this long without an upload, a manual backup or a removed member has stopped writing.
+/// The data of a manual backup or a removed member counts as abandoned after this long without an
+/// upload.
 const ABANDONED_MS: i64 = 24 * 3_600_000;
 
 #[derive(Default)]
 pub(super) struct Retention {
-    /// The backups at the end of the last pass.
+    /// The backups that the last pass kept.
     passed: Vec<BackupName>,
-    /// The data objects that were unreferenced then.
+    /// The data objects that the last pass found unreferenced. The next pass deletes those that
+    /// still are.
     marked: BTreeSet<String>,
     not_before: Duration,
 }
 
 impl Retention {
-    /// Keeps what a failed attempt has stored, for the next attempt or a late manifest.
+    /// Clears the deletion candidates after a failed backup attempt, because the next attempt or a
+    /// delayed manifest may refer to its objects.
     pub fn unmark(&mut self) {
         self.marked.clear();
     }
 
-    /// Makes a pass if there may be something to delete. `backups` must be listed after this
-    /// member's last attempt. Returns whether it made one.
+    /// Runs a retention pass if there may be something to delete, and returns whether it did.
+    /// `backups` must have been listed after this member's last backup attempt.
     pub fn step(
         &mut self,
         context: &Context,
@@ -57,18 +60,18 @@ impl Retention {
         }
         self.not_before = context.member.now() + context.periods(PASS_WAIT);
 
-        // Nothing is deleted while a manifest that is to stay is unreadable.
+        // Read the manifests of all kept backups first: if one is unreadable, nothing is deleted.
         let cluster = &context.cluster;
         let mut referenced = BTreeSet::new();
         for backup in &kept {
             let manifest = match cluster.manifest(backup) {
-                // Another member has expired it; the next listing shows that.
+                // Another member has deleted this backup as expired; retry with the next listing.
                 Err(error) if error.is_not_found() => return Ok(false),
                 manifest => manifest?,
             };
             referenced.extend(manifest.objects().map(|it| data_name(backup, &it.id)));
         }
-        // Manifests go first, so that a listed backup always has its objects and its WAL.
+        // Delete the manifests first, so that a listed backup always has its objects and its WAL.
         cluster.delete(expired.iter().map(|(name, _)| manifest_name(name)))?;
         for (name, _) in expired {
             let text = format!("deleted the expired backup {name}");
@@ -88,12 +91,14 @@ impl Retention {
     }
 }
 
-/// The number of backups before the newest one that predates the retention period.
+/// The number of expired backups. Of those older than the retention period, the newest is kept,
+/// because a restore to the start of the period needs it.
 fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> usize {
     let Some((_, stored_ms)) = backups.last() else {
         return 0;
     };
-    // Both clocks must agree that the time has passed, so one wrong clock expires nothing.
+    // Use the earlier of the local time and the store's time of the newest backup, so that one
+    // wrong clock cannot expire backups early.
     let now_ms = context.member.wall_ms().min(*stored_ms);
     let retention_ms = i64::try_from(context.settings.retention.as_millis()).unwrap_or(i64::MAX);
     let start_ms = now_ms.saturating_sub(retention_ms);
@@ -101,7 +106,8 @@ fn expired_count(context: &Context, backups: &[(BackupName, i64)]) -> usize {
     backups.iter().take_while(is_old).count().saturating_sub(1)
 }
 
-/// The data objects of this member, and of writers that are gone.
+/// The data objects that this member may delete if they are unreferenced: its own, and the
+/// abandoned ones of manual backups and removed members.
 fn deletable_objects(context: &Context) -> Result<BTreeSet<String>, Error> {
     let mut directories: BTreeMap<String, Vec<Object>> = BTreeMap::new();
     for object in context.cluster.list(DATA, None)? {

@@ -1,8 +1,8 @@
 //! Decides when a backup is due and whether this member takes it, and runs retention in between.
 //!
-//! SSTables differ between members, so a backup is incremental only to the same member's earlier
-//! ones. The follower that took the latest one therefore claims first, the other followers a little
-//! later, and the leader last.
+//! SSTables differ between members, so a backup is incremental only relative to the same member's
+//! earlier backups. Members therefore try to claim a backup (see `claim.rs`) in order of *rank*:
+//! first the follower with the most recent backup, then the other followers, and the leader last.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -19,17 +19,19 @@ use crate::error::Error;
 use crate::names::{BackupName, Owner};
 use crate::wal::chain;
 
-// In WAL intervals.
+// The polling periods while no backup is due, and while one is. These and the next three durations
+// are in WAL intervals.
 const IDLE_POLL: f64 = 6.0;
 const DUE_POLL: f64 = 0.5;
-/// How much later than the previous rank a member claims.
+/// The delay between the claims of consecutive ranks.
 const RANK_WAIT: f64 = 2.0;
-/// How long the other members get to fill a gap.
+/// How long to wait for other members to fill a gap in the shipped WAL before checking it.
 const GAP_WAIT: f64 = 3.0;
 /// The interval between checks of the WAL after the newest backup, and the longest backoff.
 const CHECK_PERIOD: f64 = 60.0;
 
-/// More WAL than this, and than the newest backup, makes another one due, to bound a replay.
+/// A backup becomes due when the WAL after the newest backup exceeds both this size and that
+/// backup's size. This bounds the replay during a restore.
 const REPLAY_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Scheduler {
@@ -42,11 +44,11 @@ pub(crate) struct Scheduler {
     /// Why the next backup is due, and since when.
     due: Option<(&'static str, Duration)>,
     next_poll: Duration,
-    /// The number of the period in which the WAL was last checked.
+    /// The wall-clock period (of length `CHECK_PERIOD`) in which the WAL was last checked.
     checked_period: Option<i64>,
     /// When this member began its last backup, by the monotonic clock.
     own_backup_at: Option<Duration>,
-    /// Consecutive failed attempts, and the earliest time of the next.
+    /// The number of consecutive failed attempts, and the earliest time of the next attempt.
     backoff: (u32, Duration),
 }
 
@@ -81,8 +83,9 @@ impl Scheduler {
         self.next_poll = context.member.now() + wait;
     }
 
-    /// Polls at multiples of a period by the wall clock. All members then find a backup due at about
-    /// the same time, and their ranks decide.
+    /// The time until the next poll while no backup is due. Polls are aligned to the wall clock, so
+    /// that all members find a backup due at about the same time and their ranks decide who takes
+    /// it.
     fn idle_wait(&self, newest: BackupName) -> Duration {
         let period_ms = self.context.periods(IDLE_POLL).as_millis().max(1) as i64;
         let now_ms = self.context.member.wall_ms();
@@ -91,7 +94,8 @@ impl Scheduler {
         to_poll.min(to_backup.unwrap_or(to_poll))
     }
 
-    /// A backup from the future counts as old, so that a wrong clock cannot suspend the schedule.
+    /// The age of a backup. A time in the future also counts as age, so that a wrong clock cannot
+    /// suspend the schedule.
     fn age(&self, backup: BackupName) -> Duration {
         Duration::from_millis(self.context.member.wall_ms().abs_diff(backup.taken_ms))
     }
@@ -118,7 +122,8 @@ impl Scheduler {
         let Some(claim) = self.claims.acquire(&context, view.id, self.newest)? else {
             return Ok(());
         };
-        // A claim is deleted once it is fulfilled, and can then be won again.
+        // A completed backup's claim is deleted and can then be acquired again, so check that no
+        // other member has taken the backup in the meantime.
         if context.cluster.backups()?.last() != self.newest.as_ref() {
             return Ok(());
         }
@@ -150,7 +155,8 @@ impl Scheduler {
     fn note_newest(&mut self, newest: Option<BackupName>) {
         self.context.progress.lock().newest_backup = newest;
         if newest != std::mem::replace(&mut self.newest, newest) {
-            // A backup that took long may already be followed by a gap.
+            // Check the WAL again at once: a backup that took long may already be followed by a
+            // gap.
             (self.due, self.checked_period) = (None, None);
             self.backoff = (0, Duration::ZERO);
             self.context.report(Task::Backup, Ok(()));
@@ -163,7 +169,8 @@ impl Scheduler {
         let Some(newest) = self.newest else {
             return Ok(Some("the first one"));
         };
-        // After a step of the clock, even a new backup can look old.
+        // After a jump of the wall clock even a new backup can look old, so also require half an
+        // interval of monotonic time since this member's last backup.
         let (now, interval) = (context.member.now(), context.settings.interval);
         let has_rested = self.own_backup_at.is_none_or(|at| at + interval / 2 <= now);
         if self.age(newest) >= interval && has_rested {

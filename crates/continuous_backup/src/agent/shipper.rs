@@ -1,9 +1,10 @@
-//! Ships the WAL. Every member follows what the repository has, retains the rest in its own WAL,
-//! and uploads it once it has waited too long. The leader waits least, so the others upload only if
-//! it cannot, or if it lacks entries that they have.
+//! Ships the WAL. Every member tracks which entries the repository has, retains the rest in its own
+//! WAL, and uploads them once they have waited too long. The leader has the shortest wait, so a
+//! follower uploads only if the leader cannot, or lacks entries that the follower has.
 //!
 //! There is no spool: an outage of the store only lengthens the WAL, within the node's limits.
-//! Entries that leave it unshipped are a gap, after which the scheduler takes a new backup.
+//! Entries that are truncated from the WAL before being shipped form a gap, after which the
+//! scheduler takes a new backup.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,30 +16,35 @@ use crate::manifest::Manifest;
 use crate::names::SegmentName;
 use crate::wal::{Segment, chain};
 
-/// Bytes of entries in one segment.
+/// The size limit for the entries of one segment.
 const SEGMENT_BYTES: usize = 8 << 20;
-/// The leader ships this many entries without waiting, and the others twice as many. Both are less
-/// than the tail that a WAL keeps, so a fast writer causes no gap on a member with little memory.
+/// The number of unshipped entries at which the leader ships without waiting; followers do so at
+/// twice as many. Both are less than the tail that a WAL always keeps, so a fast writer causes no
+/// gap on a member with little memory.
 const BACKLOG_ENTRIES: u64 = 20_000;
 
-// In WAL intervals.
+// How long a follower lets a write wait, and the delay before a retry. These and `YIELD_WAIT` are
+// in WAL intervals.
 const FOLLOWER_WAIT: f64 = 1.25;
 const RETRY_WAIT: f64 = 0.25;
-/// How long a member leaves a backlog to another that is seen to be uploading it.
+/// How long a follower holds back after seeing that another member is uploading the backlog.
 const YIELD_WAIT: f64 = 3.0;
 
 pub(crate) struct Shipper {
     context: Arc<Context>,
-    /// The index after which the next listing starts; `None` before the first.
+    /// The log index after which the next listing of segments starts; `None` before the first
+    /// listing.
     listed: Option<u64>,
     /// The index of the newest backup when this member started.
     backed_up: u64,
-    /// Its manifest, until it has been compared with this member's log.
+    /// The manifest of the `backed_up` backup, until it has been compared with this member's log.
     uncompared: Option<Manifest>,
-    /// An entry that differs from this member's. The evidence eventually leaves the WAL.
+    /// The index of an entry that differs between the repository and this member's log. It is
+    /// remembered because the entry eventually leaves the WAL and cannot be compared again.
     conflict: Option<u64>,
     not_before: Duration,
-    /// Like `not_before`, but it ends if this member is elected.
+    /// Until this time, uploading is left to another member. Ignored while this member is the
+    /// leader.
     yields_until: Duration,
     is_failing: bool,
 }
@@ -101,20 +107,22 @@ impl Shipper {
         if let Some(index) = self.conflict {
             return Err(self.other_history(index));
         }
-        // Only segments that have appeared since the last listing show that a member is at work.
+        // Never yield on the first listing: only segments that have appeared since a previous
+        // listing show that another member is uploading now.
         let may_yield = self.listed.is_some() && !is_stopping;
         let listed = match self.listed {
             Some(listed) => listed,
             None => self.start()?,
         };
         let mut segments = context.cluster.segments_after(listed)?;
-        // After the listing, so that a leader's log includes every listed entry.
+        // Read the view after the listing, so that a leader's log includes every listed entry.
         let view = context.member.view();
         self.compare_histories(&view, &segments)?;
         if let Some(newest) = segments.iter().max_by_key(|it| it.name.last) {
             self.note_segment(&newest.name);
         }
-        // The first entry that is shipped but not applied here, and so not compared yet.
+        // The start of the first segment that extends beyond this member's applied index, and so
+        // cannot be compared with its log yet.
         let ahead = segments.iter().find(|it| it.name.last > view.applied);
         let ahead = ahead.map(|it| it.name.first);
         segments.retain(|it| it.name.last <= view.applied);
@@ -140,14 +148,15 @@ impl Shipper {
         self.upload(&view, shipped + 1, next)
     }
 
-    /// Returns the index after which this member's entries can be of use.
+    /// Initializes the shipper from the repository. Returns the log index after which the first
+    /// listing of segments starts.
     fn start(&mut self) -> Result<u64, Error> {
         let context = &self.context;
         context.cluster.check_key()?;
         let backups = context.cluster.backups()?;
         self.backed_up = backups.last().map_or(0, |it| it.index);
         self.uncompared = match backups.last().map(|it| context.cluster.manifest(it)) {
-            // A corrupt manifest must not stop the WAL; retention reports it.
+            // A corrupt manifest must not stop WAL shipping; retention reports it.
             Some(Err(Error::Altered { .. })) => None,
             manifest => manifest.transpose()?,
         };
@@ -159,13 +168,15 @@ impl Shipper {
         Ok(progress.shipped.saturating_sub(1))
     }
 
-    /// A cluster keeps its id if it is rolled back, and then reuses log indexes for other entries.
-    /// Mixing the two histories would make a restore silently wrong.
+    /// Fails if the repository holds another history than this member's log. A cluster that is
+    /// rolled back keeps its id but reuses log indexes for other entries, and mixing the two
+    /// histories would make a restore silently wrong.
     fn compare_histories(&mut self, view: &View, segments: &[Segment]) -> Result<(), Error> {
         let context = self.context.clone();
         let names = || segments.iter().map(|it| &it.name);
         let newest = names().map(|it| it.last).fold(self.backed_up, u64::max);
-        // Not final, because this member may have been deposed.
+        // This is not recorded as a permanent conflict, because this member may be a deposed
+        // leader.
         if view.is_leader && newest > view.last {
             return Err(self.other_history(newest));
         }
@@ -180,7 +191,7 @@ impl Shipper {
         {
             self.conflict = Some(segment.last);
         }
-        // An idle cluster's newest backup is ahead of its segments.
+        // Compare the newest backup too: in an idle cluster it is ahead of the segments.
         let index = self.backed_up;
         if let Some(manifest) = self.uncompared.as_ref().filter(|_| index <= view.applied) {
             let is_other = match &manifest.last_entry {
@@ -203,8 +214,9 @@ impl Shipper {
         Error::OtherHistory { url, index }
     }
 
-    /// Advances over the shipped entries and over those that have left the WAL. Returns the new
-    /// position, and the first entry of a segment beyond it.
+    /// Advances the shipped position past the entries that are in `segments` or no longer in the
+    /// WAL. Returns the new position and, if a gap follows it, the first index of the segment after
+    /// the gap.
     fn follow(&self, view: &View, segments: &[Segment]) -> (u64, Option<u64>) {
         let mut progress = self.context.progress.lock();
         let mut found = chain(segments, progress.shipped);
@@ -246,7 +258,8 @@ impl Shipper {
         progress.shipped = index;
         progress.timeline.forget_through(index);
         drop(progress);
-        // One more entry stays, to be compared with the repository after a restart.
+        // Retain the last shipped entry too, so that it can be compared with the repository after a
+        // restart.
         self.context.member.retain_after(index.saturating_sub(1));
     }
 }

@@ -1,11 +1,11 @@
-//! When this member applied the entries that are not shipped yet. This tells how long a write has
-//! waited, and dates the entries that carry no time, such as a dropped collection, however late
-//! they are shipped.
+//! The timeline: samples of when this member applied the entries that are not shipped yet. It shows
+//! how long a write has waited to be shipped. It also supplies the time for entries that carry
+//! none, such as a collection drop, however late they are shipped.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Beyond this, every second sample is dropped, which makes the times coarser.
+/// At this many samples, every second one is dropped, which halves the time resolution.
 const SAMPLES_MAX: usize = 1 << 16;
 
 #[derive(Debug, Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) struct Sample {
 
 #[derive(Default)]
 pub(crate) struct Timeline {
-    /// In order of every field but `wall_ms`.
+    /// Ascending in every field except `wall_ms`, since the wall clock can go back.
     samples: VecDeque<Sample>,
     latest: Option<Sample>,
 }
@@ -29,10 +29,11 @@ impl Timeline {
         if !self.latest.is_none_or(is_new) {
             return;
         }
-        // Any entry from before the start may be a write.
+        // Entries from before this process started may be writes, so the first sample treats them
+        // as such.
         let known = self.latest.map_or(sample.applied, |it| it.last_write);
         sample.last_write = sample.last_write.max(known);
-        // Two threads take samples.
+        // Two threads take samples, so they can arrive out of order; keep `applied` monotonic.
         sample.applied = sample.applied.max(self.latest.map_or(0, |it| it.applied));
         if self.samples.len() == SAMPLES_MAX {
             self.samples = self.samples.iter().copied().step_by(2).collect();

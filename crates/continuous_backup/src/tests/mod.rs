@@ -32,7 +32,7 @@ fn verify(world: &Arc<World>) -> Verified {
     inventory[0].verify(|_, _| {}).expect("read")
 }
 
-/// All findings, also past gaps.
+/// All problems that a verification finds, including past gaps.
 fn problems(world: &Arc<World>) -> Vec<String> {
     let verified = verify(world);
     [verified.problems, verified.past_gaps].concat()
@@ -71,7 +71,8 @@ fn assert_listed_backups_are_whole(world: &Arc<World>) {
     }
 }
 
-/// Restarts, elections, lag, outages and WAL truncation. `may_lose` lets a WAL outgrow its hold.
+/// Injects a random fault: a restart, an election, lag, an outage or a WAL truncation. With
+/// `may_lose`, a truncation may also discard unshipped entries.
 fn disturb(world: &Arc<World>, may_lose: bool) {
     let mut state = world.state.lock();
     let (id, fault) = (state.random.within(MEMBERS), state.random.below(60));
@@ -254,7 +255,8 @@ fn a_drop_keeps_its_time_although_it_is_shipped_late() {
 
 #[test]
 fn a_cluster_that_was_rolled_back_uploads_nothing() {
-    // Time marks are not shipped, so only a backup shows that part of the old history.
+    // The periodic no-op entries ("mark") are not shipped, so in that case only a backup reveals
+    // the old history.
     for lost in ["write", "mark"] {
         let world = World::new(0, 20);
         world.run(5, "write");
@@ -266,7 +268,8 @@ fn a_cluster_that_was_rolled_back_uploads_nothing() {
         state.puts.clear();
         drop(state);
         MEMBERS.for_each(|id| world.restart(id));
-        // Its log is first shorter than the repository's, then longer, and then starts after it.
+        // The rolled-back log is first shorter than the repository's WAL, then longer, and finally
+        // starts after its end.
         for (seconds, log_start) in [(5, 0), (60, 0), (30, 150)] {
             world
                 .state

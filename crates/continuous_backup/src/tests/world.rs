@@ -42,7 +42,7 @@ pub struct State {
     pub objects: BTreeMap<String, (Vec<u8>, i64)>,
     /// The member and the key of every upload.
     pub puts: Vec<(u64, String)>,
-    /// The share of requests that fail, and of those that are slow.
+    /// The percentage of requests that fail, and also of those that are delayed.
     pub fault_percent: u64,
 }
 
@@ -62,7 +62,8 @@ struct Agent {
     scheduler: Mutex<Option<Scheduler>>,
 }
 
-/// One member's connection to the world; member 0 is a tool, which meets no faults.
+/// The simulated store and member, as seen by the member with this id. Id 0 is a command-line tool,
+/// for which no faults are injected.
 struct Port(Weak<World>, u64);
 
 impl State {
@@ -70,7 +71,8 @@ impl State {
         START_MS + self.now.as_millis() as i64
     }
 
-    /// Commits an entry. A time mark is no write, and a drop carries no time.
+    /// Commits an entry. The kind "mark" is a periodic no-op that does not count as a write, and
+    /// "drop" is an entry without a time of its own.
     pub fn append(&mut self, kind: &str) {
         self.log.push(ArchivedEntry {
             time_ms: self.wall_ms(),
@@ -136,7 +138,7 @@ impl World {
         Repository::new(Arc::new(Port(Arc::downgrade(self), 0)), self.key.clone())
     }
 
-    /// The member loses everything that its agent had in memory.
+    /// Restarts a member's agent, which loses all of its in-memory state.
     pub fn restart(self: &Arc<Self>, id: u64) {
         let port = Arc::new(Port(Arc::downgrade(self), id));
         let cluster = Repository::new(port.clone(), self.key.clone()).cluster(CLUSTER);
@@ -197,11 +199,11 @@ impl Port {
         work(&mut self.world().state.lock())
     }
 
-    /// Lets other tasks run, and may fail.
+    /// Simulates one direction of a request: it may be delayed while other tasks run, and may fail.
     fn travel(&self) -> Answer<()> {
         let chance = |it: &mut State| self.1 != 0 && it.random.chance(it.fault_percent, 100);
         if self.with(chance) {
-            // Only the outermost delay is long, which bounds the recursion.
+            // Disable faults during the delay, so that the nested ticks cannot recurse further.
             let percent = self.with(|it| std::mem::take(&mut it.fault_percent));
             let ticks = self.with(|it| *it.random.choose(&[1, 1, 2, 40]).expect("not empty"));
             (0..ticks).for_each(|_| self.world().tick());
@@ -336,7 +338,7 @@ impl Member for Port {
             }
             entry
         };
-        // Small segments, so that a backlog takes several.
+        // Keep segments small, so that a backlog needs several.
         Ok(indexes.take(bytes_max.min(25)).map(entry).collect())
     }
 

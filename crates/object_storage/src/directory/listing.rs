@@ -36,7 +36,8 @@ pub(super) fn objects(path: &Path, prefix: &str, after: &str) -> io::Result<Vec<
     Ok(found)
 }
 
-/// The sorted names of the subdirectories that contain an object. A crash can leave empty ones.
+/// The sorted names of the subdirectories that contain an object. Empty directories, which a crash
+/// can leave behind, are skipped.
 pub(super) fn directories(path: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in entries(path)? {

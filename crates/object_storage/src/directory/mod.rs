@@ -170,7 +170,8 @@ struct FileUpload {
     root: Arc<Root>,
     path: PathBuf,
     url: String,
-    /// The first failed write replaces the file, which deletes it.
+    /// The temporary file. After a failed write it is replaced by the error, which deletes the file
+    /// and makes later calls fail.
     file: Result<NamedTempFile, Error>,
 }
 

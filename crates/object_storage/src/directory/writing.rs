@@ -19,7 +19,8 @@ use crate::key::RESERVED_PREFIX;
 /// A temporary file that has not changed for this long was left by a crash.
 const STALE_AGE: Duration = Duration::from_secs(24 * 3600);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
-/// Each failed attempt means that a `delete` removed the new, still empty directory.
+/// The limit on attempts to move a file into place. An attempt fails if a concurrent `delete`
+/// removes the newly created, still empty parent directory.
 const RENAME_ATTEMPTS_MAX: usize = 1000;
 
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub(super) enum IfExists {
 
 pub(super) struct Root {
     pub(super) path: PathBuf,
-    /// When the root was last synced and swept of stale files.
+    /// When the root's ancestors were last synced and its stale temporary files removed.
     prepared: Mutex<Option<Instant>>,
 }
 
@@ -40,7 +41,7 @@ impl Root {
         Root { path, prepared }
     }
 
-    /// Replaces an error that a missing root caused with one that says so.
+    /// If `error` was caused by a missing root directory, replaces it with a message that says so.
     pub(super) fn explain(&self, error: io::Error) -> io::Error {
         if error.kind() != ErrorKind::NotFound || self.path.exists() {
             return error;
@@ -67,7 +68,8 @@ impl Root {
             })
     }
 
-    /// Moves a complete file to `path`. Returns false if it kept an existing object instead.
+    /// Syncs a complete temporary file and moves it to `path`. Returns false if an existing object
+    /// was kept instead.
     pub(super) fn publish(
         &self,
         mut file: NamedTempFile,
@@ -78,7 +80,8 @@ impl Root {
         let parent = path.parent().expect("an object is below the root");
         let mut attempts = 1;
         let is_written = loop {
-            // A root that vanished during the write must not be created again.
+            // Fail if the root vanished during the write; `create_directories` must not recreate
+            // it.
             fs::metadata(&self.path)?;
             let result = match create_directories(parent) {
                 Ok(()) => self.rename(file, path, if_exists),
@@ -89,14 +92,16 @@ impl Root {
                 Ok(is_written) => break is_written,
                 Err(failure) => failure,
             };
-            // `create_directories` reports `AlreadyExists` if the directory vanishes under it.
+            // `create_directories` can report `AlreadyExists` if the directory is removed
+            // concurrently.
             let is_race = matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists);
             if !is_race || attempts == RENAME_ATTEMPTS_MAX {
                 return Err(error);
             }
             attempts += 1;
         };
-        // Not only the directories created here: a concurrent writer may not have synced its own.
+        // Sync all parents, not only those created here: a concurrent writer may have created one
+        // and not synced it yet.
         self.parents(path).try_for_each(sync_directory)?;
         Ok(is_written)
     }
@@ -126,7 +131,7 @@ impl Root {
     ) -> Result<bool, (io::Error, NamedTempFile)> {
         let result = match if_exists {
             IfExists::Replace => file.persist(path),
-            // Renames without replacing, or else makes a hard link.
+            // Uses a no-replace rename, with a hard link as the fallback.
             IfExists::Keep => file.persist_noclobber(path),
         };
         let Err(tempfile::PersistError { error, file }) = result else {
@@ -134,7 +139,8 @@ impl Root {
         };
         let result = match (if_exists, error.kind()) {
             (IfExists::Replace, _) => Err(error),
-            // NFS reports this for our own link if it had to repeat the request.
+            // NFS can report this for our own link after a retransmitted request, so check whose
+            // file it is.
             (_, ErrorKind::AlreadyExists) => is_same_file(file.as_file(), path),
             _ if is_unsupported(&error) => self.rename_under_lock(file.path(), path),
             _ => Err(error),
@@ -164,7 +170,8 @@ impl Root {
         *prepared = None;
         for ancestor in self.path.canonicalize()?.ancestors().skip(1) {
             match sync_directory(ancestor) {
-                // An ancestor that we cannot read was not created by us.
+                // An ancestor that this process cannot read was not created by it, and needs no
+                // sync.
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => {}
                 result => result?,
             }
@@ -196,10 +203,11 @@ fn create_directories(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Whether the file system has neither hard links nor a rename that keeps an existing file.
+/// Whether the error means that the file system supports neither hard links nor a no-replace
+/// rename.
 fn is_unsupported(error: &io::Error) -> bool {
     const MACOS_ENOTSUP: i32 = 45;
-    // FAT reports a lack of permission.
+    // FAT file systems report this as `PermissionDenied`.
     matches!(
         error.kind(),
         ErrorKind::Unsupported | ErrorKind::PermissionDenied

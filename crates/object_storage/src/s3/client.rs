@@ -8,8 +8,8 @@ use object_store::{BackoffConfig, RetryConfig};
 use super::transport::Transport;
 use crate::settings::{Credentials, Settings};
 
-/// A refused connection fails within 4 s. No attempt starts later than 10 s after the first, so
-/// with the stall timeout a request to a frozen store fails within 30 s.
+/// The retry policy. A refused connection fails within 4 s. No attempt starts later than 10 s after
+/// the first, so with the stall timeout a request to an unresponsive store fails within 30 s.
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),

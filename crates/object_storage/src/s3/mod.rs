@@ -33,13 +33,13 @@ use runtime::Runtime;
 /// The metadata field in which `create` stores a random token that identifies the call.
 const WRITER_FIELD: &str = "cstore-writer";
 const CREATE_ATTEMPTS_MAX: usize = 3;
-/// S3's limit for one request.
+/// S3's limit on the number of keys in one delete request.
 const DELETE_KEYS_MAX: usize = 1000;
 
 #[derive(Clone)]
 pub(crate) struct S3Store {
     location: Location,
-    /// Precedes every key: empty, or ending in `/`.
+    /// The prefix added to every key: empty, or ending in `/`.
     prefix: String,
     client: AmazonS3,
     runtime: Arc<Runtime>,
@@ -92,8 +92,9 @@ impl S3Store {
     fn head(&self, path: Path) -> object_store::Result<(u64, Option<AttributeValue>)> {
         self.run(|s3| async move {
             let result = match s3.get_opts(&path, GetOptions::new().with_head(true)).await {
-                // The response to HEAD has no body that would tell a missing key from a missing
-                // bucket, or a wrong secret from a lack of permission.
+                // A HEAD response has no body, so it cannot distinguish a missing key from a
+                // missing bucket, or a wrong secret from a lack of permission. Repeat the request
+                // as a one-byte GET to get the error code.
                 Err(error) if failure::status(&error).is_some_and(|it| it.is_client_error()) => {
                     let first_byte = GetOptions::new().with_range(Some(0..1));
                     s3.get_opts(&path, first_byte).await?
@@ -131,7 +132,8 @@ impl S3Store {
                 directories.extend(page.result.common_prefixes);
                 for object in page.result.objects {
                     let path: &str = object.location.as_ref();
-                    // The first test drops the marker that S3 consoles create for a folder.
+                    // The prefix check drops the marker object that S3 consoles create for a
+                    // folder.
                     if path.starts_with(&prefix) && path > after.as_str() {
                         objects.push(Object {
                             key: path[root_bytes..].to_owned(),
@@ -176,8 +178,8 @@ impl Store for S3Store {
                 Err(object_store::Error::AlreadyExists { .. }) => {}
                 Err(error) => return Err(self.error("write", key, &error)),
             }
-            // The object is our own if the client repeated the request after a lost reply. Unlike
-            // the content, the token differs between two writers of the same bytes.
+            // The existing object may be this call's own, if the client retried after a lost reply.
+            // Compare the token rather than the content, which can be the same for two writers.
             match self
                 .head(path.clone())
                 .map_err(|it| self.error("write", key, &it))
@@ -202,7 +204,7 @@ impl Store for S3Store {
 
     fn get_range(&self, key: &str, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let path = self.path("read", key)?;
-        // Stores parse offsets as signed numbers.
+        // S3 servers parse offsets as signed 64-bit numbers, so the end is clamped.
         let range = range.start..range.end.min(i64::MAX.unsigned_abs());
         if range.is_empty() {
             return self.size(key).map(|_| Vec::new());

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 
 pub(super) struct Runtime(Option<tokio::runtime::Runtime>);
 
-/// The result of a task that is running.
+/// A handle to a running task, for waiting for its result or cancelling it.
 pub(super) struct Pending<T> {
     result: Receiver<object_store::Result<T>>,
     task: tokio::task::AbortHandle,

@@ -23,14 +23,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Shorter than the 20 s after which Amazon closes an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The HTTP library buffers up to 16 chunks, so small ones keep the observed progress accurate.
+/// The chunk size of request bodies. The HTTP library buffers up to 16 chunks, so small chunks keep
+/// the stall timeout's view of the progress accurate.
 const CHUNK_BYTES: usize = 16 << 10;
 /// AWS serves role credentials over IPv6 in `fd00:ec2::/32` instead of the link-local range.
 const AWS_LOCAL_PREFIX: [u16; 2] = [0xfd00, 0xec2];
 
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
-    /// Honors `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
+    /// The client for non-local hosts, which honors `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`.
     proxied: reqwest::Client,
     direct: reqwest::Client,
     stall_timeout: Duration,
@@ -46,7 +47,7 @@ pub(super) struct TransportError {
 
 impl Transport {
     pub(super) fn new(settings: &Settings, stall_timeout: Duration) -> Result<Transport, String> {
-        // Fails only if the process has a provider already.
+        // This fails only if the process already has a crypto provider, which is fine.
         rustls::crypto::ring::default_provider()
             .install_default()
             .ok();
@@ -77,7 +78,7 @@ impl Transport {
         };
         let mut response = request.body(body).send().await?;
         let mut content = Vec::new();
-        // Only an optimization; the length is not to be trusted.
+        // Preallocation is best effort, because the declared length is untrusted.
         let length = response.content_length().and_then(|it| it.try_into().ok());
         content.try_reserve_exact(length.unwrap_or(0)).ok();
         progress.notify_one();
@@ -121,7 +122,8 @@ impl HttpService for Transport {
                 Err(error) if error.is_connect() && error.is_timeout() => {
                     (HttpErrorKind::Connect, "connection timed out".to_owned())
                 }
-                // This kind is always retried. Every request of ours is safe to repeat.
+                // `object_store` always retries this error kind, which is safe because all of this
+                // crate's requests can be repeated.
                 Err(error) => (HttpErrorKind::Request, root_cause(&error)),
             },
             () = stall => {
@@ -149,8 +151,9 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
 
-/// Whether the host is a loopback or link-local address. A proxy would reach its own such address,
-/// and so return the role credentials of another machine, or see ours.
+/// Whether the host is a loopback or link-local address. These must bypass any proxy: it would
+/// connect to that address on its own machine and return that machine's role credentials, or it
+/// would see ours.
 pub(super) fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or("").trim_matches(['[', ']']);
     match host.parse().map(|address: IpAddr| address.to_canonical()) {

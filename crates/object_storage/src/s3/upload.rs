@@ -11,7 +11,8 @@ use super::S3Store;
 use super::runtime::Pending;
 use crate::{Error, Store, Upload};
 
-/// The abort often follows an outage, and must not add a second full timeout to it.
+/// The time limit for aborting an upload. An abort often follows an outage, and must not add a
+/// second full timeout.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct S3Upload {
@@ -19,11 +20,11 @@ pub(super) struct S3Upload {
     key: String,
     path: Path,
     buffer: Vec<u8>,
-    /// Set from the first part until the upload is complete.
+    /// The multipart upload, from when the first part is sent until completion.
     multipart: Option<Box<dyn MultipartUpload>>,
     parts: usize,
     in_flight: Option<Pending<()>>,
-    /// After a failure a part is missing, so every later call must fail too.
+    /// The first error. A part is missing after it, so every later call must fail too.
     failure: Option<Error>,
 }
 
@@ -116,12 +117,12 @@ impl Upload for S3Upload {
 
 impl Drop for S3Upload {
     fn drop(&mut self) {
-        // A part that arrives after the abort could be kept.
+        // Cancel the part first: the store could keep a part that arrives after the abort.
         if let Some(part) = self.in_flight.take() {
             part.cancel();
         }
         if let Some(multipart) = self.multipart.take() {
-            // Waits, because the process may be about to exit.
+            // Wait for the abort, because the process may be about to exit.
             let task = |_| async move {
                 abort(multipart).await;
                 Ok(())
@@ -131,15 +132,16 @@ impl Drop for S3Upload {
     }
 }
 
-/// Ignores failure: the parts then stay, invisible, until a lifecycle rule removes them.
+/// Aborts a multipart upload. A failure is ignored: the parts then remain, unlisted, until a
+/// lifecycle rule removes them.
 async fn abort(mut multipart: Box<dyn MultipartUpload>) {
     tokio::time::timeout(ABORT_TIMEOUT, multipart.abort())
         .await
         .ok();
 }
 
-/// The size of a part by its index. S3 allows 10,000 parts, so they grow after the first 39 GiB;
-/// until then they are equal, which some stores require.
+/// The size of the part with this index. S3 allows only 10,000 parts, so parts grow after the first
+/// 39 GiB. Up to then all have the same size, which some stores require.
 fn part_bytes(index: usize) -> usize {
     (8 << 20) << (index / 500).saturating_sub(9).min(6)
 }

@@ -1,7 +1,7 @@
 //! Parses AWS's INI files, and environment files of `AWS_X=value` lines.
 //!
-//! Both spellings of a setting get one name: lower case, without `aws_`. Errors give the line
-//! number but never its text, which may be a secret.
+//! Setting names from both formats are normalized to lower case, without the `aws_` prefix. Errors
+//! give the line number but never its text, which may be a secret.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,13 @@ pub(super) type Section = BTreeMap<String, String>;
 
 pub(super) const DEFAULT_PROFILE: &str = "default";
 
-/// The sections by name, without `profile `. Lines before any header belong to `default`.
+/// Parses a file into its sections, keyed by name without the `profile ` prefix. Lines before any
+/// header belong to `default`.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Section>, String> {
     let mut sections = BTreeMap::<String, Section>::new();
     let mut section = DEFAULT_PROFILE.to_owned();
-    // The name and indentation of the setting without a value that the following lines nest under.
+    // The name and indentation of the current parent setting: one without a value, such as `s3 =`,
+    // under which the following indented lines are nested.
     let mut parent: Option<(String, usize)> = None;
     for (index, raw) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let line = raw.trim();
@@ -62,7 +64,7 @@ fn unquote(text: &str) -> Option<&str> {
             return quoted.split_once(quote).map(|(value, _)| value);
         }
     }
-    // A secret may contain these characters, so a comment must follow white space.
+    // A secret may contain `#` or `;`, so they start a comment only after whitespace.
     let mut marks = text.match_indices(['#', ';']).map(|(at, _)| at);
     let comment = marks.find(|&at| text[..at].ends_with(char::is_whitespace));
     Some(text[..comment.unwrap_or(text.len())].trim())

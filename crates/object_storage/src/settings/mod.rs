@@ -6,9 +6,9 @@
 //! 3. the profile in `~/.aws/credentials` and `~/.aws/config`, unless there is a credentials file;
 //! 4. the role variables that EKS and ECS set, and `CSTORE_AWS_CREDENTIAL_SOURCE`.
 //!
-//! All parts of the credentials come from one source. An endpoint that stands beside other
-//! credentials is never combined with them. There is no default for the credentials: a metadata
-//! service is used only on request.
+//! All parts of the credentials come from one source. They are never sent to an endpoint that
+//! another source configures together with different credentials. There is no default for the
+//! credentials: a metadata service is used only on request.
 
 mod ini;
 #[cfg(test)]
@@ -63,11 +63,11 @@ const NO_CREDENTIALS: &str = "no S3 credentials; set AWS_ACCESS_KEY_ID and AWS_S
     use a credentials file or ~/.aws/credentials, or set \
     CSTORE_AWS_CREDENTIAL_SOURCE=Ec2InstanceMetadata to use the role of an EC2 instance";
 
-/// Not `Debug`, because it holds secrets.
+/// The resolved S3 settings. Not `Debug`, because they hold secrets.
 pub(crate) struct Settings {
     pub(crate) credentials: Credentials,
     pub(crate) region: String,
-    /// `None` is Amazon's endpoint for the region.
+    /// The S3 endpoint; `None` means Amazon's endpoint for the region.
     pub(crate) endpoint: Option<Url>,
     /// Where a web identity token is exchanged for keys. `None` is Amazon's STS.
     pub(crate) sts_endpoint: Option<Url>,
@@ -150,7 +150,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<String> {
 
 /// One place that settings come from.
 struct Source {
-    /// For messages.
+    /// A description of the source, for error messages.
     name: String,
     settings: Section,
 }
@@ -172,7 +172,8 @@ impl Source {
     ) -> Result<Source, String> {
         let mut settings = sections.get(profile).cloned().unwrap_or_default();
         if let Some(services) = settings.get("services") {
-            // Without the section's endpoints, requests would go to Amazon.
+            // A missing section is an error: without its endpoints, requests would silently go to
+            // Amazon.
             let header = format!("services {services}");
             let missing =
                 || format!("{name} refers to the section [{header}], which does not exist");
@@ -186,8 +187,8 @@ impl Source {
         value.map(String::as_str)
     }
 
-    /// Whether it says anything about credentials. Incomplete ones must not fall through to the
-    /// next source, which may be another account.
+    /// Whether the source has any credential setting, even an incomplete one. Incomplete
+    /// credentials must not fall through to the next source, which may belong to another account.
     fn has_credentials(&self) -> bool {
         let supported = [
             "access_key_id",
@@ -201,7 +202,8 @@ impl Source {
         self.first(&supported).or(self.first(UNSUPPORTED)).is_some()
     }
 
-    /// The error continues a sentence that starts with the name of the source.
+    /// The source's credentials. An error is a phrase such as "does not set ...", to follow the
+    /// source's name in a message.
     fn credentials(&self) -> Result<Credentials, String> {
         let get = |name: &str| self.settings.get(name).cloned();
         let need = |name: &str| {
@@ -219,7 +221,7 @@ impl Source {
         }
         if has_keys {
             let (key_id, token) = (need("access_key_id")?, get("session_token"));
-            // These two are sent in headers.
+            // The key id and the token are sent in HTTP headers, so they must be printable ASCII.
             let is_valid = |text: &String| text.chars().all(|c| c.is_ascii_graphic());
             if !token.iter().chain([&key_id]).all(is_valid) {
                 return Err(
@@ -254,7 +256,8 @@ impl Source {
     }
 }
 
-/// The endpoint that one of the settings `names` gives for the credentials of `owner`.
+/// The endpoint from the first source that has one of the settings `names`. `owner` is the source
+/// of the credentials.
 fn endpoint(sources: &[Source], owner: &Source, names: &[&str]) -> Result<Option<Url>, String> {
     let mut endpoints = (sources.iter()).filter_map(|it| Some((it, it.first(names)?)));
     let Some((source, text)) = endpoints.next() else {
@@ -262,7 +265,8 @@ fn endpoint(sources: &[Source], owner: &Source, names: &[&str]) -> Result<Option
     };
     let key_id = |source: &Source| source.settings.get("access_key_id").cloned();
     let same_keys = key_id(source).is_some() && key_id(source) == key_id(owner);
-    // Neither this endpoint nor Amazon's is a safe guess.
+    // The endpoint belongs to other credentials. Fail, because it is not safe to send the owner's
+    // credentials either to it or to Amazon.
     if !std::ptr::eq(source, owner) && source.has_credentials() && !same_keys {
         let (owner, source) = (&owner.name, &source.name);
         return Err(format!(
@@ -280,7 +284,8 @@ fn endpoint(sources: &[Source], owner: &Source, names: &[&str]) -> Result<Option
     url.map(Some).ok_or_else(invalid)
 }
 
-/// Takes the only profile, or among several `AWS_PROFILE` or else the default one.
+/// Reads the credentials file. If it has several profiles, uses the one that `AWS_PROFILE` names,
+/// or else the default profile.
 fn read_credentials_file(
     path: &Path,
     environment: &Environment,
@@ -317,7 +322,7 @@ fn read_credentials_file(
     Ok(source)
 }
 
-/// Merges the profile's settings in AWS's two shared files.
+/// Merges the profile's settings from AWS's shared config and credentials files.
 fn read_profile(
     environment: &Environment,
     has_keys: bool,
@@ -340,7 +345,8 @@ fn read_profile(
             {
                 continue;
             }
-            // A sandboxed service often has a home directory that it may not read.
+            // Ignore an unreadable default file if the variables supply credentials: a sandboxed
+            // service often cannot read its home directory.
             Err(_) if has_keys && named.is_none() => continue,
             Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
         };
@@ -359,7 +365,8 @@ fn read_profile(
     Source::from_profile(name, profile, &sections)
 }
 
-/// Trims the value, because secrets that were made from files often end in a newline.
+/// The trimmed value of a variable; `None` if it is unset or empty. Secrets that were created from
+/// files often end in a newline.
 fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a str> {
     let value = environment.get(name).map(|value| value.trim());
     value.filter(|value| !value.is_empty())

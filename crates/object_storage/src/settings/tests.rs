@@ -5,7 +5,8 @@ use super::*;
 const KEYS: &str = "AWS_ACCESS_KEY_ID=env AWS_SECRET_ACCESS_KEY=hidden";
 const FILE_KEYS: &str = "aws_access_key_id = file\naws_secret_access_key = hidden\n";
 
-/// Resolves `NAME=value` words and files by path. The file `given` is the credentials file.
+/// Resolves the settings and describes the result. `variables` is a list of `NAME=value` words, and
+/// `files` pairs paths with contents. A file named `given` is used as the credentials file.
 fn resolved(variables: &str, files: &[(&str, &str)]) -> String {
     let pairs = variables.split(' ').filter_map(|word| word.split_once('='));
     let pairs = pairs.chain([("HOME", "/home")]);

@@ -1,10 +1,9 @@
 //! The postings list of one term: the documents that contain it, and its positions in each.
 //!
-//! A posting is the varint `gap << 1
-//!
-//! (frequency == 1)`, the frequency if it is not 1, and the field's length in one byte. Storing the
-//! length in the posting avoids a per-field array over all documents, which would be wasteful for
-//! rare fields. Positions are varint gaps in a separate buffer.
+//! A posting is the varint `gap << 1 | (frequency == 1)`, the frequency if it is not 1, and the
+//! field's length in one byte. Storing the length in the posting avoids a per-field array over all
+//! documents, which would be wasteful for rare fields. Positions are varint gaps in a separate
+//! buffer.
 
 use super::memory::{heap_bytes, push};
 

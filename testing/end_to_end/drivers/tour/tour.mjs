@@ -5,7 +5,6 @@ import { indexes, load } from './data.mjs';
 import { page, shell } from './page.mjs';
 import { queries } from './queries.mjs';
 
-const RUNS = 15;
 const BATCH = 2_000;
 
 /** The first place where two values differ; numbers may by `tolerance`. */
@@ -51,18 +50,9 @@ async function fill(database, data) {
 
 async function ask(database, query) {
   const command = sent(query.command);
-  const times = [];
-  let answer;
-  for (let run = 0; run <= RUNS; run += 1) {
-    const from = performance.now();
-    const reply = await database.command(command);
-    // The first one finds cold caches.
-    if (run > 0) times.push(performance.now() - from);
-    answer = answerOf(reply);
-  }
+  const answer = answerOf(await database.command(command));
   const explain = await database.command({ explain: command, verbosity: 'executionStats' });
-  times.sort((a, b) => a - b);
-  return { ...query, answer, explain, median: times[Math.floor(RUNS / 2)], runs: RUNS };
+  return { ...query, answer, explain };
 }
 
 function sorted(rows) {
@@ -88,8 +78,7 @@ try {
     }
     results.push(result);
   }
-  const { version } = await database.admin().command({ buildInfo: 1 });
-  console.log(page(data, results, `server ${version}`));
+  console.log(page(data, results));
   await database.dropDatabase();
   console.error(`${queries.length - failed} passed, ${failed} failed`);
 } finally {

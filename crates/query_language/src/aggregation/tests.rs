@@ -364,3 +364,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn redact_counts_loop_iterations_for_each_document_separately() {
+    let looped = doc! { "$map": { "input": "$tags", "in": "$$this" } };
+    let stage = doc! { "$redact": { "$cond": [looped, "$$KEEP", "$$PRUNE"] } };
+    let documents = vec![doc! { "tags": [1, 2, 3] }; 5];
+    assert_eq!(run(&[stage], &documents), documents);
+    assert_eq!(crate::expression::budget::rounds(), 3);
+}

@@ -31,7 +31,6 @@ use document::DocumentError;
 
 use crate::context::Context;
 pub(crate) use budget::{bytes_of, check_depth};
-pub(crate) use environment::Environment;
 pub(crate) use operators::{TimeUnit, later_in_utc, operator_names, positive_n};
 pub(crate) use scope::Scope;
 pub use tree::Expression;

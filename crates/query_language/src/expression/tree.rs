@@ -152,9 +152,18 @@ impl Expression {
 
     /// The value for `document`; `None` is "missing".
     pub fn evaluate<'a>(&'a self, document: &'a RawDocument) -> Evaluation<'a> {
+        self.evaluate_at(document, document)
+    }
+
+    /// Like [`Expression::evaluate`], but field paths start at `current`, which is part of `root`.
+    pub(crate) fn evaluate_at<'a>(
+        &'a self,
+        root: &'a RawDocument,
+        current: &'a RawDocument,
+    ) -> Evaluation<'a> {
         budget::begin();
         let held = work::held();
-        let value = self.evaluate_in(Environment::of(document));
+        let value = self.evaluate_in(Environment::of(root).at(RawBsonRef::Document(current)));
         work::release_to(held)?;
         value
     }
@@ -166,7 +175,7 @@ impl Expression {
     }
 
     /// Evaluates in `environment`, and charges the [`work`] meter for reading the whole result.
-    pub(crate) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
+    pub(super) fn evaluate_in<'a>(&'a self, environment: Environment<'a>) -> Evaluation<'a> {
         if !work::is_metered() {
             return self.evaluate_node(environment);
         }

@@ -9,7 +9,7 @@ use document::raw::{self, DocumentWriter};
 
 use crate::aggregation::stage::{RunStage, Stage};
 use crate::context::{Context, DocumentStream};
-use crate::expression::{Environment, Expression, Value};
+use crate::expression::{Expression, Value};
 
 #[derive(Debug)]
 struct Redact {
@@ -50,8 +50,7 @@ fn redacted(
     root: &RawDocument,
     current: &RawDocument,
 ) -> Result<Option<RawDocumentBuf>, DocumentError> {
-    let environment = Environment::of(root).at(RawBsonRef::Document(current));
-    let decision = expression.evaluate_in(environment)?;
+    let decision = expression.evaluate_at(root, current)?;
     match decision.as_ref().map(Value::as_ref) {
         Some(RawBsonRef::String("keep")) => Ok(Some(current.to_owned())),
         Some(RawBsonRef::String("prune")) => Ok(None),

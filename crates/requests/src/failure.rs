@@ -452,6 +452,9 @@ mod tests {
             ErrorKind::BsonObjectTooLarge,
             ErrorKind::CannotIndexParallelArrays,
             ErrorKind::OutOfDiskSpace,
+            ErrorKind::InvalidDBRef,
+            ErrorKind::NotExactValueField,
+            ErrorKind::ConversionFailure,
         ] {
             let failure = Failure::from(DocumentError::new(kind, "m"));
             assert_eq!(failure.code.number(), kind.code());

@@ -110,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn lookups_find_what_the_engine_has(entries in vec((
+        fn lookups_agree_with_the_engine(entries in vec((
             vec(any_key(), 0..3 * MISSES_MIN),
             btree_map(any_key(), proptest::option::of(Just(vec![1])), 0..4),
         ), 1..8)) {

@@ -149,12 +149,12 @@ fn write(
                 let new = new.into_bytes();
                 let form = UpdateForm::Replacement;
                 let done = documents::replace(overlay, &collection, key, old, new, form);
-                not_hindered(&collection, done)?;
+                as_write_conflict(&collection, done)?;
             }
             (old, new) => {
                 if let Some((key, old)) = old {
                     let done = documents::remove(overlay, &collection, key, old);
-                    not_hindered(&collection, done)?;
+                    as_write_conflict(&collection, done)?;
                 }
                 put_in.extend(new.map(|new| (collection, key, new)));
             }
@@ -167,7 +167,7 @@ fn write(
             Some(_) => documents::insert_at(overlay, &collection, key, document),
             None => documents::insert(overlay, &collection, document),
         };
-        not_hindered(&collection, done)?;
+        as_write_conflict(&collection, done)?;
     }
     Ok(())
 }
@@ -208,7 +208,7 @@ fn look_up(
         collection: collection.clone(),
         old,
         new: match new {
-            Some(new) => Some(counted(overlay, collection, new)?),
+            Some(new) => Some(advance_sequence(overlay, collection, new)?),
             None => None,
         },
     })
@@ -228,7 +228,7 @@ fn record_statements(
         let documents = &loader.documents[range];
         let committed = |position: usize| documents.get(position)?.new.as_deref();
         let recorded = recorder.record(overlay, &collection, event, committed);
-        not_hindered(&collection, recorded)?;
+        as_write_conflict(&collection, recorded)?;
     }
     Ok(())
 }
@@ -244,7 +244,7 @@ fn record_net_changes(
         let Some(written) = documents.get(*place as usize) else {
             continue;
         };
-        not_hindered(
+        as_write_conflict(
             &written.collection,
             documents::check_output(overlay).map_err(Stop::from),
         )?;
@@ -302,20 +302,20 @@ fn id_key(
 }
 
 /// Advances the collection's sequence past the document's auto-increment value.
-fn counted(
+fn advance_sequence(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     document: RawDocumentBuf,
 ) -> Result<RawDocumentBuf, Stop> {
     match &collection.rules.sequence {
-        Some(sequence) => sequences::numbered(overlay, collection.id, sequence, document),
+        Some(sequence) => sequences::assign_number(overlay, collection.id, sequence, document),
         None => Ok(document),
     }
 }
 
 /// Maps a rejection to a write conflict: the write succeeded on the transaction's snapshot, so a
 /// concurrent change caused the failure.
-fn not_hindered<T>(collection: &CollectionEntry, done: Result<T, Stop>) -> Result<T, Stop> {
+fn as_write_conflict<T>(collection: &CollectionEntry, done: Result<T, Stop>) -> Result<T, Stop> {
     done.map_err(|stop| match stop {
         Stop::Refused(_) => conflict(&collection.namespace),
         fault => fault,

@@ -26,7 +26,8 @@ pub(super) fn ensure_collection(
 ) -> Result<Arc<CollectionEntry>, Stop> {
     match overlay.collection(namespace) {
         Some(collection) => Ok(collection),
-        // Older releases rejected this name as reserved, so first-edition entries must too.
+        // The users and roles collections have reserved names, so they bypass name validation.
+        // Older releases rejected those names, so first-edition entries must too.
         None if namespace.is_about_access() && overlay.edition != Edition::First => {
             put_new(overlay, namespace.clone(), RawDocumentBuf::new())
         }

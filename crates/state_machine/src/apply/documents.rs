@@ -297,7 +297,7 @@ fn change_entries(
         let unaffected = derived.filter(|index| !is_affected(index));
         keys.check_total(overlay, unaffected)?;
     }
-    shadow_entries::follow(overlay, collection, id, &edits)?;
+    shadow_entries::mirror_edits(overlay, collection, id, &edits)?;
     write_edits(overlay, edits);
     for (index_id, arrays) in new_arrays {
         array_paths::record(overlay, collection.id, index_id, arrays);

@@ -58,8 +58,8 @@ pub(super) fn run(
     Ok(Reply::DocumentsExpired { deleted })
 }
 
-/// Deletes expired measurements, starting at the key `from`, until the log entry's work budget is
-/// spent.
+/// Deletes the expired documents of a time series or a clustered collection, starting at the key
+/// `from`, until the log entry's work budget is spent.
 pub(super) fn measurements(
     overlay: &mut Overlay<'_>,
     collection_id: u32,

@@ -11,7 +11,7 @@ use crate::keyspace;
 use crate::reply::Reply;
 
 /// Calls [`Sequence::number`] with the stored counter, and stores the counter again if it advanced.
-pub(super) fn numbered(
+pub(super) fn assign_number(
     overlay: &mut Overlay<'_>,
     collection_id: u32,
     sequence: &Sequence,

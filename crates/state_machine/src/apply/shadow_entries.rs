@@ -46,7 +46,7 @@ pub(super) fn new_duplicate(overlay: &mut Overlay<'_>) -> Result<Option<Namespac
 
 /// Mirrors `edits`, the changes to one document's index entries, in the shadows. `id` is the
 /// document's storage key without its prefix.
-pub(super) fn follow(
+pub(super) fn mirror_edits(
     overlay: &mut Overlay<'_>,
     collection: &CollectionEntry,
     id: &[u8],

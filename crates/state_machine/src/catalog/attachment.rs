@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock};
 /// A type-erased slot for one value. It exists only in this member's memory: it is empty after a
 /// restart, never replicated, and dropped with the last version of its catalog entry.
 ///
-/// All versions of a catalog entry share the slot. A catalog that is reloaded as of an earlier log
-/// index has its own slots.
+/// All versions of a catalog entry share the slot, unless a change resets it, as an index change
+/// does for `CollectionEntry::attached`. A catalog that is reloaded as of an earlier log index has
+/// its own slots.
 #[derive(Debug, Clone, Default)]
 pub struct Attachment(Arc<OnceLock<Box<dyn Any + Send + Sync>>>);
 

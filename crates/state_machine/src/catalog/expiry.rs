@@ -18,8 +18,8 @@ pub fn parse_seconds(value: RawBsonRef<'_>) -> Result<i32, CommandError> {
         RawBsonRef::Int32(number) => f64::from(number),
         RawBsonRef::Int64(number) => number as f64,
         RawBsonRef::Double(number) => number,
-        RawBsonRef::Decimal128(number) => number.to_string().parse().map_err(|_| no_number())?,
-        _ => return Err(no_number()),
+        RawBsonRef::Decimal128(number) => number.to_string().parse().map_err(|_| not_numeric())?,
+        _ => return Err(not_numeric()),
     };
     if seconds.is_nan() {
         return Ok(i32::MAX);
@@ -39,7 +39,7 @@ pub fn parse_seconds(value: RawBsonRef<'_>) -> Result<i32, CommandError> {
     Ok(seconds as i32)
 }
 
-fn no_number() -> CommandError {
+fn not_numeric() -> CommandError {
     cannot_create(format!("TTL index '{OPTION}' option must be numeric"))
 }
 

@@ -54,7 +54,7 @@ pub(super) const HASHED: &str = "hashed";
 
 /// Whether a specification requests a text, hashed or wildcard index, which needs command format 3.
 pub(super) fn is_of_format_3(spec: &RawDocument) -> bool {
-    if text::is_asked_for(spec) {
+    if text::has_field_or_option(spec) {
         return true;
     }
     let key = spec.get_document("key").ok();

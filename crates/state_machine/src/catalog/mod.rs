@@ -2,10 +2,10 @@
 //! shares the unchanged entries, and is published together with the applied index, so that a
 //! reader's catalog and data are always consistent.
 //!
-//! A database exists while it has a collection. Every collection has the index `_id_`. In a
-//! clustered collection the documents themselves are stored in `_id` order, so `_id_` has no index
-//! entries. `_id_` is an ordinary unique index if the collection uses record ids, or was created
-//! with a default collation under the third edition or later.
+//! A database exists while it has a collection. Every collection except a time series has the index
+//! `_id_`. In a clustered collection the documents themselves are stored in `_id` order, so `_id_`
+//! has no index entries. `_id_` is an ordinary unique index if the collection uses record ids, or
+//! was created with a default collation under the third edition or later.
 //!
 //! An *edition* (`document::Edition`) is the set of rules under which a log entry is applied.
 
@@ -104,7 +104,7 @@ pub struct IndexEntry {
     pub id: u32,
     /// The index name, unique within the collection.
     pub name: String,
-    /// The key pattern as given.
+    /// The key pattern as given, except that text fields are replaced by `_fts` and `_ftsx`.
     pub key: RawDocumentBuf,
     /// The dotted path and direction of each indexed field, in key order.
     pub fields: Vec<(Path, Direction)>,
@@ -147,7 +147,8 @@ pub struct IndexEntry {
 
 impl IndexEntry {
     /// Whether this is an `_id_` without entries; documents are then looked up directly, by
-    /// [`crate::keyspace::document_key`].
+    /// [`crate::keyspace::document_key`]. Also true for the automatic index of a time series, which
+    /// has no entries either.
     pub fn is_id(&self) -> bool {
         self.id == 0
     }
@@ -181,7 +182,7 @@ pub struct CollectionEntry {
     pub collation: Option<Collation>,
     /// The key by which the documents are stored and ordered.
     pub layout: Layout,
-    /// The indexes: `_id_` first, then in order of creation.
+    /// The indexes: `_id_` first (a time series has none), then in order of creation.
     pub indexes: Vec<Arc<IndexEntry>>,
     /// The search indexes, in order of creation.
     pub search_indexes: Vec<Arc<SearchIndexEntry>>,

@@ -17,8 +17,8 @@ pub(crate) fn validate_namespace_in(
     namespace: &Namespace,
     edition: Edition,
 ) -> Result<(), CommandError> {
-    let reason = database_fault(&namespace.database, edition)
-        .or_else(|| collection_fault(&namespace.collection))
+    let reason = database_name_error(&namespace.database, edition)
+        .or_else(|| collection_name_error(&namespace.collection))
         .or_else(|| {
             let bytes = namespace.database.len() + 1 + namespace.collection.len();
             (bytes > NAMESPACE_BYTES_MAX).then_some("the full name is longer than 255 bytes")
@@ -28,7 +28,7 @@ pub(crate) fn validate_namespace_in(
 
 /// Whether a database of this name may exist.
 pub fn validate_database_name(database: &str) -> Result<(), CommandError> {
-    let reason = database_fault(database, Edition::CURRENT);
+    let reason = database_name_error(database, Edition::CURRENT);
     refuse(Namespace::new(database, ""), reason)
 }
 
@@ -39,7 +39,7 @@ fn refuse(namespace: Namespace, reason: Option<&'static str>) -> Result<(), Comm
     }
 }
 
-fn database_fault(database: &str, edition: Edition) -> Option<&'static str> {
+fn database_name_error(database: &str, edition: Edition) -> Option<&'static str> {
     if database.is_empty() {
         Some("database names cannot be empty")
     } else if database.len() > DATABASE_NAME_BYTES_MAX {
@@ -56,7 +56,7 @@ fn database_fault(database: &str, edition: Edition) -> Option<&'static str> {
     }
 }
 
-fn collection_fault(collection: &str) -> Option<&'static str> {
+fn collection_name_error(collection: &str) -> Option<&'static str> {
     if collection.is_empty() {
         Some("collection names cannot be empty")
     } else if collection.starts_with('.') || collection.ends_with('.') {

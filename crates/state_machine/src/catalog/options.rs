@@ -177,7 +177,7 @@ fn view(options: &RawDocument) -> Option<View> {
     })
 }
 
-fn whole(options: &RawDocument, name: &str) -> Option<i64> {
+fn integer(options: &RawDocument, name: &str) -> Option<i64> {
     match options.get(name) {
         Ok(Some(RawBsonRef::Int32(number))) => Some(i64::from(number)),
         Ok(Some(RawBsonRef::Int64(number))) => Some(number),
@@ -192,8 +192,8 @@ fn sequence(own: &RawDocument) -> Option<Sequence> {
     };
     Some(Sequence {
         field: text(sequence, "field")?.to_owned(),
-        start: whole(sequence, "start").unwrap_or(1),
-        step: whole(sequence, "step").unwrap_or(1).max(1),
+        start: integer(sequence, "start").unwrap_or(1),
+        step: integer(sequence, "step").unwrap_or(1).max(1),
     })
 }
 

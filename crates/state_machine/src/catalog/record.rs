@@ -8,7 +8,7 @@ use std::sync::Arc;
 use document::text::StopWords;
 use storage_engine::{Engine, StorageFault};
 
-use super::spec::{parse_fields, reference_path};
+use super::spec::{parse_fields, dbref_path};
 use super::{
     ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
     IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,
@@ -189,7 +189,7 @@ fn version_for(index: &IndexEntry) -> u8 {
         || (index.is_primary_key() && !index.is_id())
     {
         VERSION_OF_LONG_KEYS
-    } else if is_unique_text || reference_path(&index.fields).is_some() {
+    } else if is_unique_text || dbref_path(&index.fields).is_some() {
         VERSION_OF_SECOND_EDITION
     } else if !index.kind.is_ordered() {
         VERSION_OF_KINDS

@@ -20,7 +20,8 @@ use crate::CommandError;
 use crate::error::{cannot_create, describe};
 use crate::limits::INDEX_FIELDS_MAX;
 
-/// Unsupported MongoDB options, which are rejected with an explicit error, never ignored.
+/// MongoDB options that parsing rejects with an explicit error, except for the geospatial options
+/// of the requested index type. `spec_check.rs` drops those that have no effect before parsing.
 const UNSUPPORTED: &[&str] = &[
     "storageEngine",
     "2dsphereIndexVersion",
@@ -33,7 +34,7 @@ const UNSUPPORTED: &[&str] = &[
 
 /// The options that command format 2 introduced. Older members rejected a format 1 `CreateIndexes`
 /// with one of them, so replay must always reject such a command too.
-const OF_FORMAT_2: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTION];
+const FORMAT_2_OPTIONS: &[&str] = &[collation::OPTION, expiry::OPTION, partial::OPTION];
 
 /// The oldest command format that supports `spec`.
 pub(crate) fn format_of(spec: &RawDocument) -> u8 {
@@ -45,13 +46,13 @@ pub(crate) fn format_of(spec: &RawDocument) -> u8 {
     if geo::kind_in(spec).is_some()
         // A specification with text options is handled below: older members rejected those options
         // whatever the key pattern, so it does not need format 6.
-        || (kind::is_compound_wildcard(spec) && !text::is_asked_for(spec))
+        || (kind::is_compound_wildcard(spec) && !text::has_field_or_option(spec))
         || matches!(spec.get(shadow::PREPARE), Ok(Some(_)))
     {
         6
     } else if kind::is_of_format_3(spec) {
         3
-    } else if names.any(|name| OF_FORMAT_2.contains(&name.as_str())) {
+    } else if names.any(|name| FORMAT_2_OPTIONS.contains(&name.as_str())) {
         2
     } else {
         1
@@ -100,7 +101,7 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "dropDups",
         "ns",
     ];
-    [PLAIN, OF_FORMAT_2, UNSUPPORTED, text::OPTIONS, geo::OPTIONS]
+    [PLAIN, FORMAT_2_OPTIONS, UNSUPPORTED, text::OPTIONS, geo::OPTIONS]
         .iter()
         .any(|names| names.contains(&name))
         || name == wildcard::PROJECTION
@@ -133,11 +134,11 @@ pub(crate) fn parse_index_spec(
         match (field.as_str(), value) {
             ("key", RawBsonRef::Document(pattern)) => key = Some(pattern.to_owned()),
             ("name", RawBsonRef::String(given)) => name = Some(given.to_owned()),
-            ("unique", value) => unique = truth(value, "unique")?,
-            (shadow::PREPARE, value) => prepare_unique = truth(value, shadow::PREPARE)?,
-            ("sparse", value) => sparse = truth(value, "sparse")?,
-            ("hidden", value) => hidden = truth(value, "hidden")?,
-            ("background", value) => background = Some(truth(value, "background")?),
+            ("unique", value) => unique = parse_flag(value, "unique")?,
+            (shadow::PREPARE, value) => prepare_unique = parse_flag(value, shadow::PREPARE)?,
+            ("sparse", value) => sparse = parse_flag(value, "sparse")?,
+            ("hidden", value) => hidden = parse_flag(value, "hidden")?,
+            ("background", value) => background = Some(parse_flag(value, "background")?),
             (expiry::OPTION, value) => expire_after_seconds = Some(expiry::parse_seconds(value)?),
             (collation::OPTION, value) => {
                 collation = collation::parse(value)?;
@@ -185,9 +186,9 @@ pub(crate) fn parse_index_spec(
     };
     let fields = parse_fields(&key)?;
     if edition == Edition::First
-        && let Some(path) = reference_path(&fields)
+        && let Some(path) = dbref_path(&fields)
     {
-        return Err(no_field_name(path.as_str()));
+        return Err(invalid_field_name(path.as_str()));
     }
     kind.check_options(unique, expire_after_seconds.is_some(), edition)?;
     if prepare_unique {
@@ -242,7 +243,7 @@ fn missing(field: &str, spec: &RawDocument) -> CommandError {
     .into()
 }
 
-fn truth(value: RawBsonRef<'_>, option: &str) -> Result<bool, CommandError> {
+fn parse_flag(value: RawBsonRef<'_>, option: &str) -> Result<bool, CommandError> {
     match value {
         RawBsonRef::Boolean(value) => Ok(value),
         RawBsonRef::Int32(number) => Ok(number != 0),
@@ -261,7 +262,7 @@ pub(super) fn parse_fields(key: &RawDocument) -> Result<Vec<(Path, Direction)>, 
     for element in key {
         let (name, value) = element.map_err(document::DocumentError::from)?;
         let name = name.as_str();
-        if let Some(terms) = text::stands_for(name, value, has_terms) {
+        if let Some(terms) = text::entry_path_of(name, value, has_terms) {
             has_terms = true;
             fields.extend(terms.map(|terms| (Path::parse(terms), Direction::Ascending)));
             continue;
@@ -271,7 +272,7 @@ pub(super) fn parse_fields(key: &RawDocument) -> Result<Vec<(Path, Direction)>, 
             false => name,
         };
         if !path.split('.').enumerate().all(is_field_name) {
-            return Err(no_field_name(name));
+            return Err(invalid_field_name(name));
         }
         if fields.iter().any(|(path, _)| path.as_str() == name) {
             return Err(cannot_create(format!(
@@ -297,14 +298,14 @@ fn is_field_name((depth, name): (usize, &str)) -> bool {
     !name.is_empty() && (is_of_reference || !name.starts_with('$'))
 }
 
-fn no_field_name(name: &str) -> CommandError {
+fn invalid_field_name(name: &str) -> CommandError {
     cannot_create(format!(
         "Index keys cannot contain an empty field or one that starts with '$': '{name}'"
     ))
 }
 
 /// The first path through a DBRef field. Such paths can be indexed from the second edition on.
-pub(super) fn reference_path(fields: &[(Path, Direction)]) -> Option<&Path> {
+pub(super) fn dbref_path(fields: &[(Path, Direction)]) -> Option<&Path> {
     let is_one = |path: &&Path| {
         let mut below = path.components().skip(1);
         below.any(|name| matches!(name, "$ref" | "$id" | "$db"))

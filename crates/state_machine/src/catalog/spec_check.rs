@@ -11,9 +11,9 @@ use crate::CommandError;
 use crate::error::{cannot_create, describe};
 
 /// The options that a specification of the `_id` index may have.
-const OF_ID: &[&str] = &["key", "name", "ns", "v", "collation"];
+const ID_INDEX_OPTIONS: &[&str] = &["key", "name", "ns", "v", "collation"];
 /// MongoDB index types that are not supported.
-const FOREIGN_KINDS: &[&str] = &["2dsphere_bucket", "columnstore"];
+const UNSUPPORTED_KINDS: &[&str] = &["2dsphere_bucket", "columnstore"];
 
 /// Validates and normalizes specifications for proposal. `ignores_unknown` drops unknown options.
 pub fn check_index_specs(
@@ -21,8 +21,8 @@ pub fn check_index_specs(
     ignores_unknown: bool,
 ) -> Result<Vec<RawDocumentBuf>, CommandError> {
     let checked = specs.iter().map(|spec| {
-        let spec = only(spec, |name, value| {
-            !says_nothing(name, value)
+        let spec = filter_options(spec, |name, value| {
+            !has_no_effect(name, value)
                 && !geo::is_of_other_kind(name, value, spec)
                 && (!ignores_unknown || is_known_option(name))
         })?;
@@ -34,7 +34,7 @@ pub fn check_index_specs(
     checked.collect()
 }
 
-fn only(
+fn filter_options(
     spec: &RawDocument,
     is_wanted: impl Fn(&str, RawBsonRef<'_>) -> bool,
 ) -> Result<RawDocumentBuf, CommandError> {
@@ -50,7 +50,7 @@ fn only(
 
 /// Whether an option has no effect and can be dropped: WiredTiger tuning, `bucketSize` and disabled
 /// flags. Object mappers and dumps include them.
-fn says_nothing(name: &str, value: RawBsonRef<'_>) -> bool {
+fn has_no_effect(name: &str, value: RawBsonRef<'_>) -> bool {
     match (name, value) {
         ("storageEngine", RawBsonRef::Document(engine)) => engine
             .iter()
@@ -112,7 +112,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
     for (name, kind) in key.into_iter().flatten().flatten() {
         if let RawBsonRef::String(kind) = kind
             && !matches!(kind, "text" | "hashed" | geo::PLANE | geo::SPHERE)
-            && !FOREIGN_KINDS.contains(&kind)
+            && !UNSUPPORTED_KINDS.contains(&kind)
         {
             return Err(cannot_create(format!(
                 "Unknown index plugin '{kind}' for the field '{}'",
@@ -126,7 +126,7 @@ fn check(spec: &RawDocument) -> Result<(), CommandError> {
         return Ok(());
     }
     let mut options = spec.iter().flatten().map(|(name, _)| name.as_str());
-    match options.find(|option| !OF_ID.contains(option)) {
+    match options.find(|option| !ID_INDEX_OPTIONS.contains(option)) {
         None => Ok(()),
         Some(option) => Err(CommandError::InvalidIndexSpecificationOption {
             message: format!(

@@ -29,7 +29,7 @@ fn index(id: u32, key: Document, name: &str, state: IndexState) -> IndexEntry {
 }
 
 #[test]
-fn a_specification_becomes_fields_and_is_listed_in_order() {
+fn a_specification_is_parsed_and_normalized() {
     let spec = doc! { "v": 2, "unique": 1, "key": { "a.b": 1, "c": -1.0 }, "name": "x", "sparse": true, "background": 1, "dropDups": true };
     let entry = parse_index_spec(&raw(spec), Edition::Second)
         .expect("acceptable")
@@ -70,7 +70,7 @@ fn malformed_specifications_are_refused() {
 }
 
 #[test]
-fn a_catalog_is_read_as_it_was_written() {
+fn a_catalog_round_trips_through_the_engine() {
     let mut catalog = Catalog::empty();
     let id = catalog.take_collection_id();
     let building = IndexState::Building {
@@ -118,7 +118,7 @@ fn a_catalog_is_read_as_it_was_written() {
 }
 
 #[test]
-fn a_damaged_record_is_a_fault_that_says_so() {
+fn a_corrupt_catalog_record_is_a_storage_fault() {
     let engine = MemoryEngine::new();
     engine.write(1, &[(keyspace::catalog_key(1), Some(vec![1, 2, 3]))]);
     let fault = load(&engine, 1).expect_err("damaged");
@@ -126,7 +126,7 @@ fn a_damaged_record_is_a_fault_that_says_so() {
 }
 
 #[test]
-fn counters_never_go_below_nothing() {
+fn counters_saturate_at_zero() {
     let collection = new_collection(1, Namespace::new("d", "c"), raw(doc! {}), (1, 1));
     collection.counters.change(CountsChange {
         documents: 3,
@@ -155,7 +155,7 @@ fn messages_show_documents_in_the_shells_notation() {
 }
 
 #[test]
-fn what_readers_attach_goes_with_what_it_was_learned_from() {
+fn an_index_change_resets_only_the_collection_attachment() {
     let collection = new_collection(1, Namespace::new("d", "c"), raw(doc! {}), (1, 1))
         .with_index(index(1, doc! { "a": 1 }, "a", IndexState::Ready));
     let note = |place: &Attachment| *place.get::<Mutex<u32>>().lock();

@@ -65,7 +65,7 @@ impl PartialEq for TextIndex {
 }
 
 /// Whether a specification has a text field or any text index option.
-pub(super) fn is_asked_for(spec: &RawDocument) -> bool {
+pub(super) fn has_field_or_option(spec: &RawDocument) -> bool {
     has_text_field(spec.get_document("key").ok())
         || spec
             .iter()
@@ -116,7 +116,7 @@ pub(super) fn has_text_field(key: Option<&RawDocument>) -> bool {
 /// Maps a field of a key pattern to its path in the index entries. The first text field maps to
 /// `_fts`. Returns `Some(None)` for further text fields and `_ftsx`, which have no field in the
 /// entries, and `None` for a regular field.
-pub(super) fn stands_for(
+pub(super) fn entry_path_of(
     name: &str,
     kind: RawBsonRef<'_>,
     has_terms: bool,

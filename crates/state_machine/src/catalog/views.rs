@@ -57,7 +57,7 @@ impl Catalog {
         walk.follow(view)
     }
 
-    /// The check before a view is proposed: rejects a view that would form a cycle, or make any
+    /// Validates a view before it is proposed: rejects it if it would form a cycle, or make any
     /// view exceed the depth limit. Apply checks only the view's sources, not the views that depend
     /// on it.
     pub fn check_views_with(&self, namespace: &Namespace, view: &View) -> Result<(), CommandError> {
@@ -137,25 +137,25 @@ impl Walk<'_> {
 /// The collections that a view reads: its source, and those that its stages join or union.
 fn reads(view: &View) -> Vec<String> {
     let mut names = vec![view.on.clone()];
-    members(&view.pipeline, &mut names);
+    collect_from_array(&view.pipeline, &mut names);
     names
 }
 
-fn members(array: &bson::RawArray, names: &mut Vec<String>) {
+fn collect_from_array(array: &bson::RawArray, names: &mut Vec<String>) {
     for member in array.into_iter().map_while(Result::ok) {
-        inside(member, names);
+        collect_from_value(member, names);
     }
 }
 
-fn inside(value: RawBsonRef<'_>, names: &mut Vec<String>) {
+fn collect_from_value(value: RawBsonRef<'_>, names: &mut Vec<String>) {
     match value {
-        RawBsonRef::Array(array) => members(array, names),
-        RawBsonRef::Document(document) => stages(document, names),
+        RawBsonRef::Array(array) => collect_from_array(array, names),
+        RawBsonRef::Document(document) => collect_from_document(document, names),
         _ => {}
     }
 }
 
-fn stages(document: &RawDocument, names: &mut Vec<String>) {
+fn collect_from_document(document: &RawDocument, names: &mut Vec<String>) {
     for (name, value) in document.iter().map_while(Result::ok) {
         let named = match (name.as_str(), value) {
             ("$lookup" | "$graphLookup", RawBsonRef::Document(stage)) => stage.get("from"),
@@ -166,6 +166,6 @@ fn stages(document: &RawDocument, names: &mut Vec<String>) {
         if let Ok(Some(RawBsonRef::String(named))) = named {
             names.push(named.to_owned());
         }
-        inside(value, names);
+        collect_from_value(value, names);
     }
 }

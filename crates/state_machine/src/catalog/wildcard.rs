@@ -130,7 +130,7 @@ impl Wildcard {
         for name in names.filter(|name| !is_wildcard(name)) {
             // `_id` is excluded by default, but MongoDB requires an explicit exclusion if it is a
             // regular field.
-            let is_implicit_id = lies_at(name, "_id")
+            let is_implicit_id = is_at_or_below(name, "_id")
                 && matches!(self.projection, Some((_, false)))
                 && projection.is_some_and(|it| matches!(it.get("_id"), Ok(None)));
             if !self.has(name) && !is_implicit_id {
@@ -153,7 +153,7 @@ impl Wildcard {
     fn project(&mut self, projection: &RawDocument, is_compound: bool) -> Result<(), CommandError> {
         let mut named = Vec::new();
         flatten(projection, "", PROJECTION_NESTING_MAX, &mut named)
-            .ok_or_else(|| mixed(projection))?;
+            .ok_or_else(|| projection_error(projection))?;
         let mut paths = BTreeSet::new();
         let (mut includes, mut includes_id) = (None, None);
         for (path, included) in named {
@@ -162,7 +162,7 @@ impl Wildcard {
                 continue;
             }
             if *includes.get_or_insert(included) != included {
-                return Err(match mixed(projection) {
+                return Err(match projection_error(projection) {
                     error if is_compound => {
                         DocumentError::location(7246211, error.to_string()).into()
                     }
@@ -184,10 +184,10 @@ impl Wildcard {
 
     /// Whether values at `path` are in the index.
     fn has(&self, path: &str) -> bool {
-        if !self.prefix.is_empty() && !lies_at(path, &self.prefix) {
+        if !self.prefix.is_empty() && !is_at_or_below(path, &self.prefix) {
             return false;
         }
-        if lies_at(path, "_id") && self.prefix.is_empty() {
+        if is_at_or_below(path, "_id") && self.prefix.is_empty() {
             return self.has_id;
         }
         match &self.projection {
@@ -196,7 +196,7 @@ impl Wildcard {
                 // Iterate over whichever is likely shorter: the projection's paths, or the prefixes
                 // of `path`.
                 let named = if paths.len() <= path.len() {
-                    paths.iter().any(|named| lies_at(path, named))
+                    paths.iter().any(|named| is_at_or_below(path, named))
                 } else {
                     path_prefixes(path).any(|prefix| paths.contains(prefix))
                 };
@@ -207,7 +207,7 @@ impl Wildcard {
 
     /// Whether all values at and below `path` are in the index.
     fn has_subtree(&self, path: &str) -> bool {
-        let is_excluded = |paths: &BTreeSet<String>| paths.iter().any(|it| lies_at(it, path));
+        let is_excluded = |paths: &BTreeSet<String>| paths.iter().any(|it| is_at_or_below(it, path));
         self.has(path) && !matches!(&self.projection, Some((paths, false)) if is_excluded(paths))
     }
 
@@ -255,7 +255,7 @@ impl Wildcard {
     pub(super) fn may_read(&self, path: &str) -> bool {
         match &self.projection {
             _ if !self.prefix.is_empty() => overlap(path, &self.prefix),
-            _ if lies_at(path, "_id") => true,
+            _ if is_at_or_below(path, "_id") => true,
             Some((paths, true)) => paths.iter().any(|named| overlap(path, named)),
             _ => self.has(path),
         }
@@ -323,11 +323,11 @@ fn encode_regular(
 
 /// Whether two paths are equal, or one is below the other.
 pub(super) fn overlap(a: &str, b: &str) -> bool {
-    lies_at(a, b) || lies_at(b, a)
+    is_at_or_below(a, b) || is_at_or_below(b, a)
 }
 
 /// Whether `path` equals `above` or is a subpath of it.
-fn lies_at(path: &str, above: &str) -> bool {
+fn is_at_or_below(path: &str, above: &str) -> bool {
     path.strip_prefix(above)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
@@ -371,7 +371,7 @@ fn below(above: &str, name: &str) -> String {
     }
 }
 
-fn mixed(projection: &RawDocument) -> CommandError {
+fn projection_error(projection: &RawDocument) -> CommandError {
     DocumentError::bad_value(format!(
         "'{PROJECTION}' cannot mix inclusion and exclusion (except for _id): {}",
         describe(projection)
@@ -393,8 +393,9 @@ struct KeyCollector<'w> {
     /// The path of the current value.
     path: String,
     long_keys: Option<&'w LongKeyBudget>,
-    /// The first oversized key that exceeded the `long_keys` budget. It stops key generation,
-    /// because every value below a long field name would repeat that name in its key.
+    /// The first oversized key, or with a `long_keys` budget, the first that exceeded it. It stops
+    /// key generation, because every value below a long field name would repeat that name in its
+    /// key.
     too_long: Option<Vec<u8>>,
 }
 

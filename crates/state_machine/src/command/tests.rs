@@ -333,7 +333,7 @@ fn search_index_change() -> impl Strategy<Value = SearchIndexChange> {
 }
 
 /// Commands that only format 7 can encode in full.
-fn command_with_identity() -> impl Strategy<Value = Command> {
+fn format_7_command() -> impl Strategy<Value = Command> {
     let specs = || prop::collection::vec(document(), 0..3);
     let definition = (document(), specs())
         .prop_map(|(options, indexes)| CollectionDefinition { options, indexes });
@@ -368,7 +368,7 @@ fn command_with_identity() -> impl Strategy<Value = Command> {
 
 proptest! {
     #[test]
-    fn identities_come_back(command in command_with_identity(), cut in any::<prop::sample::Index>()) {
+    fn format_7_commands_round_trip(command in format_7_command(), cut in any::<prop::sample::Index>()) {
         let bytes = command.encode();
         prop_assert_eq!(bytes[0], 7);
         prop_assert_eq!(Command::decode(&bytes), Ok(command));
@@ -376,7 +376,7 @@ proptest! {
     }
 
     #[test]
-    fn what_was_encoded_comes_back(command in command()) {
+    fn commands_round_trip_in_each_frozen_edition(command in command()) {
         // A command that an edition cannot express is written in the oldest one that can.
         let oldest = FORMATS[usize::from(command.version_in(Edition::First)) - 1].edition;
         for edition in [Edition::First, Edition::Second, Edition::Third] {
@@ -389,7 +389,7 @@ proptest! {
     }
 
     #[test]
-    fn the_planned_time_is_read_without_the_rest(command in prop_oneof![command(), results()]) {
+    fn planned_ms_returns_the_time_of_an_encoded_command(command in prop_oneof![command(), results()]) {
         let planned = match &command {
             Command::Write(write) => Some(write.now_ms),
             Command::Results(results) => Some(results.now_ms),
@@ -420,14 +420,14 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_command_is_refused(command in command(), cut in any::<prop::sample::Index>()) {
+    fn a_truncated_command_is_rejected(command in command(), cut in any::<prop::sample::Index>()) {
         let bytes = command.encode();
         prop_assert!(Command::decode(&bytes[..cut.index(bytes.len())]).is_err());
     }
 }
 
 #[test]
-fn a_newer_version_is_told_apart_from_damage() {
+fn a_newer_version_is_distinguished_from_corruption() {
     let mut bytes = Command::Reclaim { limit: 1 }.encode();
     let newer = NEWEST.version + 1;
     bytes[0] = newer;
@@ -528,7 +528,7 @@ fn no_member_is_sent_a_format_that_it_does_not_read() {
 
 /// When adding a format, update this table and the feature levels in the upgrade documentation.
 #[test]
-fn formats_stay_what_they_were() {
+fn the_format_table_is_stable() {
     let table = FORMATS.iter();
     let table: Vec<_> = table
         .map(|format| (format.version, format.feature_level, format.edition))
@@ -548,7 +548,7 @@ fn formats_stay_what_they_were() {
 
 /// Digests are part of the log format, so an upgrade of the hash library must not change them.
 #[test]
-fn digests_stay_what_they_were() {
+fn document_digests_are_stable() {
     let digest = |bytes: usize| format!("{:x?}", Digest::of_document(&vec![7; bytes], 1_000));
     let expected = ["348869b3ac72e88d", "ce9489500ba6a49c", "e64ca37f89b1a0bd"];
     assert_eq!(

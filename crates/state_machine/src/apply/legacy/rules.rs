@@ -51,7 +51,7 @@ fn complete(
     circumstances: RuleContext,
 ) -> Result<RawDocumentBuf, Stop> {
     if let Some(sequence) = &collection.rules.sequence {
-        document = sequences::numbered(overlay, collection.id, sequence, document)?;
+        document = sequences::assign_number(overlay, collection.id, sequence, document)?;
     }
     check(overlay, collection, &document, before, circumstances)?;
     Ok(document)
@@ -88,7 +88,7 @@ fn check(
             filter
         }
     };
-    let is_accepted = || Ok(filter.matches(document) || is_excused(validator, &filter, before));
+    let is_accepted = || Ok(filter.matches(document) || is_exempt(validator, &filter, before));
     let accepted = overlay
         .budget
         .evaluate(document.as_bytes().len(), is_accepted);
@@ -119,7 +119,7 @@ fn check(
 }
 
 /// At the `moderate` level, an update of an already invalid document is not validated.
-fn is_excused(validator: &Validator, filter: &Filter, before: Option<&RawDocument>) -> bool {
+fn is_exempt(validator: &Validator, filter: &Filter, before: Option<&RawDocument>) -> bool {
     validator.level == ValidationLevel::Moderate
         && before.is_some_and(|before| !filter.matches(before))
 }

@@ -412,7 +412,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_does_not_grow_takes_the_same_memory_whatever_comes(values in prop::collection::vec(any_value(), 0..20)) {
+        fn fixed_size_accumulators_use_constant_memory(values in prop::collection::vec(any_value(), 0..20)) {
             let context = Context::none();
             for (name, kind) in REGISTRY {
                 let argument = match kind {

@@ -19,7 +19,7 @@ use crate::metadata::{self, Meta};
 use crate::sort::SortSpec;
 
 /// Stages whose output has no metadata.
-const CREATING_ROWS: &[&str] = &[
+const METADATA_DROPPING_STAGES: &[&str] = &[
     "$bucket",
     "$bucketAuto",
     "$count",
@@ -103,7 +103,7 @@ pub(super) fn parse(
         return parse_match(stage, context, parse_plain);
     }
     let parsed = parse_plain(context)?;
-    if CREATING_ROWS.contains(&name) {
+    if METADATA_DROPPING_STAGES.contains(&name) {
         context.metadata_mut().available = Available::default();
     }
     Ok(match parsed {

@@ -112,7 +112,7 @@ impl Pipeline {
             } else {
                 parse(&inner)?
             };
-            inner = stage.context_behind(inner, parsed.is_empty())?;
+            inner = stage.context_after(inner, parsed.is_empty())?;
             check_position(&stage, &parsed)?;
             parsed.push((Arc::new(stage), Some(position)));
             if Some(position) == last_reader {

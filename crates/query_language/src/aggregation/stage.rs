@@ -49,7 +49,7 @@ pub(super) enum Stage {
 
 impl Stage {
     /// The context for parsing the stages that follow this stage.
-    pub fn context_behind(
+    pub fn context_after(
         &self,
         context: Context,
         is_first: bool,
@@ -66,7 +66,7 @@ impl Stage {
                 let context = stage.provides().added_to(context);
                 match stage.near_source() {
                     Some(source) => context.with_near_source(source),
-                    None => context.with_near_behind(|path| stage.keeps_existing(path)),
+                    None => context.with_near_source_after_stage(|path| stage.keeps_existing(path)),
                 }
             }
         })
@@ -309,7 +309,7 @@ pub(super) fn stoppable<T: 'static>(mut items: Items<T>, context: &Context) -> I
     let mut given = 0u32;
     Box::new(std::iter::from_fn(move || {
         given = given.wrapping_add(1);
-        if given.is_multiple_of(STOP_INTERVAL) && stop.is_given() {
+        if given.is_multiple_of(STOP_INTERVAL) && stop.is_cancelled() {
             // The caller knows why the operation was cancelled, and replaces this error.
             return Some(Err(DocumentError::bad_value(
                 "the operation was interrupted",

@@ -77,7 +77,7 @@ proptest! {
     /// Grouping by a plain field, which takes the one-pass extraction fast path, must match
     /// grouping by an equivalent expression.
     #[test]
-    fn groups_by_fields_are_those_by_equal_expressions(
+    fn grouping_by_a_field_matches_grouping_by_an_equivalent_expression(
         some in prop::collection::vec(any_row(), 0..12), order in prop::collection::vec(any::<prop::sample::Index>(), 0..40),
         collated in any::<bool>(),
     ) {
@@ -123,7 +123,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn groups_hold_what_loops_count(rows in prop::collection::vec((0i32..4, -100i32..100), 0..30)) {
+    fn group_accumulators_match_a_reference_implementation(rows in prop::collection::vec((0i32..4, -100i32..100), 0..30)) {
         let documents: Vec<Document> = rows.iter().map(|(k, v)| doc! { "k": k, "v": v }).collect();
         let groups = run(
             &[doc! { "$group": {
@@ -155,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn split_and_rest_give_what_the_whole_gives(
+    fn splitting_off_the_leading_find_preserves_the_results(
         rows in prop::collection::vec((0i32..6, 0i32..6), 0..25),
         stages in prop::collection::vec((0usize..6, 1i32..6), 0..6),
     ) {
@@ -242,7 +242,7 @@ fn an_error_ends_the_stream() {
 }
 
 #[test]
-fn groups_stop_at_the_memory_limit() {
+fn group_fails_at_the_memory_limit() {
     for (groups, kind) in [
         (1, ErrorKind::ExceededMemoryLimit),
         (4, ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed),
@@ -314,7 +314,7 @@ proptest! {
     /// A sliding window merges partial aggregates. Its result must equal that of a `$group` over
     /// the same documents.
     #[test]
-    fn windows_give_what_groups_over_their_documents_give(
+    fn window_functions_match_a_group_over_the_same_documents(
         values in prop::collection::vec(number(), 1..40), from in -6i32..3, width in 0i32..9,
         only_grows in any::<bool>(),
     ) {

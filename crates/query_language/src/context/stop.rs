@@ -14,7 +14,7 @@ impl StopSignal {
     }
 
     /// Whether the operation is cancelled.
-    pub fn is_given(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         (self.0)()
     }
 }

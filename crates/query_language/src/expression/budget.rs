@@ -93,7 +93,7 @@ pub(super) fn owned_bytes(value: &Option<Value<'_>>) -> usize {
 pub(crate) const EXPRESSION_DEPTH_MAX: usize = 200;
 
 /// The error for a computed value that is nested too deeply.
-pub(crate) fn refuse_depth(levels_max: usize) -> DocumentError {
+pub(crate) fn depth_limit_error(levels_max: usize) -> DocumentError {
     DocumentError::new(
         document::ErrorKind::Overflow,
         format!("Exceeded maximum nested object depth: {levels_max}"),
@@ -103,7 +103,7 @@ pub(crate) fn refuse_depth(levels_max: usize) -> DocumentError {
 /// Rejects a computed value that is nested too deeply.
 pub(crate) fn check_depth(value: RawBsonRef<'_>) -> Result<(), DocumentError> {
     match raw::depth(value) > EXPRESSION_DEPTH_MAX {
-        true => Err(refuse_depth(EXPRESSION_DEPTH_MAX)),
+        true => Err(depth_limit_error(EXPRESSION_DEPTH_MAX)),
         false => Ok(()),
     }
 }
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_double_are_refused_before_they_fill_the_memory() {
+    fn exponentially_growing_values_fail_at_the_size_limit() {
         assert_eq!(
             refused(doubled(
                 60,
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_in_a_loop_ends() {
+    fn nested_loops_fail_at_the_iteration_limit() {
         let range = doc! { "$range": [0, 100_000] };
         let inner = doc! { "$size": { "$filter": { "input": range.clone(), "cond": false } } };
         assert_eq!(refused(doc! { "$map": { "input": range, "in": inner } }), 2);

@@ -12,7 +12,7 @@ use crate::context::Comparison;
 
 /// Operators that look values up in arrays, and so benefit from a precomputed set. Unlike `$in` and
 /// `$indexOfArray`, the `$set…` operators need a set whatever the array's size.
-const LOOKING_UP: [&str; 6] = [
+const SET_LOOKUP_OPERATORS: [&str; 6] = [
     "$in",
     "$indexOfArray",
     "$setDifference",
@@ -21,10 +21,11 @@ const LOOKING_UP: [&str; 6] = [
     "$setIsSubset",
 ];
 /// The largest array for which `$in` and `$indexOfArray` use a linear search instead of a set.
-const FEW: usize = 8;
+/// With a collation they always use a set.
+const LINEAR_SEARCH_MEMBERS_MAX: usize = 8;
 
 /// The only operators that honor the collation in `Edition::First`.
-const COLLATED_AT_FIRST: [&str; 11] = [
+const COLLATED_IN_FIRST_EDITION: [&str; 11] = [
     "$cmp",
     "$eq",
     "$gt",
@@ -49,7 +50,7 @@ impl Comparer {
     /// The comparer for the operator `name` with these operands.
     pub fn new(name: &str, operands: &[Expression], comparison: &Comparison) -> Comparer {
         let order = order_of_operator(name, comparison);
-        if !LOOKING_UP.contains(&name) {
+        if !SET_LOOKUP_OPERATORS.contains(&name) {
             return Comparer {
                 order,
                 ..Comparer::default()
@@ -57,7 +58,7 @@ impl Comparer {
         }
         let may_be_few = matches!(name, "$in" | "$indexOfArray") && order.is_of_bytes();
         let set = |operand: &Expression| match operand.as_fixed_value()? {
-            RawBsonRef::Array(array) if may_be_few && raw::members(array).nth(FEW).is_none() => {
+            RawBsonRef::Array(array) if may_be_few && raw::members(array).nth(LINEAR_SEARCH_MEMBERS_MAX).is_none() => {
                 None
             }
             RawBsonRef::Array(array) => Some(ValueSet::new(array, &order)),
@@ -76,7 +77,7 @@ impl Comparer {
 /// The value order that the operator `name` uses.
 pub(crate) fn order_of_operator(name: &str, comparison: &Comparison) -> ValueOrder {
     match comparison.edition() {
-        Edition::First if !COLLATED_AT_FIRST.contains(&name) => ValueOrder::default(),
+        Edition::First if !COLLATED_IN_FIRST_EDITION.contains(&name) => ValueOrder::default(),
         _ => comparison.value_order(),
     }
 }

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_of_a_command_are_known_to_its_expressions_and_later_ones_hide_earlier() {
+    fn let_constants_are_visible_to_expressions_and_can_be_shadowed() {
         let first = raw(doc! { "x": { "$add": [1, 2] }, "missing": "$a" });
         let context = Context::none().with_let(&first).expect("valid");
         let sum = doc! { "$add": ["$$x", "$a"] };
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_constants_begin_with_a_small_letter() {
+    fn invalid_constant_names_are_rejected() {
         for (name, is_taken) in [
             ("x", true),
             ("x_1", true),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn time_and_random_numbers_are_those_of_the_context_or_none() {
+    fn now_and_rand_come_from_the_context_and_fail_if_it_lacks_them() {
         let now = doc! { "$toLong": "$$NOW" };
         assert_eq!(value(&Context::at(77, 0), now.clone()), Ok(Bson::Int64(77)));
         assert_eq!(value(&Context::none(), now), Err(51144));

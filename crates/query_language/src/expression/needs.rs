@@ -13,7 +13,7 @@ use super::value::Value;
 impl Expression {
     /// The value of an expression that reads no field, with missing as null; `None` for any other
     /// expression.
-    pub(crate) fn value_of_all(&self) -> Result<Option<RawBson>, DocumentError> {
+    pub(crate) fn evaluate_if_constant(&self) -> Result<Option<RawBson>, DocumentError> {
         let mut needed = BTreeSet::new();
         if !self.add_needs(&mut needed) || !needed.is_empty() {
             return Ok(None);

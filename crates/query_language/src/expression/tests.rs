@@ -9,7 +9,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn strings_by_code_points_are_those_of_characters(
+    fn substr_cp_and_index_of_cp_match_the_standard_library(
         text in "[aé€𝄞]{0,8}",
         start in 0usize..10,
         length in 0usize..10,

@@ -44,7 +44,7 @@ pub(super) enum Node {
     Constant(RawBson),
     /// A constant-folded array.
     Folded(RawBson),
-    /// `$$REMOVE`.
+    /// A value that is always missing, such as `$$REMOVE`.
     Missing,
     /// An argument that was not given.
     NotGiven,

@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::expression::Expression;
 use crate::filter::Filter;
 
-/// A stage and its index in the original pipeline; `None` for a moved filter.
+/// A stage and its index in the original pipeline; `None` for a moved filter or an internal stage.
 pub(super) type PlacedStage = (Arc<Stage>, Option<usize>);
 
 /// One condition of a filter, as a document of one field.
@@ -56,7 +56,7 @@ pub(super) fn reorder(
     for (stage, written) in stages.iter().zip(written) {
         let stays = (Arc::clone(stage), *written);
         match stage.as_ref() {
-            Stage::Match { specification, .. } if changes_before(&placed) => {
+            Stage::Match { specification, .. } if may_transform_documents(&placed) => {
                 let conditions = conditions(specification, context);
                 let moves = conditions.into_iter().map(|one| destination(one, &placed));
                 let moves: Vec<(usize, Condition)> = moves.collect();
@@ -91,7 +91,7 @@ pub(super) fn add_needs(
 
 /// Whether any of these stages may transform documents. If none does, pushdown is unnecessary,
 /// because the leading find absorbs filters and sorts as they are.
-fn changes_before(placed: &[PlacedStage]) -> bool {
+fn may_transform_documents(placed: &[PlacedStage]) -> bool {
     let mut stages = placed.iter().map(|(stage, _)| stage.as_ref());
     stages.any(|stage| matches!(stage, Stage::Other(_)))
 }
@@ -202,7 +202,7 @@ fn looks_at(filter: &RawDocument, context: &Context) -> Dependence {
                     }
                 }
             }
-            ("$expr", expression) if !is_drawn_or_scored(expression) => {
+            ("$expr", expression) if !contains_rand_or_meta(expression) => {
                 let expression = Expression::parse(expression, context);
                 if !expression.is_ok_and(|expression| expression.add_needs(&mut fields)) {
                     return Dependence::Anything;
@@ -232,12 +232,12 @@ fn is_operator(name: &str) -> bool {
 }
 
 /// Whether the value contains `$rand` or `$meta`.
-fn is_drawn_or_scored(value: RawBsonRef<'_>) -> bool {
+fn contains_rand_or_meta(value: RawBsonRef<'_>) -> bool {
     match value {
         RawBsonRef::Document(document) => elements(document).any(|element| {
-            matches!(element.name, "$rand" | "$meta") || is_drawn_or_scored(element.value())
+            matches!(element.name, "$rand" | "$meta") || contains_rand_or_meta(element.value())
         }),
-        RawBsonRef::Array(array) => raw::members(array).any(is_drawn_or_scored),
+        RawBsonRef::Array(array) => raw::members(array).any(contains_rand_or_meta),
         _ => false,
     }
 }

@@ -20,7 +20,7 @@ fn parse(stages: &[Document]) -> Pipeline {
 }
 
 #[test]
-fn conditions_move_before_what_they_do_not_depend_on() {
+fn conditions_move_before_stages_they_do_not_depend_on() {
     let match_a = || doc! { "$match": { "a": 3 } };
     // Each case has the stages, the expected filter of the find, and the expected remaining stages.
     let cases = [
@@ -118,7 +118,7 @@ fn conditions_move_before_what_they_do_not_depend_on() {
 }
 
 #[test]
-fn conditions_stay_behind_what_decides_them() {
+fn conditions_are_not_pushed_down_if_the_result_could_change() {
     for stages in [
         [
             doc! { "$addFields": { "a": 5 } },

@@ -80,7 +80,7 @@ fn constant(
     option: &str,
     context: &Context,
 ) -> Result<RawBson, DocumentError> {
-    if let Some(value) = Expression::parse(given, context)?.value_of_all()? {
+    if let Some(value) = Expression::parse(given, context)?.evaluate_if_constant()? {
         return Ok(value);
     }
     let (code, what) = match option {

@@ -1,5 +1,6 @@
 //! `$facet`: runs several pipelines on the same input, and returns one document with an array of
-//! results for each. The input is read once and pushed through all pipelines, without buffering.
+//! results for each. The input is read once and pushed through all pipelines. It is buffered only
+//! for a stateful stage that has no sink of its own.
 
 use std::collections::BTreeSet;
 

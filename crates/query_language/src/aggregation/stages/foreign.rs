@@ -24,7 +24,7 @@ use crate::field_path::check_path;
 use crate::resources::MEMORY_BYTES_MAX;
 
 /// Rejects `$out` and `$merge` in a sub-pipeline.
-fn check_reads(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), DocumentError> {
+fn check_no_write_stages(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), DocumentError> {
     for inner in stages {
         let name = match inner {
             RawBsonRef::Document(inner) => raw::elements(inner).next().map(|field| field.name),
@@ -130,7 +130,7 @@ pub(super) fn parse_lookup(
         variables.push((variable.name.to_owned(), value));
     }
     let stages = stages.unwrap_or_default();
-    check_reads(&stages, "$lookup", 51047)?;
+    check_no_write_stages(&stages, "$lookup", 51047)?;
     let pipeline = raw::array_of(stages);
     // Report errors in the sub-pipeline at parse time, not on the first document.
     let names = variables
@@ -385,7 +385,7 @@ pub(super) fn parse_union_with(
                 ));
             }
             let stages = pipeline.unwrap_or_default();
-            check_reads(&stages, "$unionWith", 31441)?;
+            check_no_write_stages(&stages, "$unionWith", 31441)?;
             (collection, raw::array_of(stages))
         }
     };

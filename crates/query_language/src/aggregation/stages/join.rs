@@ -1,5 +1,5 @@
-//! The join logic shared by `$lookup` and `$graphLookup`. Each document's matches are stored in it
-//! as an array. If an `$unwind` of that array follows, the matches are streamed instead.
+//! The join logic shared by `$lookup` and `$graphLookup`. Each input document gets an array field
+//! with its matches. If an `$unwind` of that array follows, the matches are streamed instead.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

@@ -117,7 +117,7 @@ pub(super) fn parse(
 }
 
 /// The size limit of an intermediate document, which a later stage may shrink again.
-const BETWEEN_BYTES_MAX: usize = crate::assignments::OUTPUT_BYTES_MAX;
+const INTERMEDIATE_BYTES_MAX: usize = crate::assignments::OUTPUT_BYTES_MAX;
 
 /// Runs one stage; the stages after it pull at most `rows_wanted` rows.
 pub(super) fn run(
@@ -158,7 +158,7 @@ pub(super) fn run_borrowed(
 fn bounded(output: DocumentStream, context: &Context) -> DocumentStream {
     let bytes_max = match context.edition() {
         Edition::First => DOCUMENT_BYTES_MAX,
-        Edition::Second | Edition::Third | Edition::Fourth => BETWEEN_BYTES_MAX,
+        Edition::Second | Edition::Third | Edition::Fourth => INTERMEDIATE_BYTES_MAX,
     };
     Box::new(output.map(move |document| {
         let document = document?;

@@ -7,7 +7,7 @@ use document::{DocumentError, raw};
 
 use crate::aggregation::stage::{RunStage, Stage, map};
 use crate::context::DocumentStream;
-use crate::expression::budget::refuse_depth;
+use crate::expression::budget::depth_limit_error;
 use crate::expression::check_depth;
 
 /// The maximum nesting depth of a sub-pipeline's output document. Dotted paths add levels that the
@@ -29,7 +29,7 @@ pub(crate) fn limit() -> Stage {
 pub(super) fn check_output(document: &RawDocument) -> Result<(), DocumentError> {
     let may_be_deep = document.as_bytes().len() > OUTPUT_LEVELS_MAX * LEVEL_BYTES_MIN;
     if may_be_deep && raw::depth(document.into()) > OUTPUT_LEVELS_MAX {
-        return Err(refuse_depth(OUTPUT_LEVELS_MAX));
+        return Err(depth_limit_error(OUTPUT_LEVELS_MAX));
     }
     Ok(())
 }

@@ -119,7 +119,8 @@ pub(super) fn check_in_facet(stage: RawBsonRef<'_>) -> Result<(), DocumentError>
         return Err(DocumentError::location(40171, message));
     };
     match raw::elements(stage).next() {
-        // Only checked at the top level: in a sub-pipeline, the enclosing stage checks for these.
+        // Only checked at the top level: `$lookup` and `$unionWith` reject `$merge` and `$out`
+        // themselves, and their sub-pipelines may contain `$facet`.
         Some(stage) if matches!(stage.name, "$facet" | "$merge" | "$out") => {
             Err(not_in_facet(stage.name))
         }

@@ -153,7 +153,7 @@ pub(super) fn concat(operands: &Operands<'_>) -> Computation {
             return null();
         }
         let Some(array) = operands.array(index) else {
-            return Err(not_concatenated(operands.type_name(index)));
+            return Err(concat_arrays_type_error(operands.type_name(index)));
         };
         for member in raw::members(array) {
             joined.push(member);
@@ -163,7 +163,7 @@ pub(super) fn concat(operands: &Operands<'_>) -> Computation {
 }
 
 /// The error for a non-array operand of `$concatArrays`.
-pub(super) fn not_concatenated(type_name: &str) -> DocumentError {
+pub(super) fn concat_arrays_type_error(type_name: &str) -> DocumentError {
     DocumentError::location(
         28664,
         format!("$concatArrays only supports arrays, not {type_name}"),

@@ -21,7 +21,7 @@ use crate::expression::scope::Scope;
 use crate::expression::tree::{Evaluate, Expression, Node};
 use crate::expression::value::{Computation, Evaluation, Value, is_nullish};
 
-/// Coerces a number, date, string or code to a string; null becomes the empty string.
+/// Coerces a number, date, timestamp, string or code to a string; null becomes the empty string.
 pub(super) fn coerce_to_text(
     operands: &Operands<'_>,
     index: usize,

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_length_is_that_of_the_array() {
+    fn array_bytes_equals_the_size_of_the_bson_array() {
         let order = ValueOrder::default();
         let mut set = GrowingSet::default();
         for member in 0..1100 {

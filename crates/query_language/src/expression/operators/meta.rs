@@ -15,7 +15,7 @@ use crate::near::Near;
 
 /// MongoDB's `$meta` keywords that get a "not supported" error here: the search keywords outside
 /// pipelines, and the others everywhere.
-const OTHERS: &[&str] = &[
+const UNSUPPORTED_KEYWORDS: &[&str] = &[
     "indexKey",
     "randVal",
     "recordId",
@@ -49,7 +49,7 @@ pub(super) fn parse(
         });
     }
     let Some(meta) = scope.context().meta_of(what) else {
-        return match OTHERS.contains(&what) {
+        return match UNSUPPORTED_KEYWORDS.contains(&what) {
             true => Err(DocumentError::new(
                 ErrorKind::CommandNotSupported,
                 format!("{name}: \"{what}\" is not supported"),

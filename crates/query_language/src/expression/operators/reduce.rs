@@ -16,7 +16,7 @@ use super::growing_set::GrowingSet;
 use super::named::{NamedParameters, Wording};
 use super::{array, each, sets};
 use crate::accumulators::MergedObject;
-use crate::expression::budget::{self, EXPRESSION_DEPTH_MAX, refuse_depth};
+use crate::expression::budget::{self, EXPRESSION_DEPTH_MAX, depth_limit_error};
 use crate::expression::environment::Environment;
 use crate::expression::operands::null;
 use crate::expression::scope::Scope;
@@ -78,10 +78,10 @@ impl Compute for Reduce {
             reduced = reduced.next(&self.body, environment.inside(&this))?;
             // Each iteration may add a nesting level.
             if reduced.depth > EXPRESSION_DEPTH_MAX {
-                return Err(refuse_depth(EXPRESSION_DEPTH_MAX));
+                return Err(depth_limit_error(EXPRESSION_DEPTH_MAX));
             }
         }
-        Ok(reduced.settled().value)
+        Ok(reduced.materialized().value)
     }
 
     fn add_needs(&self, fields: &mut BTreeSet<String>) -> bool {
@@ -94,7 +94,7 @@ impl Compute for Reduce {
 struct ReducedValue {
     value: Option<RawBson>,
     /// The value as a set or object that can be updated in place. While this is set, `value` is
-    /// `None`; `settled` converts it back.
+    /// `None`; `materialized` converts it back.
     collector: Option<Collector>,
     depth: usize,
     /// For an array, whether its BSON keys are known to be consecutive indexes, which appending in
@@ -138,7 +138,7 @@ impl ReducedValue {
     }
 
     /// Materializes the value so that it can be read.
-    fn settled(self) -> ReducedValue {
+    fn materialized(self) -> ReducedValue {
         if self.collector.is_some() {
             work::charge(self.bytes()).ok();
         }
@@ -153,9 +153,9 @@ impl ReducedValue {
         }
     }
 
-    fn settled_for(self, expression: &Expression) -> ReducedValue {
-        match looks_at_value(expression) {
-            true => self.settled(),
+    fn materialized_for(self, expression: &Expression) -> ReducedValue {
+        match may_read_value(expression) {
+            true => self.materialized(),
             false => self,
         }
     }
@@ -178,34 +178,34 @@ impl ReducedValue {
             ..
         } = &body.node
         else {
-            return self.settled_for(body).evaluated(body, environment);
+            return self.materialized_for(body).evaluated(body, environment);
         };
         let stops_at_null = evaluate.stops(1, true, *edition);
         match (*name, &operands[..]) {
             ("$cond", [condition, then, otherwise]) => {
-                let this = self.settled_for(condition);
+                let this = self.materialized_for(condition);
                 let holds = this.with(condition, environment, |value| {
                     value.is_some_and(|value| value.is_true())
                 })?;
                 this.next(if holds { then } else { otherwise }, environment)
             }
             ("$setUnion", [first, more @ ..])
-                if is_value(first) && self.is_array() && !more.iter().any(looks_at_value) =>
+                if is_value(first) && self.is_array() && !more.iter().any(may_read_value) =>
             {
-                self.united(more, stops_at_null, &comparer.order, environment)
+                self.union_in_place(more, stops_at_null, &comparer.order, environment)
             }
             ("$mergeObjects", [first, more @ ..])
                 if is_value(first)
                     && self.is_object()
                     && !more.is_empty()
-                    && !more.iter().any(looks_at_value) =>
+                    && !more.iter().any(may_read_value) =>
             {
                 self.merged(more, environment)
             }
             ("$concatArrays", [first, more @ ..]) if is_value(first) && self.is_array() => {
-                self.settled().grown(more, stops_at_null, environment)
+                self.materialized().concat_in_place(more, stops_at_null, environment)
             }
-            _ => self.settled_for(body).evaluated(body, environment),
+            _ => self.materialized_for(body).evaluated(body, environment),
         }
     }
 
@@ -279,7 +279,7 @@ impl ReducedValue {
     }
 
     /// `$setUnion` in place.
-    fn united(
+    fn union_in_place(
         self,
         more: &[Expression],
         stops_at_null: bool,
@@ -300,7 +300,7 @@ impl ReducedValue {
                 return Ok(ReducedValue::new(Some(RawBson::Null)));
             }
             let Some(RawBsonRef::Array(members)) = value.as_ref().map(Value::as_ref) else {
-                return Err(sets::not_united(crate::expression::operands::type_name(
+                return Err(sets::set_union_type_error(crate::expression::operands::type_name(
                     value,
                 )));
             };
@@ -343,7 +343,7 @@ impl ReducedValue {
     }
 
     /// `$concatArrays` in place.
-    fn grown(
+    fn concat_in_place(
         self,
         more: &[Expression],
         stops_at_null: bool,
@@ -363,7 +363,7 @@ impl ReducedValue {
                 return Ok(ReducedValue::new(Some(RawBson::Null)));
             }
             let Some(RawBsonRef::Array(members)) = value.as_ref().map(Value::as_ref) else {
-                return Err(array::not_concatenated(
+                return Err(array::concat_arrays_type_error(
                     crate::expression::operands::type_name(value),
                 ));
             };
@@ -391,12 +391,12 @@ fn is_value(expression: &Expression) -> bool {
 }
 
 /// Whether an expression may read `$$value`.
-fn looks_at_value(expression: &Expression) -> bool {
+fn may_read_value(expression: &Expression) -> bool {
     match &expression.node {
         Node::Variable { above, .. } => *above == 0,
-        Node::Object(members) => members.iter().any(|(_, value)| looks_at_value(value)),
+        Node::Object(members) => members.iter().any(|(_, value)| may_read_value(value)),
         Node::Array(operands) | Node::Operator { operands, .. } => {
-            operands.iter().any(looks_at_value)
+            operands.iter().any(may_read_value)
         }
         Node::Constant(_)
         | Node::Folded(_)
@@ -404,7 +404,7 @@ fn looks_at_value(expression: &Expression) -> bool {
         | Node::NotGiven
         | Node::Path(_)
         | Node::RootPath(_) => false,
-        // A prepared operator is opaque and may bind variables of its own, so assume that it does.
+        // A prepared operator is opaque and may bind variables of its own, so assume a read.
         Node::Prepared(_) => true,
     }
 }
@@ -440,7 +440,7 @@ mod tests {
     proptest! {
         /// Wrapping the body in `$let` disables the in-place optimization.
         #[test]
-        fn an_array_that_grows_in_place_is_the_one_that_is_made_anew(
+        fn in_place_accumulation_matches_naive_evaluation(
             members in prop::collection::vec(member(), 0..8), initial in member(),
         ) {
             let document = doc! { "members": members, "initial": initial };

@@ -11,7 +11,7 @@ use document::{DocumentError, raw};
 use crate::expression::operands::{Operands, boolean, fail, null};
 use crate::expression::value::{Computation, Value};
 
-pub(super) fn not_united(type_name: &str) -> DocumentError {
+pub(super) fn set_union_type_error(type_name: &str) -> DocumentError {
     DocumentError::location(
         17043,
         format!("All operands of $setUnion must be arrays. One argument is of type: {type_name}"),
@@ -25,7 +25,7 @@ pub(super) fn union(operands: &Operands<'_>) -> Computation {
             return null();
         }
         let Some(array) = operands.array(index) else {
-            return Err(not_united(operands.type_name(index)));
+            return Err(set_union_type_error(operands.type_name(index)));
         };
         for member in raw::members(array) {
             all.entry(operands.order().key(member)).or_insert(member);

@@ -12,7 +12,7 @@ const _: () = assert!(PLACES.is_power_of_two());
 /// The maximum length of a cached key.
 const KEY_BYTES_MAX: usize = 30;
 /// The multiplier for Fibonacci hashing: 2^64 divided by the golden ratio.
-const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+const FIBONACCI_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Maps recent keys to their groups.
 pub(super) struct Memo {
@@ -67,7 +67,7 @@ impl Key {
         for word in self.bytes[..usize::from(self.length)].chunks(8) {
             let mut padded = [0; 8];
             padded[..word.len()].copy_from_slice(word);
-            hash = (hash.rotate_left(5) ^ u64::from_le_bytes(padded)).wrapping_mul(SCATTER);
+            hash = (hash.rotate_left(5) ^ u64::from_le_bytes(padded)).wrapping_mul(FIBONACCI_MULTIPLIER);
         }
         (hash >> (u64::BITS - PLACES.ilog2())) as usize
     }
@@ -112,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_found_is_of_an_equal_key(values in prop::collection::vec(any_scalar(), 0..300)) {
+        fn a_cache_hit_returns_the_group_of_an_equal_key(values in prop::collection::vec(any_scalar(), 0..300)) {
             let mut memo = Memo::new();
             for (group, value) in values.iter().enumerate() {
                 let value = value.as_raw_bson_ref();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn long_keys_are_not_kept() {
+    fn long_keys_are_not_cached() {
         assert!(Key::of(RawBsonRef::String(&"a".repeat(KEY_BYTES_MAX))).is_some());
         assert!(Key::of(RawBsonRef::String(&"a".repeat(KEY_BYTES_MAX + 1))).is_none());
     }

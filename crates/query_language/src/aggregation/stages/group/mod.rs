@@ -6,8 +6,8 @@
 //! When memory is full the stage spills, if it has spill space: the groups in memory may still grow
 //! a little, and the documents of other groups go to an external sort by key. The output merges
 //! both in key order. Each group must eventually fit in memory, so a dominant group, one that holds
-//! more than half of the stage's memory, is never spilled: it waits if the memory pool is full, and
-//! fails if it exceeds the limit.
+//! more than half of the stage's memory, is never spilled: the stage waits if the memory pool is
+//! full, and fails if the group exceeds the limit.
 
 mod fields;
 mod memo;
@@ -313,7 +313,7 @@ impl Sink for Collector {
                 if held.entries.len() == 1 {
                     check_memory("$group", bytes, bytes_max)?;
                 }
-                return Err(too_much());
+                return Err(memory_limit_error());
             }
             self.away = Some(DocumentSorter::with_memory(None, resources, bytes_max / 4));
         }
@@ -364,7 +364,7 @@ impl Inner {
     }
 }
 
-fn too_much() -> DocumentError {
+fn memory_limit_error() -> DocumentError {
     DocumentError::new(
         ErrorKind::QueryExceededMemoryLimitNoDiskUseAllowed,
         "Exceeded memory limit for $group, but didn't allow external sort. Pass allowDiskUse:true to opt in.",

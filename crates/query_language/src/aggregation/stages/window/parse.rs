@@ -288,7 +288,7 @@ fn shift(argument: RawBsonRef<'_>, context: &Context) -> Result<Function, Docume
     };
     let default = match default {
         None => RawBson::Null,
-        Some(default) => match Expression::parse(default, context)?.value_of_all()? {
+        Some(default) => match Expression::parse(default, context)?.evaluate_if_constant()? {
             Some(value) => value,
             None => return fail("'$shift:default' expression must yield a constant value"),
         },

@@ -241,7 +241,8 @@ impl<'t> Scanner<'t> {
         Some(scanner)
     }
 
-    /// Matches one symbol. Upper-case fields have a fixed width, and other characters are literals.
+    /// Matches one symbol. Upper-case fields have a fixed width, except for the extended year `E`.
+    /// A character that is not a symbol matches itself.
     fn step(&mut self, symbol: char) -> Option<()> {
         match symbol {
             'Y' => self.fields.year = Some(self.number(4, 4, 9999)?),

@@ -20,7 +20,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn parts_give_their_instant_back(millis in -9_000_000_000_000_000i64..9_000_000_000_000_000) {
+    fn instants_round_trip_through_date_parts(millis in -9_000_000_000_000_000i64..9_000_000_000_000_000) {
         let civil = Civil::of(millis);
         prop_assert_eq!(civil.millis(), Some(millis));
         prop_assert!((1..=12).contains(&civil.month));
@@ -30,14 +30,14 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read(millis in -60_000_000_000_000i64..250_000_000_000_000) {
+    fn formatted_dates_parse_to_the_same_instant(millis in -60_000_000_000_000i64..250_000_000_000_000) {
         let text = format(ISO_UTC, millis, &UTC, document::Edition::CURRENT).expect("years of four digits");
         prop_assert_eq!(parse(&text, None, None), Ok(millis));
         prop_assert_eq!(parse(&text, Some(ISO_UTC), None), Ok(millis));
     }
 
     #[test]
-    fn local_times_come_back(millis in 0i64..4_000_000_000_000, hours in -14i64..15) {
+    fn instants_round_trip_through_local_time(millis in 0i64..4_000_000_000_000, hours in -14i64..15) {
         let fixed = Zone::Fixed(hours * 3600);
         prop_assert_eq!(fixed.instant(fixed.local(millis)), millis);
         let named = Zone::parse("Europe/Berlin", document::Edition::CURRENT).expect("built in");
@@ -48,7 +48,7 @@ proptest! {
     }
 
     #[test]
-    fn months_later_and_back_stay_in_their_month(millis in 0i64..4_000_000_000_000, months in -500i64..500) {
+    fn adding_months_clamps_the_day_to_the_target_month(millis in 0i64..4_000_000_000_000, months in -500i64..500) {
         let there = later(millis, TimeUnit::Month, months, &UTC).expect("in range");
         let (from, to) = (Civil::of(millis), Civil::of(there));
         prop_assert_eq!(to.year * 12 + to.month, from.year * 12 + from.month + months);
@@ -56,7 +56,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_breaks_the_parser(text in ".{0,24}", pattern in "[%YmdHMSLGVujzZbB :-]{0,12}") {
+    fn the_parser_does_not_panic_on_arbitrary_text(text in ".{0,24}", pattern in "[%YmdHMSLGVujzZbB :-]{0,12}") {
         let _ = parse(&text, None, None);
         let _ = parse(&text, Some(&pattern), None);
     }
@@ -78,7 +78,7 @@ fn days_are_counted_without_gaps() {
 }
 
 #[test]
-fn clocks_that_change() {
+fn skipped_and_ambiguous_local_times_resolve_at_dst_transitions() {
     let zone = Zone::parse("America/New_York", document::Edition::CURRENT).expect("built in");
     // 2024-03-10 02:30 does not exist, 2024-11-03 01:30 exists twice.
     let skipped = parse("2024-03-10T02:30:00", None, Some(&zone));
@@ -143,7 +143,7 @@ fn relative_terms_combine_with_every_notation() {
 }
 
 #[test]
-fn any_number_of_terms_is_accepted_until_the_client_gives_up() {
+fn relative_terms_are_unlimited_but_parsing_is_interruptible() {
     struct Gone;
     impl interruption::Requester for Gone {
         fn has_given_up(&self) -> bool {

@@ -15,7 +15,7 @@ pub fn check_path(path: &str) -> Result<(), DocumentError> {
 }
 
 /// Like `check_path`, for paths that are parsed again when a log entry is applied. `Edition::First`
-/// skips the field name check.
+/// allows NUL bytes.
 pub(crate) fn check_path_in(path: &str, edition: Edition) -> Result<(), DocumentError> {
     match edition {
         Edition::First => check_names(path),
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
     use crate::interruption::{Requester, during};
 
-    struct Patient;
+    struct ActiveClient;
 
-    impl Requester for Patient {
+    impl Requester for ActiveClient {
         fn has_given_up(&self) -> bool {
             false
         }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_are_no_paths_are_refused() {
+    fn invalid_paths_are_rejected() {
         for (path, refused) in [
             ("a", None),
             ("a.b.0", None),
@@ -113,11 +113,11 @@ mod tests {
 
     /// Log entries are applied regardless of their path length.
     #[test]
-    fn only_clients_are_held_to_the_length_of_paths() {
+    fn the_path_length_limit_applies_only_to_clients() {
         let longest = vec!["a"; PATH_NAMES_MAX].join(".");
         let longer = format!("{longest}.a");
         assert_eq!(code(check_path(&longer)), None);
-        let for_client = |path: &str| during(Arc::new(Patient), || code(check_path(path)));
+        let for_client = |path: &str| during(Arc::new(ActiveClient), || code(check_path(path)));
         assert_eq!(for_client(&longest), None);
         assert_eq!(for_client(&longer), Some(ErrorKind::Overflow.code()));
     }

@@ -23,7 +23,7 @@ pub trait Requester: Send + Sync {
 }
 
 /// Steps between two polls. A step is roughly the cost of reading a small value.
-const STEPS_PER_QUESTION: u32 = 1 << 14;
+const STEPS_PER_POLL: u32 = 1 << 14;
 /// The bytes that [`count_bytes`] counts as one step. The figure is high because most operations
 /// read only part of a value.
 const BYTES_PER_STEP: usize = 256;
@@ -45,7 +45,7 @@ impl Drop for Restore {
 /// Runs `work` on this thread, interruptible by `requester`.
 pub fn during<T>(requester: Arc<dyn Requester>, work: impl FnOnce() -> T) -> T {
     // A poll that is due was caused by earlier work on this thread, so reset the counter.
-    if STEPS.get() >= STEPS_PER_QUESTION {
+    if STEPS.get() >= STEPS_PER_POLL {
         STEPS.set(0);
     }
     let _restore = Restore(REQUESTER.replace(Some(requester)));
@@ -63,11 +63,11 @@ pub fn uninterrupted<T>(work: impl FnOnce() -> T) -> T {
 #[inline]
 pub fn count(steps: usize) -> Result<(), DocumentError> {
     let counted = u32::try_from(steps).map_or(u32::MAX, |steps| STEPS.get().saturating_add(steps));
-    if counted < STEPS_PER_QUESTION {
+    if counted < STEPS_PER_POLL {
         STEPS.set(counted);
         return Ok(());
     }
-    ask()
+    poll_requester()
 }
 
 /// [`count`] for one operation that may read all of a value of `bytes`.
@@ -96,7 +96,7 @@ pub fn note(steps: usize) {
 }
 
 #[cold]
-fn ask() -> Result<(), DocumentError> {
+fn poll_requester() -> Result<(), DocumentError> {
     let is_over =
         REQUESTER.with_borrow(|requester| requester.as_ref().is_some_and(|it| it.has_given_up()));
     if !is_over {
@@ -104,7 +104,7 @@ fn ask() -> Result<(), DocumentError> {
         return Ok(());
     }
     // A loop that drops the error must fail again at its next step.
-    STEPS.set(STEPS_PER_QUESTION);
+    STEPS.set(STEPS_PER_POLL);
     let error = DocumentError::new(ErrorKind::Interrupted, "operation was interrupted");
     failure::give_up(error.clone());
     Err(error)
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn one_evaluation_ends_when_its_client_has_given_up() {
+    fn a_long_expression_evaluation_is_interruptible() {
         let numbers = doc! { "$range": [0, 100_000] };
         let text = doc! { "$reduce": { "input": { "$range": [0, 100_000] }, "initialValue": "", "in": "abcabcabc" } };
         let expressions = [

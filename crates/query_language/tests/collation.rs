@@ -250,7 +250,7 @@ const PIPELINES: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn expressions_heed_the_collation_or_do_not() {
+fn expressions_use_the_collation_unless_they_are_bytewise() {
     for (written, ignoring_case, by_bytes) in EXPRESSIONS {
         for (ignores_case, expected) in [(true, ignoring_case), (false, by_bytes)] {
             let parsed = parse(written);
@@ -265,7 +265,7 @@ fn expressions_heed_the_collation_or_do_not() {
 }
 
 #[test]
-fn stages_and_accumulators_heed_the_collation_or_do_not() {
+fn stages_and_accumulators_use_the_collation_unless_they_are_bytewise() {
     for (written, ignoring_case, by_bytes) in PIPELINES {
         for (ignores_case, expected) in [(true, ignoring_case), (false, by_bytes)] {
             let RawBson::Array(stages) = parse(written) else {

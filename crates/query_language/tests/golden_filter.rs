@@ -48,7 +48,7 @@ fn replay(script: &str) -> String {
 }
 
 #[test]
-fn filters_answer_as_the_scripts_say() {
+fn filter_results_match_the_golden_scripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/filter");
     let accept = std::env::var_os("CSTORE_ACCEPT").is_some();
     let mut count = 0;

@@ -3,8 +3,9 @@
 //! The first line of a script is a comment that states its claim. `doc DOCUMENT` replaces the input
 //! documents with `DOCUMENT`, and `and DOCUMENT` adds one. `filter DOCUMENT` sets the query for
 //! upserts and for the positional `$`. `edition First` and `collation DOCUMENT` apply to the
-//! updates that follow; `edition Current` and `collation {}` reset them. `syntax strict` parses
-//! expressions as for a client's query, and `syntax stored` as for a view.
+//! filters, updates and `collection` commands that follow, and the edition also to expressions;
+//! `edition Current` and `collation {}` reset them. `syntax strict` parses expressions as for a
+//! client's query, and `syntax stored` as for a view.
 //!
 //! The other lines are `COMMAND ARGUMENT -> ANSWER`, where the answer of a failed command is
 //! `error CODE MESSAGE`. The command `collection` is like `aggregate`, but treats the documents as
@@ -279,7 +280,7 @@ fn replay(text: &str) -> String {
 }
 
 #[test]
-fn scripts_answer_as_they_say() {
+fn results_match_the_golden_scripts() {
     let accept = std::env::var_os("CSTORE_ACCEPT").is_some();
     for subject in SUBJECTS {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -215,14 +215,14 @@ pub(crate) fn tanh(x: Decimal) -> Decimal {
 }
 
 pub(crate) fn asinh(x: Decimal) -> Decimal {
-    odd(x, i32::MIN, absolute(x), |x| area(x, 1))
+    odd(x, i32::MIN, absolute(x), |x| inverse_hyperbolic(x, 1))
 }
 
 pub(crate) fn acosh(x: Decimal) -> Decimal {
     if !matches!(x, Finite { .. }) || is_unit(x) {
         return ln(x);
     }
-    area(&magnitude(x), -1)
+    inverse_hyperbolic(&magnitude(x), -1)
 }
 
 pub(crate) fn atanh(x: Decimal) -> Decimal {
@@ -284,7 +284,7 @@ fn arc_sine(x: &BigInt) -> BigInt {
 }
 
 /// ln(x + √(x² + `offset`)).
-fn area(x: &BigInt, offset: i32) -> Decimal {
+fn inverse_hyperbolic(x: &BigInt, offset: i32) -> Decimal {
     let is_huge = x.bits() > 2 * one().bits();
     let root = if is_huge {
         x.clone()

@@ -103,7 +103,7 @@ fn a_failed_expression_fails_validation_but_not_the_operation() {
 }
 
 #[test]
-fn a_search_over_its_limit_fails_the_update_or_validator() {
+fn a_regex_over_its_step_limit_fails_the_update_or_validator() {
     // A back-reference on a long text makes each backtrack expensive, so the search soon exceeds
     // its limit.
     let condition = doc! { "$regex": r"^(a+)+\1b", "$options": "i" };

@@ -12,9 +12,9 @@ use crate::expression::Expression;
 
 /// The maximum number of intervals, over all branches, inherited from the sibling conditions of a
 /// disjunction. Omitting bounds only scans extra documents, which the full filter then rejects.
-const INTERVALS_TAKEN_ALONG_MAX: usize = 100_000;
+const INHERITED_INTERVALS_MAX: usize = 100_000;
 /// The maximum number of sibling geospatial conditions that each branch inherits.
-const GEO_CONDITIONS_TAKEN_ALONG_MAX: usize = 4;
+const INHERITED_GEO_CONDITIONS_MAX: usize = 4;
 
 /// One branch of a disjunction, combined with its sibling conditions.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl Filter {
             let mut branches = Vec::new();
             collect_branches(node, &mut branches);
             let branches = branches.into_iter().map(|own| (own, None));
-            Some(spread(branches, others))
+            Some(distribute(branches, others))
         });
         let expressions = self.conjuncts().into_iter().filter_map(|node| match node {
             Node::Expression(expression) => Some(&**expression),
@@ -66,7 +66,7 @@ impl Filter {
                 .flat_map(expression_bounds::disjunctions)
                 .map(|branches| {
                     let branches = branches.into_iter().map(|it| (Vec::new(), Some(it)));
-                    spread(branches, self.conjuncts())
+                    distribute(branches, self.conjuncts())
                 });
         of_operators.chain(of_expressions)
     }
@@ -101,7 +101,7 @@ impl<'a> Beside<'a> {
     fn bounds(&self, collation: Option<&Collation>) -> &FilterBounds<'a> {
         self.bounds.get_or_init(|| {
             let mut all = FilterBounds::of(self.nodes.iter().copied(), collation);
-            let mut left = INTERVALS_TAKEN_ALONG_MAX / self.branch_count.max(1);
+            let mut left = INHERITED_INTERVALS_MAX / self.branch_count.max(1);
             let count = all.paths.len();
             all.paths.retain(|bounds| {
                 let rest = left.checked_sub(bounds.intervals.len().max(1));
@@ -128,14 +128,14 @@ fn collect_branches<'a>(node: &'a Node, branches: &mut Vec<Vec<&'a Node>>) {
     }
 }
 
-fn spread<'a>(
+fn distribute<'a>(
     branches: impl ExactSizeIterator<Item = (Vec<&'a Node>, Option<&'a Expression>)>,
     others: Vec<&'a Node>,
 ) -> Vec<Disjunct<'a>> {
     let has_geo = |node: &&Node| !geo_conditions::conditions_of([*node]).is_empty();
     let geo = others.iter().copied().filter(has_geo);
     let beside = Arc::new(Beside {
-        geo: geo.take(GEO_CONDITIONS_TAKEN_ALONG_MAX).collect(),
+        geo: geo.take(INHERITED_GEO_CONDITIONS_MAX).collect(),
         nodes: others,
         branch_count: branches.len(),
         bounds: OnceLock::new(),

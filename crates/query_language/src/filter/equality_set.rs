@@ -6,8 +6,8 @@ use document::value_order::ValueOrder;
 
 use super::node::Node;
 
-/// The minimum number of values for which a set is used instead of a linear search.
-const MANY: usize = 8;
+/// The minimum number of values for which a set is used instead of one traversal per value.
+const SET_VALUES_MIN: usize = 8;
 
 /// Equalities on one path that must all hold.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl EqualitySet {
     /// Builds the conjunction of `tests`, which are equalities on `path`. `order` compares their
     /// operands.
     pub fn of(path: &Path, order: ValueOrder, tests: Vec<Node>) -> Node {
-        if tests.len() < MANY {
+        if tests.len() < SET_VALUES_MIN {
             return Node::all(tests);
         }
         let operand = |test: &Node| match test {

@@ -46,7 +46,7 @@ impl Node {
         match self {
             Node::Test(path, predicate) => Some((predicate.rank(), path.as_str())),
             Node::Or(nodes) => {
-                let (path, predicates) = choice(nodes)?;
+                let (path, predicates) = equalities_on_one_path(nodes)?;
                 let value = predicates.first()?.only_value();
                 let is_equality =
                     value.is_some() && predicates.iter().all(|it| it.only_value() == value);
@@ -66,7 +66,7 @@ impl Node {
             Node::Or(nodes) => match &nodes[..] {
                 [only] => only.matched_element(document),
                 _ => {
-                    let (path, predicates) = choice(nodes)?;
+                    let (path, predicates) = equalities_on_one_path(nodes)?;
                     Search::run(path, &predicates, document)
                 }
             },
@@ -79,7 +79,7 @@ impl Node {
 }
 
 /// The path and predicates of a disjunction whose branches all test one path for equality.
-fn choice(branches: &[Node]) -> Option<(&Path, Vec<&dyn Predicate>)> {
+fn equalities_on_one_path(branches: &[Node]) -> Option<(&Path, Vec<&dyn Predicate>)> {
     let mut common = None;
     let mut predicates = Vec::with_capacity(branches.len());
     for branch in branches {

@@ -18,7 +18,7 @@ const DEPTH_MAX: usize = 100;
 const INPUT_MULTIPLE: usize = 16;
 /// Added to the size of the query and the document, so that small inputs are always explained.
 const INPUT_BYTES_MIN: usize = 1 << 10;
-/// How often an explanation may parse the query, whose regular expressions can be costly.
+/// How many times an explanation may parse the query, whose regular expressions can be costly.
 const PARSES_MAX: u64 = 8;
 /// Extra steps for patterns that a match compiles again for the backtracking engine.
 const MATCH_STEPS: u64 = 1 << 22;
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comparison_tells_what_it_met() {
+    fn a_failed_comparison_reports_the_considered_value() {
         assert_eq!(
             reason(doc! { "a": { "$gt": 5 } }, doc! { "a": 3 }),
             doc! {
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_clauses_that_fail_are_told() {
+    fn only_failed_clauses_are_reported() {
         assert_eq!(
             reason(
                 doc! { "a": 1, "b": { "$gte": 1, "$lt": 4 } },
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_tells_its_rules() {
+    fn a_schema_reports_its_unsatisfied_rules() {
         let schema = doc! { "$jsonSchema": {
             "required": ["name", "age"],
             "properties": { "age": { "bsonType": "int", "minimum": 0 }, "name": { "bsonType": "string" } },
@@ -522,7 +522,7 @@ mod tests {
 
     /// An explanation's step count decides whether an old log entry exceeds its work limit.
     #[test]
-    fn a_frozen_edition_does_not_explain_with_the_current_one() {
+    fn details_of_a_frozen_edition_use_frozen_regex_semantics() {
         let raw = crate::testing::raw;
         let rules = bson::doc! { "pattern": "(?m)^a*$", "maxLength": 1 };
         let query = raw(bson::doc! { "$jsonSchema": { "properties": { "s": rules } } });

@@ -77,7 +77,7 @@ impl Backtracking {
             cost,
             back_references: rewritten.back_references,
         };
-        pattern.groups = pattern.program(0).map_err(explained)?.captures_len();
+        pattern.groups = pattern.program(0).map_err(error_message)?.captures_len();
         let pattern = Arc::new(pattern);
         let bytes = LIMITS.len() * Backtracking::program_bytes(cost);
         CACHE.insert(source, Arc::clone(&pattern), bytes.max(CACHED_BYTES_MIN));
@@ -156,7 +156,7 @@ fn limit_exceeded() -> DocumentError {
     )
 }
 
-fn explained(error: &Error) -> String {
+fn error_message(error: &Error) -> String {
     match error {
         // Omit the error's position, which refers to the rewritten pattern.
         Error::ParseError(_, error) => error.to_string(),

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_recently_used_entries_make_room() {
+    fn the_least_recently_used_entries_are_evicted() {
         let cache = Cache::new(10);
         for key in 1..=3 {
             cache.insert(key, key * 10, 3);

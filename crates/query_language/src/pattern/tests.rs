@@ -13,7 +13,7 @@ fn refused(pattern: &str, options: &str) -> DocumentError {
 }
 
 #[test]
-fn patterns_are_found_as_pcre_finds_them() {
+fn patterns_match_as_in_pcre() {
     let cases: &[(&str, &str, &str, bool)] = &[
         ("b+", "", "abbc", true),
         ("^b", "", "ab", false),
@@ -93,7 +93,7 @@ fn patterns_are_found_as_pcre_finds_them() {
 }
 
 #[test]
-fn earlier_editions_refuse_backtracking_by_name() {
+fn earlier_editions_reject_backtracking_with_an_explicit_error() {
     for (pattern, what) in [
         ("a(?=b)", "look-ahead"),
         ("a(?!b)", "look-ahead"),
@@ -128,7 +128,7 @@ fn earlier_editions_refuse_backtracking_by_name() {
 }
 
 #[test]
-fn a_pattern_is_itself_as_a_value_and_nothing_else() {
+fn a_pattern_matches_symbols_and_an_identical_regex_but_not_code() {
     let pattern = Pattern::compile("^a", "i", Edition::Third).unwrap();
     let value = |options: &str| {
         RawBson::RegularExpression(Regex {
@@ -185,7 +185,7 @@ fn the_literal_prefix_is_never_too_long() {
 }
 
 #[test]
-fn index_bounds_hold_every_match_and_exact_ones_nothing_else() {
+fn index_bounds_contain_every_match_and_exact_bounds_only_matches() {
     #[rustfmt::skip]
     const PIECES: &[&str] = &[
         "a", "a", "a", "b", "b", "1", "1", " ", "^", r"\A", "$", "(", "(", "(?:", ")", ")", ")", "|", "|^", "?", "*", "+", "{0}",

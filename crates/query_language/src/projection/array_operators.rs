@@ -17,7 +17,7 @@ const MEMBER: &str = "member";
 pub(super) enum ArrayOperator {
     /// Up to `limit` elements starting at `skip`, which counts from the end if negative.
     Slice { skip: i64, limit: usize },
-    /// Includes the field; the element is selected from the projected document.
+    /// `path.$`: includes the whole array here; `positional::apply` selects the element afterwards.
     Positional,
     /// The first matching element; the field is omitted if there is none.
     ElementMatch(Filter),
@@ -95,7 +95,7 @@ impl ArrayOperator {
             }
             ArrayOperator::Positional => out.copy(element),
             ArrayOperator::ElementMatch(filter) => {
-                let found = raw::members(array).find(|member| filter.matches(&alone(*member)));
+                let found = raw::members(array).find(|member| filter.matches(&wrap_member(*member)));
                 if let Some(member) = found {
                     let begun = out.begin_array(element.name);
                     out.append("0", member);
@@ -107,7 +107,7 @@ impl ArrayOperator {
 }
 
 /// Wraps `member` in a document with a single-element array.
-fn alone(member: RawBsonRef<'_>) -> RawDocumentBuf {
+fn wrap_member(member: RawBsonRef<'_>) -> RawDocumentBuf {
     let mut writer = DocumentWriter::with_capacity(64);
     let begun = writer.begin_array(MEMBER);
     writer.append("0", member);

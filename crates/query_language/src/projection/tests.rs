@@ -93,7 +93,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn projections_do_what_walking_a_tree_does(
+    fn projections_agree_with_the_model(
         document in documents(values()),
         paths in paths(),
         include in any::<bool>(),
@@ -116,7 +116,7 @@ proptest! {
 }
 
 #[test]
-fn what_an_index_could_answer() {
+fn only_top_level_inclusions_can_be_covered_by_an_index() {
     let fields = |specification: Document| {
         let projection = Projection::parse(&raw(&specification)).expect("valid");
         projection.included_fields().map(|fields| fields.join(" "))

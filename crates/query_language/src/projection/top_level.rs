@@ -11,7 +11,7 @@ use super::{Mode, Node, Projection};
 /// The maximum number of names. With more, searching for them costs more than copying the whole
 /// document.
 const NAMES_MAX: usize = 16;
-/// The names that were found are tracked in a 64-bit mask.
+/// `raw::append_first_fields` tracks the names that it has found in a 64-bit mask.
 const _: () = assert!(NAMES_MAX <= u64::BITS as usize);
 
 /// The names of some top-level fields.
@@ -75,7 +75,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_named_fields_and_no_others_are_left(
+        fn only_the_named_fields_are_kept(
             document in any_document(), names in prop::collection::btree_set("[a-d]", 0..4),
         ) {
             let narrow = TopLevelFields::new(&names).expect("few").of(&document);
@@ -92,7 +92,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_is_survived(
+        fn a_corrupt_document_causes_no_panic(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(),
             names in prop::collection::btree_set("[a-d]", 0..4),
         ) {
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_not_looked_for() {
+    fn too_many_names_disable_narrowing() {
         let names = |count: usize| (0..count).map(|number| number.to_string()).collect();
         assert!(TopLevelFields::new(&names(NAMES_MAX)).is_some());
         assert!(TopLevelFields::new(&names(NAMES_MAX + 1)).is_none());

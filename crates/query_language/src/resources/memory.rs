@@ -5,7 +5,8 @@
 //! or fails. It never waits, because the holders of the memory may themselves be waiting for a
 //! client. Stages that can spill therefore leave a quarter of the pool to those that cannot.
 //!
-//! Only [`MemoryShare::require`] may wait. It is for single values that may exceed the whole pool.
+//! Only [`MemoryShare::require`] and `MemoryShare::cover` may wait. They are for memory that cannot
+//! spill, such as a single value that exceeds the whole pool.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -265,7 +266,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn shares_are_no_more_than_the_pool_and_come_back() {
+    fn shares_are_bounded_by_the_pool_and_released_on_drop() {
         let pool = MemoryPool::new(10 * MIB);
         let share = || MemoryShare::new(Some(Arc::clone(&pool)), 8 * MIB);
         let (mut one, mut other) = (share(), share());
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_little_is_had_though_the_pool_is_used_up() {
+    fn the_guaranteed_minimum_is_granted_from_an_exhausted_pool() {
         let pool = MemoryPool::new(MIB);
         let mut all = MemoryShare::new(Some(Arc::clone(&pool)), MIB);
         assert!(all.hold(MIB));
@@ -294,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_pool_only_the_own_limit_counts() {
+    fn without_a_pool_only_the_limit_of_the_share_applies() {
         let mut share = MemoryShare::new(None, 100);
         assert!(share.hold(100) && !share.hold(101) && share.hold(1));
     }

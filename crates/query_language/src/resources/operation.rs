@@ -157,7 +157,7 @@ pub(super) fn may_overdraw(share_bytes: usize) -> bool {
 pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
     let waits_at = CURRENT.with_borrow(|current| match current {
         Some(account) if account.may_overdraw(share_bytes) => Ok(None),
-        Some(account) if account.permit.is_some() => Err(too_much(account.bytes_max())),
+        Some(account) if account.permit.is_some() => Err(overdraft_limit_exceeded(account.bytes_max())),
         Some(account) => Ok(Some(Arc::clone(&account.overdraft))),
         None => Ok(None),
     })?;
@@ -174,7 +174,7 @@ pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
     overdraw(share_bytes)
 }
 
-fn too_much(bytes_max: usize) -> DocumentError {
+fn overdraft_limit_exceeded(bytes_max: usize) -> DocumentError {
     DocumentError::new(
         ErrorKind::ExceededMemoryLimit,
         format!(

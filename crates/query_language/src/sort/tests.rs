@@ -59,7 +59,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn keys_order_as_representatives_do(
+    fn sort_keys_order_arrays_by_their_lowest_or_highest_element(
         left in (fields(), scalars()),
         right in (fields(), scalars()),
         descending in any::<(bool, bool)>(),
@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn a_bounded_sorter_keeps_the_first_ones(
+    fn a_sorter_with_a_limit_keeps_the_top_k_items(
         keys in prop::collection::vec(0u8..6, 0..40),
         limit in 0usize..12,
     ) {
@@ -135,7 +135,7 @@ fn parallel_arrays_have_no_key_but_still_an_order() {
 }
 
 #[test]
-fn natural_stands_alone() {
+fn natural_cannot_be_combined_with_other_sort_fields() {
     let spec = SortSpec::parse(&raw(&doc! { "$natural": -1 })).expect("valid");
     assert!(spec.is_empty() && spec.natural().is_some());
     assert!(SortSpec::parse(&raw(&doc! { "$natural": 1, "a": 1 })).is_err());

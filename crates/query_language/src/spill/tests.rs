@@ -146,7 +146,7 @@ fn run(
 }
 
 /// Runs the pipeline over borrowed documents.
-fn run_on_loan(
+fn run_on_borrowed_input(
     stages: &[Document],
     context: &Context,
     documents: &[Document],
@@ -157,7 +157,7 @@ fn run_on_loan(
 
 /// Asserts that the results are the same with and without a limit of `memory` bytes. Returns the
 /// number of spilled runs.
-fn same_answers(
+fn check_spilled_results(
     stages: &[Document],
     collated: bool,
     documents: &[Document],
@@ -169,7 +169,7 @@ fn same_answers(
     prop_assert_eq!(&run(stages, &spilling, documents), &in_memory);
     prop_assert_eq!(lent.records(), 0);
     let runs = lent.runs();
-    prop_assert_eq!(run_on_loan(stages, &spilling, documents), in_memory);
+    prop_assert_eq!(run_on_borrowed_input(stages, &spilling, documents), in_memory);
     prop_assert_eq!(lent.records(), 0);
     Ok(runs)
 }
@@ -194,7 +194,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn a_sort_gives_the_same_on_disk(
+    fn spilling_does_not_change_the_result_of_a_sort(
         documents in documents(),
         collated in any::<bool>(),
         memory in 300usize..4_000,
@@ -205,12 +205,12 @@ proptest! {
     ) {
         let mut stages = vec![doc! { "$sort": sort }];
         stages.extend(limit.map(|limit| doc! { "$limit": limit }));
-        let runs = same_answers(&stages, collated, &documents, memory)?;
+        let runs = check_spilled_results(&stages, collated, &documents, memory)?;
         prop_assert!(runs > 0 || limit.is_some() || documents.len() < 50);
     }
 
     #[test]
-    fn a_group_gives_the_same_on_disk(
+    fn spilling_does_not_change_the_result_of_a_group(
         documents in documents(),
         collated in any::<bool>(),
         memory in 25_000usize..35_000,
@@ -226,16 +226,16 @@ proptest! {
                 "greatest": { "$max": "$name" }, "count": { "$count": {} }, "mean": { "$avg": "$n" },
             } },
         ];
-        same_answers(&stages, collated, &documents, memory)?;
+        check_spilled_results(&stages, collated, &documents, memory)?;
     }
 
     #[test]
-    fn counts_by_a_value_give_the_same_on_disk(documents in documents(), memory in 500usize..3_000) {
-        same_answers(&[doc! { "$sortByCount": "$text" }], false, &documents, memory)?;
+    fn spilling_does_not_change_the_result_of_sort_by_count(documents in documents(), memory in 500usize..3_000) {
+        check_spilled_results(&[doc! { "$sortByCount": "$text" }], false, &documents, memory)?;
     }
 
     #[test]
-    fn runs_merge_into_what_one_sort_gives(
+    fn merged_runs_equal_a_stable_in_memory_sort(
         keys in prop::collection::vec((0u8..9, 0usize..400), 0..200),
         keep in prop::option::of(0usize..50),
         memory in 100usize..3_000,
@@ -259,7 +259,7 @@ proptest! {
     }
 }
 
-/// `count` documents of about 1,100 bytes each, whose field `n` takes `groups` distinct values.
+/// `count` documents of about 1 KB each, whose field `n` takes `groups` distinct values.
 fn large(count: i32, groups: i32) -> Vec<Document> {
     let text = "x".repeat(1_000);
     (0..count)
@@ -268,15 +268,15 @@ fn large(count: i32, groups: i32) -> Vec<Document> {
 }
 
 #[test]
-fn groups_that_grow_after_the_limit_go_to_disk_too() {
+fn groups_that_grow_after_the_limit_is_reached_spill_too() {
     let stages = [doc! { "$group": { "_id": "$n", "all": { "$push": "$$ROOT" } } }];
     let documents = large(400, 40);
-    let runs = same_answers(&stages, false, &documents, 100_000).expect("the same");
+    let runs = check_spilled_results(&stages, false, &documents, 100_000).expect("the same");
     assert!(runs > 5, "{runs}");
 }
 
 #[test]
-fn stages_that_sort_first_go_to_disk_too() {
+fn stages_that_sort_their_input_spill_too() {
     for stage in [
         doc! { "$bucketAuto": { "groupBy": "$n", "buckets": 7, "output": { "ids": { "$push": "$_id" } } } },
         doc! { "$setWindowFields": {
@@ -287,13 +287,13 @@ fn stages_that_sort_first_go_to_disk_too() {
         } },
     ] {
         let documents = large(400, 40);
-        let runs = same_answers(std::slice::from_ref(&stage), false, &documents, 60_000);
+        let runs = check_spilled_results(std::slice::from_ref(&stage), false, &documents, 60_000);
         assert!(runs.expect("the same") > 3, "{stage}");
     }
 }
 
 #[test]
-fn small_work_finds_memory_beside_open_cursors() {
+fn open_cursors_leave_memory_for_small_queries() {
     let pool = MemoryPool::new(8 << 20);
     let lent = SpaceInMemory::new(100 << 20);
     let short = context(false).with_memory(Arc::clone(&pool));
@@ -384,7 +384,7 @@ fn spilling_stops_when_the_operation_is_interrupted() {
 }
 
 #[test]
-fn a_full_disk_ends_the_stage_and_gives_the_room_back() {
+fn a_full_disk_fails_the_stage_and_releases_its_spill_space() {
     for stage in [
         doc! { "$sort": { "n": 1 } },
         doc! { "$group": { "_id": "$_id", "all": { "$push": "$text" } } },
@@ -398,7 +398,7 @@ fn a_full_disk_ends_the_stage_and_gives_the_room_back() {
 }
 
 #[test]
-fn a_cursor_that_is_dropped_half_way_gives_the_room_back() {
+fn dropping_an_unfinished_cursor_releases_its_spill_space() {
     for stage in [
         doc! { "$sort": { "n": 1 } },
         doc! { "$group": { "_id": "$_id", "all": { "$push": "$text" } } },
@@ -414,7 +414,7 @@ fn a_cursor_that_is_dropped_half_way_gives_the_room_back() {
 }
 
 #[test]
-fn large_documents_are_merged_beforehand() {
+fn runs_of_large_documents_are_merged_early() {
     let lent = SpaceInMemory::new(4_000);
     let mut sorter = DocumentSorter::new(None, &QueryResources::default().with_disk(lent.clone()));
     for number in (0..60i32).rev() {
@@ -434,7 +434,7 @@ fn large_documents_are_merged_beforehand() {
 }
 
 #[test]
-fn sorts_and_groups_share_memory_and_go_to_disk_earlier_when_it_is_short() {
+fn sorts_and_groups_share_a_pool_and_spill_earlier_when_it_is_short() {
     const DOCUMENTS: i32 = 3_000;
     const POOL_BYTES: usize = 5 << 20;
     // Stages that can spill may use three quarters of the pool.
@@ -502,7 +502,7 @@ fn sorts_and_groups_share_memory_and_go_to_disk_earlier_when_it_is_short() {
 }
 
 #[test]
-fn without_room_a_sort_that_does_not_fit_is_refused() {
+fn without_spill_space_a_sort_over_its_memory_limit_fails() {
     let mut sorter = DocumentSorter::with_memory(None, &QueryResources::default(), 1_000);
     let text = "x".repeat(100);
     let refused = (0..100).find_map(|_| sorter.push(vec![1], rawdoc! { "text": &*text }).err());

@@ -14,7 +14,8 @@ impl Update {
     /// Costs no more than that call. `None` if the write is to be reported as a replacement, or if
     /// the operators wrote nothing.
     ///
-    /// `generated` names top-level fields that the collection may have set afterwards.
+    /// `generated` names the collection's timestamp and auto-increment fields: top-level fields
+    /// that may have been set in `after` once the update was applied.
     pub fn diff(
         &self,
         before: &RawDocument,

@@ -19,7 +19,7 @@ const STAGES: &[&str] = &[
 ];
 
 /// Request-level stages, which are rejected before parsing because the parser does not handle them.
-const STAGES_OF_REQUESTS: &[&str] = &[
+const REQUEST_LEVEL_STAGES: &[&str] = &[
     "$changeStream",
     "$collStats",
     "$currentOp",
@@ -36,7 +36,7 @@ pub(super) fn parse(stages: &RawArray, context: &Context) -> Result<Pipeline, Do
     let named = raw::members(stages).filter_map(RawBsonRef::as_document);
     let names = named.filter_map(|stage| elements(stage).next().map(|field| field.name));
     let names: Vec<&str> = names.collect();
-    check(&names, |name| !STAGES_OF_REQUESTS.contains(&name))?;
+    check(&names, |name| !REQUEST_LEVEL_STAGES.contains(&name))?;
     let pipeline = Pipeline::parse(stages, context)?;
     check(&names, |name| STAGES.contains(&name))?;
     Ok(pipeline)

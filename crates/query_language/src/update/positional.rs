@@ -38,7 +38,7 @@ fn first_match(path: &str, condition: RawBsonRef<'_>, document: &RawDocument) ->
     query.append(path, condition);
     let context = Context::none().in_edition(Edition::First);
     let filter = Filter::parse_in(&query.finish(), &context).ok()?;
-    raw::members(array).position(|member| filter.matches(&alone(&names, member)))
+    raw::members(array).position(|member| filter.matches(&wrap_member(&names, member)))
 }
 
 fn first_array<'a>(
@@ -59,7 +59,7 @@ fn first_array<'a>(
 }
 
 /// A document with only a single-element array at the path.
-fn alone(names: &[&str], member: RawBsonRef<'_>) -> RawDocumentBuf {
+fn wrap_member(names: &[&str], member: RawBsonRef<'_>) -> RawDocumentBuf {
     let (array, outer) = names
         .split_last()
         .expect("a path has one component at least");

@@ -220,7 +220,8 @@ impl<'a> Rewrite<'a> {
         write(&mut self.out, &self.path, place.name, value)
     }
 
-    /// Rejects a new `$`-prefixed top-level field, unless an upsert is inserting the document.
+    /// Rejects creating or changing a `$`-prefixed top-level field, unless an upsert is inserting
+    /// the document. The first edition checks such names in `parse_path` instead.
     fn check_top_level(&self, name: &str) -> Result<(), DocumentError> {
         let is_refused = self.of.edition > Edition::First && !self.of.context.inserting;
         match is_refused && name.starts_with('$') {

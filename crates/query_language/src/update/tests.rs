@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn modifiers_do_what_editing_a_tree_does(
+    fn modifiers_agree_with_the_model(
         document in documents(values()),
         changes in prop::collection::vec((paths(), edits()), 1..4),
     ) {
@@ -358,7 +358,7 @@ fn the_precedence_of_array_conditions_is_by_operator_and_path_except_in_frozen_e
 }
 
 #[test]
-fn which_updates_are_replacements_and_which_positional() {
+fn replacements_and_positional_updates_are_recognized() {
     let parse = |update: Document| Update::parse(&raw(&update), &[]).expect("valid");
     assert!(parse(doc! { "a": 1 }).is_replacement());
     assert!(parse(doc! {}).is_replacement());
@@ -419,7 +419,7 @@ mod sets {
 
     proptest! {
         #[test]
-        fn members_come_and_go_as_by_comparing_all_with_all(
+        fn add_to_set_and_pull_all_agree_with_a_linear_search(
             array in prop::collection::vec(any_value(), 0..8),
             values in prop::collection::vec(any_value(), 0..8),
         ) {

@@ -36,7 +36,7 @@ struct Comparison {
 
 impl Comparison {
     /// The operand to compare with, collated if necessary.
-    fn standard(&self) -> RawBsonRef<'_> {
+    fn collated_operand(&self) -> RawBsonRef<'_> {
         match &self.collated {
             Some((_, operand)) => operand.as_raw_bson_ref(),
             None => self.operand.as_raw_bson_ref(),
@@ -151,7 +151,7 @@ impl Comparison {
     }
 
     fn matches_any(&self, value: Option<RawBsonRef<'_>>) -> bool {
-        let operand = self.standard();
+        let operand = self.collated_operand();
         match operand {
             RawBsonRef::Null => {
                 return self.operator.includes_equal()
@@ -209,7 +209,7 @@ impl Predicate for Comparison {
     }
 
     fn index_bounds(&self) -> Option<IndexBounds> {
-        let operand = self.standard();
+        let operand = self.collated_operand();
         let is_nan = Number::of(operand).is_some_and(|number| number.is_nan());
         match (operand, self.operator) {
             (_, Operator::Equal) => Some(intervals::equal_to(operand)),

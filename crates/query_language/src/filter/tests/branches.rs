@@ -37,7 +37,7 @@ fn any_branch() -> impl Strategy<Value = Document> {
 
 proptest! {
     #[test]
-    fn one_of_many_branches_is_enough(
+    fn a_disjunction_matches_exactly_when_a_branch_does(
         branches in prop::collection::vec(any_branch(), 1..60),
         documents in prop::collection::vec((any_value(), any_value()), 1..20),
         is_collated: bool,

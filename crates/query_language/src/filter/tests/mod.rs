@@ -53,7 +53,7 @@ fn decimals_match_by_value() {
 }
 
 #[test]
-fn filters_come_from_untrusted_bytes() {
+fn malformed_and_too_deeply_nested_filters_are_rejected() {
     // The string's length reaches past the end.
     let bytes = b"\x0f\0\0\0\x02a\0\xff\0\0\0x\0\0\0".to_vec();
     let damaged = RawDocumentBuf::from_bytes(bytes).unwrap();
@@ -184,7 +184,7 @@ fn bounds(query: Document) -> Vec<(String, Vec<Interval>, bool)> {
 }
 
 #[test]
-fn bounds_end_where_the_type_does() {
+fn bounds_stay_within_the_type_class_of_the_operand() {
     let number = |value: f64| RawBson::Double(value);
     let interval = |lower, upper| vec![Interval { lower, upper }];
     let included = Bound::Included::<RawBson>;
@@ -251,7 +251,7 @@ fn bounds_end_where_the_type_does() {
 }
 
 #[test]
-fn conditions_that_may_hold_anywhere_have_no_bounds() {
+fn unindexable_conditions_have_no_bounds() {
     for query in [
         doc! { "a.b": { "$ne": bson!(null) } },
         doc! { "a": { "$nin": [[1]] } },
@@ -267,7 +267,7 @@ fn conditions_that_may_hold_anywhere_have_no_bounds() {
 }
 
 #[test]
-fn the_opposite_of_a_condition_is_bounded_by_what_lies_outside() {
+fn a_negation_is_bounded_by_the_complement() {
     let point = |value: Bson| raw_value(value);
     let (_, intervals, exact) = bounds(doc! { "a": { "$nin": [1, 5] } }).remove(0);
     assert!(exact);
@@ -296,7 +296,7 @@ fn the_opposite_of_a_condition_is_bounded_by_what_lies_outside() {
 }
 
 #[test]
-fn a_disjunction_is_spread_over_the_other_conditions() {
+fn each_branch_of_a_disjunction_inherits_its_sibling_conditions() {
     let parsed = filter(doc! { "a": 1, "$or": [{ "b": 1 }, { "c": 1, "d": 2 }] });
     let disjuncts = parsed.disjuncts().unwrap();
     let paths = |disjunct: &Disjunct<'_>| -> Vec<String> {
@@ -316,7 +316,7 @@ fn a_disjunction_is_spread_over_the_other_conditions() {
 }
 
 #[test]
-fn implications_that_queries_rely_on_are_seen() {
+fn common_implications_are_detected() {
     for (query, implied) in [
         (doc! { "a": 5 }, doc! { "a": { "$gt": 3 } }),
         (
@@ -409,7 +409,7 @@ proptest! {
 
     /// No match lies outside the bounds, and exact bounds contain only matches.
     #[test]
-    fn bounds_hold_every_match(query in model::any_query(), document in model::any_document()) {
+    fn bounds_contain_every_match(query in model::any_query(), document in model::any_document()) {
         let parsed = Filter::parse(&raw(query)).unwrap();
         let document = raw(document);
         let is_match = parsed.matches(&document);
@@ -435,7 +435,7 @@ proptest! {
 
     /// `$all` with many values, which uses a set, agrees with testing each value separately.
     #[test]
-    fn all_of_many_values_is_each_of_them(
+    fn all_with_many_values_agrees_with_separate_equalities(
         values in prop::collection::vec(crate::testing::any_value(), 8..14),
         extra in prop::collection::vec(crate::testing::any_value(), 0..4),
         missing in any::<bool>(), nested in any::<bool>(),
@@ -476,7 +476,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_implied_holds(
+    fn implication_is_sound(
         narrow in model::any_query(),
         wide in model::any_query(),
         documents in prop::collection::vec(model::any_document(), 1..20),
@@ -496,7 +496,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_parsed_or_refused(query in crate::testing::any_document(), document in crate::testing::any_document()) {
+    fn arbitrary_documents_as_filters_never_panic(query in crate::testing::any_document(), document in crate::testing::any_document()) {
         if let Ok(parsed) = Filter::parse(&query) {
             parsed.matches(&document);
             parsed.conjunct_bounds();

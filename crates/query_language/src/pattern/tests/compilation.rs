@@ -142,7 +142,7 @@ fn planning_in_the_third_edition_rejects_the_patterns_that_apply_rejects() {
 }
 
 #[test]
-fn the_patterns_of_a_validator_are_small_and_explained() {
+fn validator_patterns_compile_to_small_programs_and_yield_error_details() {
     let field = |n| {
         (
             format!("f{n}"),
@@ -174,7 +174,7 @@ fn the_patterns_of_a_validator_are_small_and_explained() {
 }
 
 #[test]
-fn a_group_that_is_never_repeated_keeps_its_number() {
+fn a_group_repeated_zero_times_keeps_its_number() {
     let pattern = Pattern::compile_capturing("(a){0}(b)", "", Edition::Third).unwrap();
     assert_eq!(pattern.groups(), 3);
     let found = pattern.captures("b").next();
@@ -182,7 +182,7 @@ fn a_group_that_is_never_repeated_keeps_its_number() {
 }
 
 #[test]
-fn errors_are_worded_as_the_regex_crate_words_them() {
+fn error_messages_equal_those_of_the_regex_crate() {
     for rewritten in [
         r"\p{Nothing}",
         "[z-a]",

@@ -6,9 +6,9 @@ use super::*;
 use crate::context::Collections;
 
 #[derive(Debug)]
-struct Own(Vec<Document>);
+struct OwnCollection(Vec<Document>);
 
-impl Collections for Own {
+impl Collections for OwnCollection {
     fn aggregate(
         &self,
         _: Option<&str>,
@@ -31,7 +31,7 @@ impl Collections for Own {
 fn fused(values: &[(i32, i32)], weight: f64, limit: i32, context: Context) -> Vec<(i32, f64)> {
     let documents = (0..).zip(values);
     let documents = documents.map(|(id, (a, b))| doc! { "_id": id, "a": a, "b": b });
-    let context = context.with_collections(Arc::new(Own(documents.collect())));
+    let context = context.with_collections(Arc::new(OwnCollection(documents.collect())));
     let pipelines = doc! {
         "a": [{ "$sort": { "a": 1 } }],
         "b": [{ "$match": { "b": { "$lt": 6 } } }, { "$sort": { "b": 1 } }],

@@ -150,7 +150,7 @@ fn paths_with_dots_or_numeric_names_are_disambiguated() {
 }
 
 #[test]
-fn many_paths_below_a_long_name_give_way_to_the_whole_field() {
+fn many_paths_below_a_long_name_are_reported_as_the_whole_field() {
     let name = "n".repeat(10_000);
     let array = vec![Bson::Int32(1); 100];
     check(

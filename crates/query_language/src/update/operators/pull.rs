@@ -86,7 +86,7 @@ fn wrap(value: RawBsonRef<'_>) -> RawDocumentBuf {
 }
 
 impl Pull {
-    fn takes(&self, member: RawBsonRef<'_>) -> bool {
+    fn removes(&self, member: RawBsonRef<'_>) -> bool {
         match self {
             Pull::Documents(filter) => member
                 .as_document()
@@ -108,7 +108,7 @@ impl Operator for Pull {
         })?;
         let mut taken = false;
         let remaining = raw::array_of(raw::members(array).filter(|member| {
-            let take = self.takes(*member);
+            let take = self.removes(*member);
             taken |= take;
             !take
         }));

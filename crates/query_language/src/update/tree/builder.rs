@@ -71,7 +71,7 @@ pub(super) fn build(
         }
         .insert_field(&mut root, 0)?;
     }
-    Ok(grown_fields(root))
+    Ok(finish_fields(root))
 }
 
 impl Path<'_> {
@@ -163,18 +163,18 @@ impl Members {
     }
 }
 
-fn grown_fields(fields: Fields) -> Vec<(String, Node)> {
+fn finish_fields(fields: Fields) -> Vec<(String, Node)> {
     let fields = fields.into_iter();
-    fields.map(|(name, node)| (name.0, grown(node))).collect()
+    fields.map(|(name, node)| (name.0, finish_node(node))).collect()
 }
 
-fn grown(node: GrowingNode) -> Node {
+fn finish_node(node: GrowingNode) -> Node {
     match node {
         GrowingNode::Change(operator) => Node::Change(operator),
-        GrowingNode::Fields(fields) => Node::Fields(grown_fields(fields)),
+        GrowingNode::Fields(fields) => Node::Fields(finish_fields(fields)),
         GrowingNode::Members(members) => {
             let members = members.nodes.into_iter();
-            Node::Members(members.map(|(name, node)| (name, grown(node))).collect())
+            Node::Members(members.map(|(name, node)| (name, finish_node(node))).collect())
         }
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use document::Edition;
 
     #[test]
-    fn entries_of_the_first_edition_are_judged_as_they_were() {
+    fn the_first_edition_keeps_its_schema_equality_and_syntax() {
         let accepts = |schema: Document, edition: Edition| {
             let context = Context::checking().in_edition(edition);
             let query = raw(doc! { "$jsonSchema": { "properties": { "a": schema } } });

@@ -28,7 +28,7 @@ use encryption::EncryptionRule;
 const DEPTH_MAX: usize = 100;
 /// The minimum number of `required` names for which the document's field names are collected in a
 /// set, instead of searched once per name.
-const NAMES_MANY: usize = 16;
+const SET_NAMES_MIN: usize = 16;
 
 /// The depth of a schema and the rules for parsing it.
 #[derive(Debug, Clone, Copy)]
@@ -578,7 +578,7 @@ impl Rule {
     fn accepts_object(&self, object: &RawDocument) -> bool {
         let has = |name: &str| raw::metered_field(object, name).is_some();
         match self {
-            Rule::Required(names) if names.len() < NAMES_MANY => names.iter().all(|name| has(name)),
+            Rule::Required(names) if names.len() < SET_NAMES_MIN => names.iter().all(|name| has(name)),
             Rule::Required(names) => {
                 let there: BTreeSet<&str> = raw::elements(object).map(|field| field.name).collect();
                 names.iter().all(|name| there.contains(name.as_str()))

@@ -196,7 +196,7 @@ pub(crate) async fn next(
         return Err(Failure::bad_value(message));
     }
     if let Some(fail_points) = &invocation.server.fail_points {
-        fail_points.meet_batch()?;
+        fail_points.apply_to_get_more()?;
     }
     cursor.check_resumable(&invocation.context, id)?;
     let limit = invocation.context.remaining().or(cursor.time_left);
@@ -216,7 +216,7 @@ pub(crate) async fn next(
     }
     let limiter = match cursor.awaited() {
         Some(tail) => tail.limiter(),
-        // A tailable cursor that did not wait may have much to read, so it counts against the
+        // A `Tail` cursor that did not wait may have much to read, so it counts against the
         // client's limit for lagging readers: an oplog scan, or a stream whose previous batch was
         // full.
         None => (cursor.is_tail() && cursor.may_be_long()).then(|| {
@@ -233,7 +233,7 @@ pub(crate) async fn next(
     fields.open_document("cursor");
     fields.open_array("nextBatch");
     let filled = match &invocation.server.fail_points {
-        Some(fail_points) if limit.is_some() && fail_points.time_is_always_out() => {
+        Some(fail_points) if limit.is_some() && fail_points.always_times_out() => {
             Err(Failure::max_time_expired())
         }
         _ => {

@@ -30,7 +30,7 @@ use crate::limits::{REPLY_BATCH_BYTES_MAX, UNCOUNTED_BYTES_MAX};
 use crate::security::{self, Identity};
 
 /// Logs a connection event at debug level. Builds the message only if that level is enabled.
-fn tell(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
+fn log_event(server: &Server, connection: i64, sentence: impl FnOnce() -> String) {
     let levels = server.diagnostics.log.levels();
     if levels.lets_through(Part::Network, Severity::Debug) {
         let notice = Notice::new(Severity::Debug, Part::Network, sentence());
@@ -74,7 +74,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
         next_request_id: 1,
         answered: None,
     };
-    tell(server, id, || format!("connection accepted from {peer}"));
+    log_event(server, id, || format!("connection accepted from {peer}"));
     let ended = {
         let running = pin!(connection.run());
         panics::catch_async(running).await
@@ -82,7 +82,7 @@ pub(crate) async fn serve(server: &Arc<Server>, stream: &TcpStream, peer: Socket
     if let Some(encrypted) = &connection.io.encrypted {
         encrypted.close(stream);
     }
-    tell(server, id, || {
+    log_event(server, id, || {
         let how = match &ended {
             Ok(Ok(()) | Err(Ending::Closed)) => "closed",
             Ok(Err(Ending::Io)) => "closed: socket error or timeout",
@@ -159,7 +159,7 @@ impl Connection<'_> {
         };
         let mongod = self.server.settings.mongod.as_ref();
         // Boxed so that the handshake's state does not enlarge every connection's future.
-        match Box::pin(encryption::agree(
+        match Box::pin(encryption::negotiate(
             encryption,
             mongod.is_some_and(|it| it.requires_client_certificate),
             self.io.stream,

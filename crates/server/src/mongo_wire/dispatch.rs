@@ -157,7 +157,7 @@ struct Context {
     /// Whether the client expects no reply (`moreToCome`).
     is_silent: bool,
     part: Part,
-    /// Whether the request opens or continues a change stream.
+    /// Whether the request opens a change stream, or is a `getMore` on a `Tail` cursor.
     reads_changes: bool,
     /// The log index of the last entry that the request wrote.
     written: Option<u64>,
@@ -247,7 +247,7 @@ async fn run(server: &Arc<Server>, session: &Session, request: Request<'_>) -> R
     if context.is_handshake {
         commands::hello::remember_client(&request, session);
     }
-    let (injected, cut) = match meet_fail_points(server, session, &request, &context).await {
+    let (injected, cut) = match apply_fail_points(server, session, &request, &context).await {
         ControlFlow::Continue(effects) => effects,
         ControlFlow::Break(reply) => return reply,
     };
@@ -312,7 +312,8 @@ fn check(
         .and_then(|()| replica_set::check_access(server, command, request))
 }
 
-/// Whether the request opens or continues a change stream.
+/// Whether the request opens a change stream, or is a `getMore` on a `Tail` cursor: a change
+/// stream, an oplog scan or a tailable cursor on a capped collection.
 fn reads_changes(server: &Server, command: &Command, request: &Request<'_>) -> bool {
     match request.target {
         RawBsonRef::Int64(cursor) if command.class == Class::GetMore => {
@@ -324,7 +325,7 @@ fn reads_changes(server: &Server, command: &Command, request: &Request<'_>) -> b
 
 /// Applies the fail points to a request. Returns `Break` with the reply if a fail point replaces
 /// the command.
-async fn meet_fail_points(
+async fn apply_fail_points(
     server: &Server,
     session: &Session,
     request: &Request<'_>,
@@ -338,7 +339,7 @@ async fn meet_fail_points(
         return ControlFlow::Break(reply);
     }
     let cut = match &server.fail_points {
-        Some(fail_points) if context.retryable => match fail_points.meet_write(request) {
+        Some(fail_points) if context.retryable => match fail_points.apply_to_write(request) {
             Ok(cut) => cut,
             Err(failure) => return ControlFlow::Break(failed(server, &failure, context)),
         },
@@ -511,7 +512,6 @@ async fn invoke(command: &'static Command, invocation: &Invocation<'_>) -> Resul
     let running = for_client(&invocation.session.operation, memory, work);
     let mut running = pin!(running);
     match invocation.context.deadline {
-        // `hello` waits on purpose; its own limit is `maxAwaitTimeMS`.
         Some(deadline) => match tokio::time::timeout_at(deadline.into(), &mut running).await {
             Ok(outcome) => outcome,
             Err(_) => {
@@ -595,7 +595,7 @@ pub(crate) async fn next_handshake(
 ) -> Reply {
     if let Some(fail_points) = &server.fail_points {
         let name = if watch.legacy { "isMaster" } else { "hello" };
-        let injected = fail_points.meet_command(name, session).await;
+        let injected = fail_points.apply_to_command(name, session).await;
         if let Some(reply) = injected_reply(server, &injected, &Context::HANDSHAKE) {
             return reply;
         }

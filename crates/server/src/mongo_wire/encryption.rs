@@ -19,7 +19,7 @@ use crate::limits::{IDLE_BUFFER_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT};
 
 /// The minimum interval between log lines about rejected connections, because any client could
 /// otherwise flood the log.
-const REFUSALS_TOLD_EVERY: Duration = Duration::from_secs(10);
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A client's TLS identity.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct Coder {
 /// Waits for the client's first bytes and runs the TLS handshake if they start one. Returns `None`
 /// for a permitted plaintext connection. Message bytes that were read are appended to `input`. The
 /// error is the reason for rejecting the client.
-pub(crate) async fn agree(
+pub(crate) async fn negotiate(
     encryption: &Encryption,
     requires_certificate: bool,
     stream: &TcpStream,
@@ -110,7 +110,7 @@ async fn accept_if_tls(
     let config = encryption.credentials.current().clients.clone();
     let mut session = Session::accept(config).map_err(io::Error::other)?;
     session.receive(&mut &start[..], input)?;
-    introduce(&mut session, stream, input).await?;
+    complete_handshake(&mut session, stream, input).await?;
     let subject = session.peer();
     Ok(Some(Agreed {
         client: TlsClient {
@@ -127,7 +127,7 @@ fn closed() -> io::Error {
     io::Error::other("the client closed the connection")
 }
 
-async fn introduce(
+async fn complete_handshake(
     session: &mut Session,
     stream: &TcpStream,
     first_bytes: &mut BytesMut,
@@ -229,7 +229,7 @@ struct Told {
 impl Refusals {
     pub(crate) fn tell(&self, notices: &Notices, peer: SocketAddr, reason: &str) {
         let mut told = self.0.lock();
-        if told.at.is_some_and(|at| at.elapsed() < REFUSALS_TOLD_EVERY) {
+        if told.at.is_some_and(|at| at.elapsed() < REFUSAL_LOG_INTERVAL) {
             told.untold += 1;
             return;
         }

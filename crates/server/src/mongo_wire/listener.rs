@@ -18,8 +18,8 @@ use crate::failure::{Code, Failure};
 use crate::limits::DISCONNECT_CHECK_PERIOD;
 
 /// Accepts clients, and interrupts the reads of those that disconnect, until the task is dropped.
-/// Drop it before calling [`Server::close_connections`]: the connections which that closes would be
-/// mistaken for disconnected clients.
+/// Drop the task before calling [`Server::close_connections`], or it would mistake the closed
+/// connections for disconnected clients.
 pub(crate) async fn accept(server: Arc<Server>, listener: ClientListeners) {
     tokio::join!(
         accept_connections(&server, listener),

@@ -33,7 +33,7 @@ fn kind(database: &str, collection: &str) -> Option<Kind> {
         (_, PROFILE) => Some(Kind::Profile),
         ("local", CONFIGURATION) => Some(Kind::Configuration),
         ("local", OPLOG) => Some(Kind::Oplog),
-        _ => system_version::is_meant(database, collection).then_some(Kind::Version),
+        _ => system_version::matches_namespace(database, collection).then_some(Kind::Version),
     }
 }
 

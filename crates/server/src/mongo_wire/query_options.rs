@@ -71,7 +71,7 @@ pub(crate) fn hint(request: &Request<'_>) -> Result<Option<Hint>, Failure> {
     // Ignore hints on `admin.system.version`. It lists an `_id` index, which dump tools hint, but
     // the collection is generated on read and has no real index.
     let collection = request.target.as_str().unwrap_or_default();
-    let is_generated = system_version::is_meant(request.database, collection);
+    let is_generated = system_version::matches_namespace(request.database, collection);
     Ok(Hint::parse(value)?.filter(|_| !is_generated))
 }
 

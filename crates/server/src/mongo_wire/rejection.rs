@@ -73,7 +73,7 @@ mod tests {
     use crate::failure::Code;
 
     #[tokio::test]
-    async fn both_forms_of_the_handshake_get_the_error() {
+    async fn op_msg_and_op_query_handshakes_get_the_error() {
         let failure = Failure::new(Code::Unauthorized, "the cause");
         for (opcode, reply_opcode, offset) in [
             (OP_MSG, OP_MSG, BODY_OFFSET),

@@ -51,7 +51,7 @@ impl CompatibilityVersion {
 }
 
 /// Whether the namespace is `admin.system.version`.
-pub(crate) fn is_meant(database: &str, collection: &str) -> bool {
+pub(crate) fn matches_namespace(database: &str, collection: &str) -> bool {
     database == DATABASE && collection == NAME
 }
 

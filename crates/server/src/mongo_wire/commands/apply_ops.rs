@@ -26,10 +26,10 @@ pub(super) static COMMAND: Command = Command {
 };
 
 /// Options that MongoDB has removed, with their error codes.
-const WITHDRAWN: [(&str, i32); 2] = [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
+const REMOVED_OPTIONS: [(&str, i32); 2] = [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
 
 /// Metadata fields of an entry, which are ignored.
-const CIRCUMSTANCES: &[&str] = &[
+const METADATA_FIELDS: &[&str] = &[
     "ts",
     "t",
     "h",
@@ -52,7 +52,7 @@ const VIEWS: &str = "system.views";
 fn prepare<'a>(invocation: &'a Invocation<'a>) -> Result<Prepared<'a>, Failure> {
     let request = &invocation.request;
     let entries = values::documents("applyOps", request.target)?;
-    for (option, code) in WITHDRAWN {
+    for (option, code) in REMOVED_OPTIONS {
         if request
             .field(option)?
             .is_some_and(|value| value != RawBsonRef::Boolean(false))
@@ -189,7 +189,7 @@ impl<'a> Operation<'a> {
                 "ui" => operation.uuid = value.as_binary().map(|uuid| uuid.bytes),
                 "b" => operation.upsert = values::boolean("b", value)?,
                 "o2" => {}
-                other if CIRCUMSTANCES.contains(&other) => {}
+                other if METADATA_FIELDS.contains(&other) => {}
                 other => return Err(unknown_field("OplogEntryBase", other)),
             }
         }

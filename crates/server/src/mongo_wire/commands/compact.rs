@@ -22,7 +22,7 @@ use crate::request::{Fields, Request, Type};
 use crate::security::{Needs, actions};
 
 /// The polling interval while the compaction runs.
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -44,7 +44,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let namespace = Namespace::new(request.database, request.collection()?);
         let force = request.boolean("force")?;
         let only_estimate = request.boolean("dryRun")?;
-        let least_bytes = least_bytes(request)?;
+        let free_space_target_bytes = free_space_target_bytes(request)?;
         if server.database.view().is_primary() && !force {
             return Err(Failure::new(
                 Code::IllegalOperation,
@@ -74,7 +74,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return Ok(fields.into());
         }
         let before = server.database.node().metrics().engine.disk_bytes;
-        if least_bytes.is_none_or(|least| estimate >= least) {
+        if free_space_target_bytes.is_none_or(|least| estimate >= least) {
             compact(invocation).await?;
         }
         let after = server.database.node().metrics().engine.disk_bytes;
@@ -118,12 +118,12 @@ async fn compact(invocation: &Invocation<'_>) -> Result<(), Failure> {
             server.diagnostics.notices.say(Part::Storage, sentence);
             has_said = true;
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_PERIOD).await;
     }
 }
 
 /// `freeSpaceTargetMB` in bytes: the compaction is skipped if it would free less.
-fn least_bytes(request: &Request<'_>) -> Result<Option<u64>, Failure> {
+fn free_space_target_bytes(request: &Request<'_>) -> Result<Option<u64>, Failure> {
     let Some(value) = request.field("freeSpaceTargetMB")? else {
         return Ok(None);
     };

@@ -25,7 +25,7 @@ use crate::diagnostics::cluster_status;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::changes::{
-    ANSWER_TIMEOUT, change_members, confirm, explain, leading, raise_version, refused,
+    ANSWER_TIMEOUT, change_members, confirm, explain, leading, increment_config_version, refused,
     require_member, settled, under_way,
 };
 use crate::mongo_wire::server::Server;
@@ -104,12 +104,12 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let (remove, gone): (BTreeSet<NodeId>, BTreeSet<NodeId>) = named
             .into_iter()
             .partition(|id| status.membership.members.contains_key(id));
-        require_given_out(&status, &gone)?;
+        require_assigned_ids(&status, &gone)?;
         require_default_mode(server, &status, &remove)?;
         let mut fields = DocumentWriter::new();
         if let Some(first) = remove.first() {
             if remove.contains(&status.id) {
-                give_up_lead(server, &status, &remove).await?;
+                transfer_to_remaining_voter(server, &status, &remove).await?;
                 // The client retries on the successor, which removes this member.
                 return Err(database::ErrorKind::NotLeader.into());
             }
@@ -122,7 +122,7 @@ fn run_remove<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             };
             fields.i64("index", number(change_members(server, change).await?));
         }
-        raise_version(server).await?;
+        increment_config_version(server).await?;
         put_ids(&mut fields, "removed", &remove);
         put_ids(&mut fields, "gone", &gone);
         Ok(fields.into())
@@ -144,7 +144,7 @@ fn run_promote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             let change = MembershipChange::Promote(id);
             fields.i64("index", number(change_members(server, change).await?));
         }
-        raise_version(server).await?;
+        increment_config_version(server).await?;
         fields.bool("already", already);
         Ok(fields.into())
     })
@@ -174,7 +174,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                     id.0
                 )));
             }
-            give_up_lead(server, &status, &BTreeSet::from([id])).await?;
+            transfer_to_remaining_voter(server, &status, &BTreeSet::from([id])).await?;
             // The client retries on the successor, which demotes this member.
             return Err(database::ErrorKind::NotLeader.into());
         }
@@ -185,7 +185,7 @@ fn run_demote<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         } else {
             fields.i64("index", number(change_members(server, change).await?));
         }
-        raise_version(server).await?;
+        increment_config_version(server).await?;
         fields.bool("already", already);
         Ok(fields.into())
     })
@@ -241,7 +241,7 @@ fn id_of(field: &str, value: RawBsonRef<'_>) -> Result<NodeId, Failure> {
 }
 
 /// Rejects ids that were never assigned. Removing a former member again is not an error.
-fn require_given_out(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(), Failure> {
+fn require_assigned_ids(status: &NodeStatus, gone: &BTreeSet<NodeId>) -> Result<(), Failure> {
     let never = |id: &&NodeId| id.0 >= status.membership.next_node_id || id.0 == 0;
     match gone.iter().find(never) {
         Some(id) => require_member(status, *id),
@@ -297,7 +297,7 @@ fn require_successor(status: &NodeStatus, to: NodeId) -> Result<(), Failure> {
 }
 
 /// Transfers leadership to one of the remaining voters.
-async fn give_up_lead(
+async fn transfer_to_remaining_voter(
     server: &Arc<Server>,
     status: &NodeStatus,
     remove: &BTreeSet<NodeId>,

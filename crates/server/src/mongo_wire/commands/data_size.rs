@@ -71,7 +71,7 @@ impl Limits {
         })
     }
 
-    fn are_passed(&self, size: &Size) -> bool {
+    fn are_exceeded_by(&self, size: &Size) -> bool {
         let passed = |limit: Option<i64>, count: u64| {
             limit.is_some_and(|limit| {
                 u64::try_from(limit).is_ok_and(|limit| count > limit) || limit < 0
@@ -224,7 +224,7 @@ fn count(snapshot: &Snapshot, find: FindRequest, limits: &Limits) -> Result<Size
     for row in rows {
         size.bytes += row?.as_bytes().len() as u64;
         size.documents += 1;
-        if limits.are_passed(&size) {
+        if limits.are_exceeded_by(&size) {
             size.is_cut = true;
             break;
         }

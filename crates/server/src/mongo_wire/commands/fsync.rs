@@ -16,7 +16,7 @@ use crate::request::{Fields, Type};
 use crate::security::{Needs, actions};
 
 /// The default time that the lock waits for writes in progress.
-const PATIENCE_DEFAULT: Duration = Duration::from_secs(90);
+const LOCK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(90);
 
 pub(super) static COMMAND: Command = Command {
     fields: Some(Fields {
@@ -51,7 +51,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
                 let ms = values::integer("fsyncLockAcquisitionTimeoutMillis", value)?;
                 Duration::from_millis(u64::try_from(ms).unwrap_or_default())
             }
-            None => PATIENCE_DEFAULT,
+            None => LOCK_TIMEOUT_DEFAULT,
         };
         let mut fields = DocumentWriter::new();
         if !request.boolean("lock")? {

@@ -105,7 +105,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         }
         write_compression(request.body, &mut fields)?;
         write_mechanisms(invocation, &mut fields)?;
-        write_first_step(invocation, &mut fields).await;
+        write_speculative_authentication(invocation, &mut fields).await;
         let stream = (known.is_some() && request.exhaust_allowed).then_some(Watch {
             legacy,
             seen: view.counter,
@@ -138,7 +138,7 @@ fn view_for(server: &Server, session: &Session) -> Arc<View> {
 
 /// Name prefixes of the drivers that scan the topology only once: single-threaded drivers, and
 /// those built on them, such as PHP's.
-const LOOK_ONCE: [&str; 3] = ["mongoc", "MongoDB Perl Driver", "mongo-ruby-driver"];
+const SINGLE_SCAN_DRIVERS: [&str; 3] = ["mongoc", "MongoDB Perl Driver", "mongo-ruby-driver"];
 
 /// Records the client's handshake metadata: its application name (which fail points match), whether
 /// it supports `helloOk`, and whether it scans the topology only once.
@@ -157,7 +157,7 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         .is_ok_and(|version| version.is_none())
     {
         let looks_once = match name("driver") {
-            Some(driver) => LOOK_ONCE.iter().any(|name| driver.starts_with(name)),
+            Some(driver) => SINGLE_SCAN_DRIVERS.iter().any(|name| driver.starts_with(name)),
             None => !session.hello_ok.load(Ordering::Relaxed),
         };
         session.looks_once.fetch_or(looks_once, Ordering::Relaxed);
@@ -231,7 +231,7 @@ fn write_mechanisms(
 
 /// Answers `speculativeAuthenticate`, if present. On failure the field is omitted, so the client
 /// authenticates normally and gets the error then.
-async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWriter) {
+async fn write_speculative_authentication(invocation: &Invocation<'_>, fields: &mut DocumentWriter) {
     let Ok(Some(first)) = invocation.request.document("speculativeAuthenticate") else {
         return;
     };
@@ -244,7 +244,7 @@ async fn write_first_step(invocation: &Invocation<'_>, fields: &mut DocumentWrit
         return;
     }
     let database = first.get_str("db").unwrap_or("admin");
-    if let Ok(Some(step)) = sasl::begin_early(invocation, first, database) {
+    if let Ok(Some(step)) = sasl::begin_speculative(invocation, first, database) {
         fields.open_document("speculativeAuthenticate");
         sasl::write(&step, fields);
         fields.close();

@@ -38,7 +38,7 @@ fn run<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         let name = request.collection()?;
         let namespace = Namespace::new(request.database, name);
         let snapshot = read_point::snapshot(invocation).await?;
-        if system_version::is_meant(request.database, name) {
+        if system_version::matches_namespace(request.database, name) {
             return batches::of_documents(invocation, name, vec![system_version::id_index()]);
         }
         if member_collections::size(invocation.server, request.database, name).is_some() {

@@ -56,8 +56,8 @@ const fn filter_command(name: &'static str, help: &'static str, run: Run) -> Com
 fn clear<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         if let Some((snapshot, collection)) = target(invocation).await? {
-            let like = like(&invocation.request, &collection)?;
-            query::forget_plans(&snapshot, &collection.namespace, like)?;
+            let shape_query = shape_query(&invocation.request, &collection)?;
+            query::forget_plans(&snapshot, &collection.namespace, shape_query)?;
         }
         Ok(DocumentWriter::new().into())
     })
@@ -69,9 +69,9 @@ fn set_filter<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
             return Err(Failure::bad_value("no such collection"));
         };
         let allowed = allowed_indexes(&invocation.request)?;
-        let like = like(&invocation.request, &collection)?;
-        let like = like.ok_or_else(|| Failure::bad_value("required field query missing"))?;
-        query::set_index_filter(&snapshot, &collection, like, allowed)?;
+        let shape_query = shape_query(&invocation.request, &collection)?;
+        let shape_query = shape_query.ok_or_else(|| Failure::bad_value("required field query missing"))?;
+        query::set_index_filter(&snapshot, &collection, shape_query, allowed)?;
         Ok(DocumentWriter::new().into())
     })
 }
@@ -93,8 +93,8 @@ fn list_filters<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 fn clear_filters<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
     Box::pin(async move {
         if let Some((snapshot, collection)) = target(invocation).await? {
-            let like = like(&invocation.request, &collection)?;
-            query::clear_index_filters(&snapshot, &collection, like)?;
+            let shape_query = shape_query(&invocation.request, &collection)?;
+            query::clear_index_filters(&snapshot, &collection, shape_query)?;
         }
         Ok(DocumentWriter::new().into())
     })
@@ -116,7 +116,7 @@ async fn target(
 }
 
 /// The query whose shape the command selects; `None` selects all shapes.
-fn like(
+fn shape_query(
     request: &Request<'_>,
     collection: &CollectionEntry,
 ) -> Result<Option<FindRequest>, Failure> {

@@ -53,7 +53,7 @@ fn start<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
 }
 
 /// Starts speculative authentication for a handshake; `None` if the user needs another mechanism.
-pub(super) fn begin_early(
+pub(super) fn begin_speculative(
     invocation: &Invocation<'_>,
     options: &RawDocument,
     database: &str,

@@ -1,6 +1,6 @@
 //! `shutdown`: stops this member as SIGTERM does, and closes the connection without a reply.
 //!
-//! Without `force`, a primary keeps running unless it can step down.
+//! Without `force`, a primary keeps running unless it can step down or is the only voter.
 
 use std::time::Duration;
 

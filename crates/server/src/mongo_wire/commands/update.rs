@@ -132,7 +132,8 @@ pub(super) fn parse(statement: &RawDocument) -> Result<BulkStatement, Failure> {
     Ok(BulkStatement::Update(parsed, constants))
 }
 
-/// Checks the type of an update: a wrong one fails the whole command, not only its statement.
+/// Checks that an update is a document or a pipeline. Any other type fails the whole command, not
+/// only its statement.
 pub(super) fn modification(value: RawBsonRef<'_>) -> Result<bson::RawBson, Failure> {
     match value {
         RawBsonRef::Document(_) | RawBsonRef::Array(_) => Ok(value.into()),

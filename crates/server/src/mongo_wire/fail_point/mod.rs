@@ -22,7 +22,7 @@ pub(crate) use self::transactional_write::WriteCut;
 #[derive(Debug, Default)]
 pub(crate) struct FailPoints {
     fail_command: Mutex<Option<FailCommand>>,
-    /// Fails the next `getMore`, which closes its cursor.
+    /// `failGetMoreAfterCursorCheckout`: fails a `getMore`, which closes its cursor.
     fail_batch: Mutex<Option<FailCommand>>,
     transactional_write: Mutex<Option<TransactionalWrite>>,
     /// Whether `maxTimeAlwaysTimeOut` is on: every command that has a time limit times out.
@@ -120,7 +120,7 @@ impl FailPoints {
     }
 
     /// Applies `onPrimaryTransactionalWrite` to a retryable write that is about to run.
-    pub(crate) fn meet_write(&self, request: &Request<'_>) -> Result<WriteCut, Failure> {
+    pub(crate) fn apply_to_write(&self, request: &Request<'_>) -> Result<WriteCut, Failure> {
         let mut slot = self.transactional_write.lock();
         match (slot.as_mut(), request.options.stamp()) {
             (Some(point), Some(stamp)) => Ok(point.meet(stamp, request.statements()?)),
@@ -129,7 +129,7 @@ impl FailPoints {
     }
 
     /// Applies `failGetMoreAfterCursorCheckout`. Its error gets the usual labels for its code.
-    pub(crate) fn meet_batch(&self) -> Result<(), Failure> {
+    pub(crate) fn apply_to_get_more(&self) -> Result<(), Failure> {
         let mut slot = self.fail_batch.lock();
         let error = slot
             .as_mut()
@@ -144,24 +144,24 @@ impl FailPoints {
     }
 
     /// Whether `maxTimeAlwaysTimeOut` is on.
-    pub(crate) fn time_is_always_out(&self) -> bool {
+    pub(crate) fn always_times_out(&self) -> bool {
         self.max_time_always_out.load(Ordering::Relaxed)
     }
 
     /// Applies `failCommand` and `maxTimeAlwaysTimeOut` to a command that is about to run. Sleeps
     /// if `blockConnection` is set.
     pub(crate) async fn meet(&self, request: &Request<'_>, session: &Session) -> FailPointEffect {
-        if request.options.max_time_ms.is_some() && self.time_is_always_out() {
+        if request.options.max_time_ms.is_some() && self.always_times_out() {
             return FailPointEffect {
                 failure: Some(Failure::max_time_expired()),
                 ..FailPointEffect::default()
             };
         }
-        self.meet_command(request.name, session).await
+        self.apply_to_command(request.name, session).await
     }
 
     /// Applies `failCommand` to a command of this name.
-    pub(crate) async fn meet_command(&self, name: &str, session: &Session) -> FailPointEffect {
+    pub(crate) async fn apply_to_command(&self, name: &str, session: &Session) -> FailPointEffect {
         let Some(found) = self.take(name, session) else {
             return FailPointEffect::default();
         };

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn breaks_once_after_all_statements() {
+    fn closes_the_connection_after_all_statements_but_not_on_retry() {
         let mut point = TransactionalWrite::parse(Mode::AlwaysOn, &rawdoc! {}).expect("sound data");
         assert_eq!(point.meet(stamp(1), 3), cut(3, true));
         assert_eq!(
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn breaks_before_the_statement_it_skipped_to() {
+    fn fail_before_commit_stops_before_the_triggering_statement() {
         let data = rawdoc! {"failBeforeCommitExceptionCode": 1};
         let mut point = TransactionalWrite::parse(Mode::Skip(1), &data).expect("sound data");
         assert_eq!(point.meet(stamp(1), 3), cut(1, true));

@@ -6,8 +6,9 @@
 //! that the leader writes only rows that it fetched from a member's address as recorded in its own
 //! membership.
 //!
-//! No request is repeated, so no row is lost or written twice. After an error or a kill, the secondary
-//! cancels the job and waits for its end, so that nothing is written after the client's reply.
+//! A failed request is never retried, so no row is lost or written twice. After an error or a kill,
+//! the secondary cancels the job and waits for its end, so that nothing is written after the
+//! client's reply.
 
 mod leader;
 mod secondary;

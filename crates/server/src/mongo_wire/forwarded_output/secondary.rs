@@ -103,13 +103,13 @@ async fn wait_applied(invocation: &Invocation<'_>, index: u64) -> bool {
         if let Ok(applied) = tokio::time::timeout(KILL_POLL_TIME, &mut applied).await {
             return applied.is_ok();
         }
-        if must_end(invocation) || started.elapsed() >= APPLY_TIMEOUT {
+        if is_killed_or_expired(invocation) || started.elapsed() >= APPLY_TIMEOUT {
             return false;
         }
     }
 }
 
-fn must_end(invocation: &Invocation<'_>) -> bool {
+fn is_killed_or_expired(invocation: &Invocation<'_>) -> bool {
     invocation.context.caller.is_killed() || invocation.context.is_out_of_time()
 }
 
@@ -180,7 +180,7 @@ async fn outcome(invocation: &Invocation<'_>, leader: &Partner) -> Result<Outcom
         if reply != PENDING {
             return decode(&reply).map_err(lost);
         }
-        if must_end(invocation) {
+        if is_killed_or_expired(invocation) {
             // Canceling fails if the job has just ended; the next request then gets its outcome.
             let _ = leader.request(server, Step::Cancel).await;
         }

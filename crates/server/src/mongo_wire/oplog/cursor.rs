@@ -179,9 +179,9 @@ impl OplogCursor {
         if let Some(time) = bounds.last {
             end = end.min(locate(context, time).await?.after + 1);
         }
-        // Date the initial no-op entry. If no change before `start` has an earlier time, records
-        // from before the cluster clock started may still precede it, so use the history's
-        // beginning.
+        // Choose the time of the initial no-op entry. `start.previous` is only an upper bound on
+        // the times before `start`, where records from before the cluster clock started may lie.
+        // If that bound is not below the requested time, use the history's beginning instead.
         let oldest = match bounds.first {
             Some(time) if time <= start.previous => locate(context, timestamp_of(0)).await?,
             _ => start,

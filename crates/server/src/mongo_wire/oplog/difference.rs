@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_nested_as_the_document_is() {
+    fn a_diff_rebuilt_from_paths_mirrors_the_document_nesting() {
         let before = doc! {"_id": 1, "a": {"b": 1, "c": 2}, "l": [1, 2, 3, 4], "m": [1, 2], "z": 1};
         let after = doc! {"_id": 1, "a": {"b": 5}, "l": [1, 9, 3, 4, 5], "m": [1], "n": {"x": 1}};
         let difference = Difference::between(&raw(before), &raw(after)).expect("they differ");

@@ -12,7 +12,7 @@ use database::values;
 use crate::failure::{Code, Failure};
 
 /// The exclusive limit on an array index in a diff. MongoDB does not pad an array beyond it.
-const PLACE_MAX: usize = 1_500_000;
+const ARRAY_INDEX_MAX: usize = 1_500_000;
 /// A `$slice` count that exceeds the length of any array.
 const REST: i32 = i32::MAX;
 
@@ -169,7 +169,7 @@ fn in_array(
                 member.push(literal);
             }
             (true, RawBsonRef::Document(changes)) => {
-                member.push(changed_member(place, changes, input, depth)?);
+                member.push(changed_element(place, changes, input, depth)?);
             }
             (true, _) => return Err(unexpected("s", "array")),
         }
@@ -186,7 +186,7 @@ fn in_array(
 
 /// An expression for the updated element at `place`, which is unchanged if its type does not match
 /// the diff.
-fn changed_member(
+fn changed_element(
     place: usize,
     changes: &RawDocument,
     input: &str,
@@ -224,7 +224,7 @@ fn place(name: &str) -> Result<usize, Failure> {
     let digits = name.strip_prefix(['u', 's']);
     let place = digits.and_then(|digits| digits.parse().ok());
     place
-        .filter(|place| *place < PLACE_MAX)
+        .filter(|place| *place < ARRAY_INDEX_MAX)
         .ok_or_else(|| unexpected(name, "array"))
 }
 
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_are_applied_to_what_is_there() {
+    fn diffs_apply_to_the_current_document_and_skip_mismatched_fields() {
         let document =
             doc! { "_id": 1, "a": { "b": 1, "c.d": 2, "$e": 3 }, "l": [1, { "x": 1 }, 3], "z": 1 };
         for (change, expected) in [
@@ -306,7 +306,7 @@ mod tests {
     proptest! {
         /// Applying an update's diff to the old document yields the new one.
         #[test]
-        fn what_is_told_can_be_done_again(before in value(), after in value()) {
+        fn replaying_a_diff_yields_the_updated_document(before in value(), after in value()) {
             let (before, after) = (doc! { "_id": "x".repeat(64), "v": before }, doc! { "_id": "x".repeat(64), "v": after });
             if let Some(told) = Diff::between(&raw(&before), &raw(&after)) {
                 let told = Document::try_from(told.as_document()).expect("sound");

@@ -187,7 +187,7 @@ async fn propose(server: &Server, change: MembershipChange) -> Result<u64, Failu
 /// Increments the version of the replica set configuration, if there is one, so that a
 /// `replSetReconfig` based on the earlier configuration fails. The caller must hold
 /// [`Server::reconfiguring`].
-pub(crate) async fn raise_version(server: &Server) -> Result<(), Failure> {
+pub(crate) async fn increment_config_version(server: &Server) -> Result<(), Failure> {
     let is_configured = |status: &NodeStatus| status.members().any(|it| it.1.configured.is_some());
     if !is_configured(&server.database.status()) {
         return Ok(());

@@ -253,7 +253,7 @@ fn tags(document: &RawDocument) -> Result<Tags, Failure> {
     for element in values::given(document, &[]) {
         let (name, value) = element?;
         let value = values::string(&format!("tags.{}", bounded_name(name)), value)?;
-        let added = tags.add(&format!("{}={value}", plain(name)?));
+        let added = tags.add(&format!("{}={value}", without_separators(name)?));
         added.map_err(|error| invalid(format!("tags: {error}")))?;
     }
     Ok(tags)
@@ -266,9 +266,9 @@ fn modes(document: &RawDocument) -> Result<WriteConcernModes, Failure> {
         let mut counts = Vec::new();
         for element in values::given(values::document(name, value)?, &[]) {
             let (tag, count) = element?;
-            counts.push(format!("{}:{}", plain(tag)?, values::integer(tag, count)?));
+            counts.push(format!("{}:{}", without_separators(tag)?, values::integer(tag, count)?));
         }
-        let added = modes.add(&format!("{}={}", plain(name)?, counts.join(",")));
+        let added = modes.add(&format!("{}={}", without_separators(name)?, counts.join(",")));
         added.map_err(|error| invalid(format!("getLastErrorModes: {error}")))?;
     }
     Ok(modes)
@@ -276,7 +276,7 @@ fn modes(document: &RawDocument) -> Result<WriteConcernModes, Failure> {
 
 /// Rejects a tag or mode name that contains `=`, `:` or `,`, the separators of the text format in
 /// which `node` parses tags and modes.
-fn plain(name: &str) -> Result<&str, Failure> {
+fn without_separators(name: &str) -> Result<&str, Failure> {
     if name.contains(['=', ':', ',']) {
         let error = TagError::Characters(bounded_name(name).to_owned());
         return Err(invalid(error.to_string()));

@@ -113,7 +113,7 @@ impl Action {
     }
 
     /// The error for a configuration under which this member could not be the primary.
-    fn unseated(self, code: Code, reason: &str) -> Failure {
+    fn not_electable_error(self, code: Code, reason: &str) -> Failure {
         match self {
             Action::Initiate { .. } => invalid(format!("{reason}; initiate on another member")),
             Action::Reconfigure { .. } => {
@@ -345,8 +345,8 @@ fn check_seats(
     }
     match seats.iter().position(|it| it.member() == Some(status.id)) {
         Some(own) if seats[own].config.priority > 0.0 => Ok(own),
-        Some(_) => Err(action.unseated(Code::NodeNotElectable, NOT_ELECTABLE)),
-        None => Err(action.unseated(Code::NodeNotFound, NOT_LISTED)),
+        Some(_) => Err(action.not_electable_error(Code::NodeNotElectable, NOT_ELECTABLE)),
+        None => Err(action.not_electable_error(Code::NodeNotFound, NOT_LISTED)),
     }
 }
 

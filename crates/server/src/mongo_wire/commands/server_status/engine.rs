@@ -16,7 +16,7 @@ pub(super) fn write_engine(_: &Source<'_>, fields: &mut DocumentWriter) {
 /// Writes the `wiredTiger` statistics that this engine has an equivalent for, since tools read
 /// them. The cache is the block cache plus the memtables, dirty bytes are the memtables, and a
 /// checkpoint is a flush.
-pub(super) fn write_counterparts(source: &Source<'_>, fields: &mut DocumentWriter) {
+pub(super) fn write_wired_tiger(source: &Source<'_>, fields: &mut DocumentWriter) {
     let (engine, log) = (&source.metrics.engine, &source.metrics.log);
     let limits = source.server.settings.memory.parts();
     let limit = |part| limits.iter().find(|(name, _)| *name == part).map(|it| it.1);

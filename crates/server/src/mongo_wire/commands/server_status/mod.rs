@@ -62,7 +62,7 @@ const SECTIONS: &[(&str, WriteSection)] = &[
     ("repl", replication::write_members),
     ("storageEngine", engine::write_engine),
     ("transactions", operations::write_transactions),
-    ("wiredTiger", engine::write_counterparts),
+    ("wiredTiger", engine::write_wired_tiger),
     ("mem", process::write_memory),
     ("metrics", metrics::write),
 ];

@@ -33,10 +33,11 @@
 //! or id, refuses the other's pre-vote.
 //!
 //! A leader steps down if it hears from no quorum for the maximum election timeout (check-quorum),
-//! or if its disk stalls for four such timeouts. When the leader's connection is reset, its
-//! followers consider it unreachable and campaign within two ticks, with quick retries. If the
-//! leader is in fact alive, the leader and its connected followers refuse the pre-votes, and its
-//! next heartbeat ends the campaign.
+//! or if its disk stalls for four such timeouts while another voter's disk is ahead. When the
+//! leader's connection is reset, its followers consider it unreachable and campaign within two
+//! ticks (later at a lower priority), with quick retries. If the leader is in fact alive, the
+//! leader and its connected followers refuse the pre-votes, and its next heartbeat ends the
+//! campaign.
 //!
 //! Timeouts grow with the measured round trips to the leader and the voters ([`Input::RoundTrip`]).
 //! They also grow, within bounds, after a leader that was presumed dead returns or the local disk

@@ -101,7 +101,8 @@ impl Log {
     }
 
     /// The highest index at or below `index` whose term is at most `term`: the best guess at where
-    /// this log matches another log that has `term` at `index`. `None` if that point was compacted.
+    /// this log matches another log that has `term` at `index`. `None` if that point was compacted,
+    /// except that an `index` before `start` is returned unchanged.
     pub(crate) fn last_index_with_term_at_most(
         &self,
         index: LogIndex,

@@ -396,8 +396,8 @@ impl Replica {
                 abstains,
                 applied: _,
             } => {
-                self.heard_of_disk(from, disk_full);
-                self.heard_of_abstention(from, abstains);
+                self.record_disk_state(from, disk_full);
+                self.record_abstention(from, abstains);
                 self.heartbeat_replied(from, read_round);
             }
             Message::ReadIndexRequest { request } => self.read_index_requested(from, request),
@@ -434,14 +434,14 @@ impl Replica {
     // ---- the end of a wake-up ----
 
     fn finish(&mut self, before: Option<Status>) -> Effects {
-        self.hand_to_disk();
+        self.issue_persist();
         self.release();
         self.out.status_changed = before.is_none_or(|before| before != self.status());
         self.out.sync_position = self.durability.issued_position();
         std::mem::take(&mut self.out)
     }
 
-    fn hand_to_disk(&mut self) {
+    fn issue_persist(&mut self) {
         // Cap the persisted commit index at the durable index. Otherwise a torn write could keep
         // the commit index and lose the entries.
         let commit = self

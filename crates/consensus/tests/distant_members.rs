@@ -112,7 +112,7 @@ fn check_quorum_follows_the_round_trip_unless_the_timeout_is_fixed() {
 }
 
 #[test]
-fn the_promise_behind_a_lease_does_not_depend_on_a_measurement() {
+fn with_leases_the_vote_refusal_period_is_independent_of_the_round_trip() {
     for ticks in [0, FAR] {
         let mut replica = tuned(|config| config.lease_ticks = Some(12));
         measure(&mut replica, TWO, ticks);
@@ -175,7 +175,7 @@ fn a_distant_non_voter_keeps_its_leader_and_its_reads_through_a_retransmission()
 }
 
 #[test]
-fn a_non_voter_that_gave_up_on_a_live_leader_waits_longer() {
+fn a_non_voter_lengthens_its_timeout_after_a_false_timeout() {
     let mut replica = replica_of(four_members_with_non_voter(ONE), 1, &[]);
     heartbeat(&mut replica);
     for kept in [None, Some(TWO)] {
@@ -246,7 +246,7 @@ fn a_pre_vote_is_repeated_and_a_grant_overrides_a_refusal() {
 }
 
 #[test]
-fn a_pre_candidate_that_hears_no_answers_cannot_hold_back_the_others() {
+fn a_pre_candidate_that_receives_no_replies_cannot_block_other_campaigns() {
     let mut replica = replica_of(voters(3), 1, &[]);
     measure(&mut replica, THREE, FAR);
     let last = position(0, 0);
@@ -259,7 +259,7 @@ fn a_pre_candidate_that_hears_no_answers_cannot_hold_back_the_others() {
 }
 
 #[test]
-fn a_follower_that_misses_the_leader_campaigns_in_place_of_a_shorter_log() {
+fn a_follower_with_a_silent_leader_campaigns_after_refusing_a_shorter_log() {
     for (silent, role) in [
         (TIMEOUT - 1, RoleName::Follower),
         (TIMEOUT, RoleName::PreCandidate),

@@ -71,7 +71,7 @@ fn search(name: &str, world: World, scenario: Scenario, states_max: usize) -> bo
 }
 
 /// A scenario in which any node may time out, crash, or have a slow disk.
-fn anybody() -> Scenario {
+fn faults_on_any_node() -> Scenario {
     Scenario {
         changes: vec![],
         time_out: vec![0, 1, 2],
@@ -122,7 +122,7 @@ fn two_candidates() {
             ..Budget::default()
         },
     );
-    explore("two candidates", world, anybody());
+    explore("two candidates", world, faults_on_any_node());
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_proposal_and_connections_that_are_reset() {
         resets: 2,
         ..Budget::default()
     });
-    exhaust("a proposal and reset connections", world, anybody());
+    exhaust("a proposal and reset connections", world, faults_on_any_node());
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn two_proposals_a_change_of_leader_a_crash_and_a_partition() {
         lags: 1,
         ..Budget::default()
     });
-    explore("two proposals, two leaders, a crash", world, anybody());
+    explore("two proposals, two leaders, a crash", world, faults_on_any_node());
 }
 
 /// The scenario of Figure 8 of the Raft paper, starting with logs that already conflict at index 2.
@@ -298,13 +298,13 @@ fn a_joint_change_and_a_change_of_leader() {
     });
     let scenario = Scenario {
         changes: reconfigure(&[3], 2),
-        ..anybody()
+        ..faults_on_any_node()
     };
     exhaust("a joint change and two leaders", world, scenario);
 }
 
 #[test]
-fn a_leader_that_leaves_in_a_joint_change() {
+fn a_leader_that_is_removed_in_a_joint_change() {
     let world = led(&membership(&[1, 2], &[3])).with_budget(Budget {
         changes: 1,
         timeouts: 1,
@@ -314,7 +314,7 @@ fn a_leader_that_leaves_in_a_joint_change() {
     });
     let scenario = Scenario {
         changes: reconfigure(&[3], 1),
-        ..anybody()
+        ..faults_on_any_node()
     };
     explore("a leader that leaves", world, scenario);
 }
@@ -322,7 +322,7 @@ fn a_leader_that_leaves_in_a_joint_change() {
 /// The old and the new voters are disjoint, so only the joint membership makes their quorums
 /// overlap.
 #[test]
-fn a_lone_voter_that_leaves_to_two_others_and_crashes() {
+fn a_sole_voter_is_replaced_by_two_others_and_crashes() {
     let world = led(&membership(&[1], &[2, 3])).with_budget(Budget {
         changes: 1,
         timeouts: 1,
@@ -341,7 +341,7 @@ fn a_lone_voter_that_leaves_to_two_others_and_crashes() {
 }
 
 #[test]
-fn a_lone_voter_that_leaves_to_two_others_who_campaign() {
+fn a_sole_voter_is_replaced_by_two_others_that_campaign() {
     let world = led(&membership(&[1], &[2, 3])).with_budget(Budget {
         changes: 1,
         timeouts: 2,

@@ -135,12 +135,12 @@ impl Script {
                 self.cluster
                     .step(words.node(1), Input::TransferLeadership { to });
             }
-            _ => return self.surroundings(words),
+            _ => return self.environment_command(words),
         }
         true
     }
 
-    fn surroundings(&mut self, words: &Words<'_>) -> bool {
+    fn environment_command(&mut self, words: &Words<'_>) -> bool {
         match words.plain(0) {
             "cut" => {
                 self.cluster.cut.insert((words.node(1), words.node(2)));

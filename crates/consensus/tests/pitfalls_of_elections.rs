@@ -240,7 +240,7 @@ fn a_killed_leader_is_replaced_within_a_few_ticks() {
 }
 
 #[test]
-fn nothing_a_peer_says_panics() {
+fn arbitrary_peer_messages_cause_no_panic() {
     let mut state = 1_u64;
     let mut roll = |sides: u64| {
         state ^= state << 13;
@@ -316,7 +316,7 @@ fn nothing_a_peer_says_panics() {
 }
 
 #[test]
-fn no_vote_goes_to_a_log_that_is_less_complete() {
+fn a_candidate_with_a_less_up_to_date_log_gets_no_vote() {
     for (last, deserves) in [
         (position(9, 1), false),
         (position(1, 2), false),
@@ -357,7 +357,7 @@ fn one_term_one_vote() {
 }
 
 #[test]
-fn who_hears_a_leader_refuses_others_but_not_its_chosen_successor() {
+fn a_follower_with_a_live_leader_votes_only_in_a_leadership_transfer() {
     let mut follower = replica_of(voters(3), 1, &[]);
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
@@ -380,7 +380,7 @@ fn who_hears_a_leader_refuses_others_but_not_its_chosen_successor() {
 }
 
 #[test]
-fn who_lost_its_connection_to_the_leader_grants_a_pre_vote_at_once() {
+fn a_follower_disconnected_from_the_leader_grants_a_pre_vote_at_once() {
     let mut follower = replica_of(voters(3), 1, &[]);
     let heartbeat = || Message::Heartbeat {
         commit: LogIndex(0),
@@ -419,7 +419,7 @@ fn who_lost_its_connection_to_the_leader_grants_a_pre_vote_at_once() {
 }
 
 #[test]
-fn a_leader_whose_large_message_is_still_arriving_is_not_given_up() {
+fn a_follower_does_not_time_out_while_a_large_message_is_arriving() {
     let mut follower = replica_of(voters(3), 1, &[1]);
     let _ = append(&mut follower, 1, position(1, 1), Vec::new(), 1);
     let patience = 10 * Config::new(ONE, 1).election_ticks_max;

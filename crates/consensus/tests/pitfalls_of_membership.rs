@@ -97,7 +97,7 @@ fn reads_are_confirmed_by_both_halves_of_a_joint_membership() {
 }
 
 #[test]
-fn a_leader_out_of_touch_with_one_half_steps_down() {
+fn a_leader_that_cannot_reach_one_half_of_a_joint_membership_steps_down() {
     let mut leader = joint();
     let won = win(&mut leader, &[TWO, FOUR]);
     let _ = sync(&mut leader, &won);
@@ -112,7 +112,7 @@ fn a_leader_out_of_touch_with_one_half_steps_down() {
 }
 
 #[test]
-fn a_snapshot_of_a_joint_membership_is_a_joint_membership() {
+fn a_snapshot_installs_a_joint_membership_that_the_next_leader_ends() {
     let mut follower = replica_of(voters(3), 1, &[1]);
     let halves = membership(&[1, 2, 3, 4], &[1, 2, 4], Some(&[1, 2, 3]));
     let meta = SnapshotMeta {
@@ -195,7 +195,7 @@ fn a_leader_that_was_removed_takes_no_more_proposals() {
 }
 
 #[test]
-fn what_is_under_way_to_a_follower_is_bounded_in_bytes() {
+fn the_bytes_in_flight_to_a_follower_are_bounded() {
     let config = Config {
         inflight_bytes_max: 1_000,
         inflight_messages_max: 1_000,
@@ -248,7 +248,7 @@ fn a_lower_priority_waits_longer() {
 }
 
 #[test]
-fn leadership_does_not_swing_to_a_superior_that_fails_each_time() {
+fn failed_transfers_to_a_higher_priority_voter_back_off() {
     let mut three = voters(3);
     three.members.get_mut(&TWO).expect("a member").priority = 9;
     let mut leader = replica_of(three, 1, &[]);
@@ -287,7 +287,7 @@ fn with_lease(id: NodeId) -> Replica {
 }
 
 #[test]
-fn with_leases_who_heard_a_leader_grants_no_vote_whatever_came_after() {
+fn with_leases_a_voter_honors_the_lease_even_after_a_term_change() {
     let mut voter = with_lease(ONE);
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),
@@ -337,7 +337,7 @@ fn with_leases_a_voter_that_just_started_grants_no_vote() {
 }
 
 #[test]
-fn with_leases_nobody_campaigns_when_the_connection_is_reset() {
+fn with_leases_a_connection_reset_triggers_no_campaign() {
     let mut voter = with_lease(ONE);
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),

@@ -59,7 +59,7 @@ fn a_one_node_cluster_answers_reads_at_once_but_not_before_its_own_commit() {
 }
 
 #[test]
-fn the_answer_to_an_earlier_round_confirms_no_later_one() {
+fn a_reply_to_an_earlier_read_round_does_not_confirm_a_later_one() {
     let mut leader = replica_of(voters(3), 1, &[]);
     let won = win(&mut leader, &[TWO, THREE]);
     let _ = sync(&mut leader, &won);
@@ -135,7 +135,7 @@ fn request_ids_of_forwarded_reads_are_not_reused_after_a_restart() {
 }
 
 #[test]
-fn forwarded_reads_are_asked_again_and_fail_late_or_with_their_leader() {
+fn forwarded_reads_are_resent_and_fail_on_timeout_or_leader_change() {
     let mut follower = replica_of(voters(3), 1, &[]);
     let heartbeat = Message::Heartbeat {
         commit: LogIndex(0),

@@ -117,7 +117,7 @@ fn a_reply_for_a_log_that_was_since_truncated_is_ignored() {
 }
 
 #[test]
-fn a_sync_of_entries_that_were_since_truncated_counts_only_what_is_left() {
+fn a_sync_does_not_count_entries_that_were_since_truncated() {
     let mut follower = replica_of(voters(3), 1, &[1]);
     let first = append(
         &mut follower,
@@ -246,7 +246,7 @@ fn heartbeats_and_their_answers_never_wait_for_the_disk() {
 }
 
 #[test]
-fn too_much_that_is_not_committed_is_refused_as_overload() {
+fn proposals_beyond_the_uncommitted_bytes_limit_are_refused_as_overload() {
     let recovered = Recovered {
         membership: voters(1),
         ..Recovered::default()
@@ -277,7 +277,7 @@ fn too_much_that_is_not_committed_is_refused_as_overload() {
 }
 
 #[test]
-fn proposals_of_one_wake_up_travel_together() {
+fn proposals_of_one_wake_up_share_one_append_and_one_write() {
     let mut leader = replica_of(voters(3), 1, &[]);
     let won = win(&mut leader, &[TWO, THREE]);
     let _ = sync(&mut leader, &won);

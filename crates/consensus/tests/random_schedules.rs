@@ -402,7 +402,7 @@ impl Schedule {
         assert!(
             self.is_healthy(),
             "no healthy leader 400 ticks after the last fault:\n{}",
-            self.picture()
+            self.describe_replicas()
         );
         // Try several times, because the leader may be transferring leadership to a voter of higher
         // priority.
@@ -410,7 +410,7 @@ impl Schedule {
         assert!(
             served,
             "the last read was not answered:\n{}",
-            self.picture()
+            self.describe_replicas()
         );
         let leader = self
             .cluster
@@ -426,7 +426,7 @@ impl Schedule {
                 member.applied(),
                 leader.applied(),
                 "{id} has not caught up:\n{}",
-                self.picture()
+                self.describe_replicas()
             );
         }
     }
@@ -467,7 +467,7 @@ impl Schedule {
         })
     }
 
-    fn picture(&self) -> String {
+    fn describe_replicas(&self) -> String {
         let lines = self.cluster.running().map(|replica| {
             format!(
                 "{} {:?} {} leader={:?} last={} commit={} applied={} first={} voters={:?} members={:?} {:?}",

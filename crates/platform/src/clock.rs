@@ -117,7 +117,7 @@ mod tests {
 
     #[test]
     #[cfg(target_os = "linux")]
-    fn turns_on_a_processor_are_counted() {
+    fn time_slices_are_counted() {
         let clock = OsClock::new();
         let before = clock.processor_wait();
         if before == ProcessorWait::default() {
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_wants_some_turns() {
+    fn the_mean_wait_needs_a_minimum_number_of_time_slices() {
         let wait = |ms, turns| ProcessorWait {
             time: Duration::from_millis(ms),
             turns,

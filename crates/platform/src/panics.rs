@@ -124,7 +124,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     #[test]
-    fn only_the_programs_own_text_is_told() {
+    fn a_caught_panic_includes_its_message_only_if_it_is_a_literal() {
         let stored = "a secret".to_owned();
         let panic = catch(|| panic!("{stored}")).unwrap_err();
         assert!(!panic.to_string().contains("secret"), "{panic}");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_panicking_future_held_is_released() {
+    fn a_panicking_future_releases_its_resources() {
         let lock = std::sync::Arc::new(());
         let held = lock.clone();
         let mut polls = 0;

@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_that_outgoing_connections_may_take_is_named() {
+    fn only_an_ephemeral_port_gets_a_hint() {
         let said = hint(37017, &(32768..=60999));
         assert!(said.contains("range 32768 to 60999"), "{said}");
         assert_eq!(hint(27017, &(32768..=60999)), "");
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_system_has_no_more_free_than_it_is_large() {
+    fn available_space_does_not_exceed_total_space() {
         let directory = tempfile::tempdir().unwrap();
         let space = file_system_space(directory.path()).unwrap();
         assert!(space.total_bytes > 0 && space.available_bytes <= space.total_bytes);

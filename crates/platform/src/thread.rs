@@ -25,8 +25,8 @@ pub fn prefer_short_turns() -> io::Result<()> {
     Ok(())
 }
 
-/// Raises the calling thread's nice value (0 to 19) and restores the default time slice. Does
-/// nothing outside Linux, where it would affect the whole process.
+/// Sets the calling thread's nice value to `niceness` (0 to 19) and restores the default time
+/// slice. Does nothing outside Linux, where the nice value applies to the whole process.
 pub fn lower_thread_priority(niceness: i32) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     {
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_memory_does_not_come_from_a_disk() {
+    fn page_cache_hits_do_not_count_as_disk_reads() {
         let directory = tempfile::tempdir().expect("the disk takes it");
         let path = directory.path().join("file");
         std::fs::write(&path, vec![7; 1 << 20]).expect("the disk takes it");
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn short_turns_are_inherited_and_given_back_by_those_who_yield() {
+    fn short_time_slices_are_inherited_and_reset_by_lowering_the_priority() {
         let thread = std::thread::spawn(|| {
             let (niceness, ordinary) = now();
             prefer_short_turns().expect("needs no privilege");

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_written_back_and_one_that_cannot_be_is_an_error() {
+    fn write_back_accepts_valid_ranges_and_rejects_an_invalid_offset() {
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&[7; 10_000]).unwrap();
         write_back(&file, 0, 10_000).unwrap();

@@ -81,7 +81,7 @@ impl WalError {
 
     /// Wraps the error of a retryable operation that allocates disk space, mapping `ENOSPC` and
     /// `EDQUOT` to `DiskFull`. Never use it for a sync, whose failure is always fatal.
-    pub(crate) fn taking_space(
+    pub(crate) fn io_or_disk_full(
         action: &'static str,
         path: &Path,
     ) -> impl FnOnce(io::Error) -> Self {

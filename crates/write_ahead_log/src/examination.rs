@@ -86,9 +86,10 @@ impl<D: Disk> Examination<D> {
     }
 
     /// Like [`Examination::of`], but reads only the end of a long log: at least `bytes_min`, and
-    /// far enough back to include each group's entry at its position in `held`. Corruption in older
-    /// segments is not found until [`WalReader`] reads them. If the end is corrupt or a segment
-    /// file is missing, the whole log is read.
+    /// far enough back to include each group's entry at its position in `held`, the position up to
+    /// which the caller has stored the entries' effects elsewhere. Corruption in older segments is
+    /// not found until [`WalReader`] reads them. If the end is corrupt or a segment file is
+    /// missing, the whole log is read.
     ///
     /// [`WalReader`]: crate::WalReader
     pub fn of_end(

@@ -328,7 +328,7 @@ mod tests {
     use crate::{Options, WriteAheadLog};
 
     #[test]
-    fn sizes_count_every_entry_by_what_it_takes_on_disk() {
+    fn sizes_report_the_disk_usage_of_all_entries() {
         let options = Options {
             segment_bytes: 4096,
             ..Options::default()
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_read_before_a_record_was_written_does_not_stand_for_it() {
+    fn a_stale_read_ahead_window_is_not_used_for_a_newer_record() {
         let disk = SimulatedDisk::new(1);
         let (mut log, _) = WriteAheadLog::open(disk, Path::new("/wal"), Options::default())
             .expect("an empty directory opens");

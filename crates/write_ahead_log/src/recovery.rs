@@ -57,13 +57,13 @@ pub(crate) fn settle<D: Disk>(
             (groups, moved, Some(dropped))
         }
     };
-    let torn_tail = settle_tail(
+    let torn_tail = repair_tail(
         found.tail.as_ref(),
         (found.offset, found.next_batch),
         found.last_batch,
     )?;
     let waiting = found.waiting.as_ref();
-    let torn_start = waiting.map(settle_waiting).transpose()?.flatten();
+    let torn_start = waiting.map(repair_next_segment).transpose()?.flatten();
     Ok(Outcome {
         published: PublishedLog {
             dir: found.dir,
@@ -154,7 +154,7 @@ fn put_aside<D: Disk>(
 
 /// Truncates a torn batch, and rewrites the last intact one, which may be only in the page cache if
 /// its sync failed.
-fn settle_tail<F: DiskFile>(
+fn repair_tail<F: DiskFile>(
     tail: Option<&Segment<F>>,
     (offset, next_batch): (usize, u64),
     (start, len): (usize, usize),
@@ -179,7 +179,7 @@ fn settle_tail<F: DiskFile>(
 }
 
 /// Erases the first write of the segment after the tail, if that write was torn.
-fn settle_waiting<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>, WalError> {
+fn repair_next_segment<F: DiskFile>(waiting: &Segment<F>) -> Result<Option<TornTail>, WalError> {
     if is_blank(waiting) {
         return Ok(None);
     }

@@ -143,7 +143,7 @@ impl<D: Disk> FreeSegments<D> {
         let spare = self.dir.join(RESERVE);
         self.disk
             .rename(&zeroed, &spare)
-            .map_err(WalError::taking_space("rename", &zeroed))?;
+            .map_err(WalError::io_or_disk_full("rename", &zeroed))?;
         self.disk
             .sync_dir(&self.dir)
             .map_err(WalError::io("sync", &self.dir))?;
@@ -178,13 +178,13 @@ impl<D: Disk> FreeSegments<D> {
                     ..READ_WRITE
                 };
                 let file = self.disk.open(&temporary, create);
-                file.map_err(WalError::taking_space("create", &temporary))?
+                file.map_err(WalError::io_or_disk_full("create", &temporary))?
             }
         };
         let written = file.len().map_err(WalError::io("measure", &temporary))?;
         let next = (written + STEP_BYTES).min(len);
         file.allocate(next)
-            .map_err(WalError::taking_space("extend", &temporary))?;
+            .map_err(WalError::io_or_disk_full("extend", &temporary))?;
         file.sync_all().map_err(WalError::io("sync", &temporary))?;
         if next < len {
             self.preparing = Some(file);
@@ -197,7 +197,7 @@ impl<D: Disk> FreeSegments<D> {
         let path = path(&self.dir, sequence);
         self.disk
             .rename(from, &path)
-            .map_err(WalError::taking_space("rename", from))?;
+            .map_err(WalError::io_or_disk_full("rename", from))?;
         self.disk
             .sync_dir(&self.dir)
             .map_err(WalError::io("sync", &self.dir))?;
@@ -241,6 +241,6 @@ impl<D: Disk> FreeSegments<D> {
 /// Makes a segment longer, for a batch that does not fit.
 pub(crate) fn extend<F: DiskFile>(file: &F, path: &Path, bytes: u64) -> Result<(), WalError> {
     file.allocate(bytes)
-        .map_err(WalError::taking_space("extend", path))?;
+        .map_err(WalError::io_or_disk_full("extend", path))?;
     file.sync_all().map_err(WalError::io("sync", path))
 }

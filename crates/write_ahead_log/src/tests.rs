@@ -106,7 +106,7 @@ fn a_fresh_log_is_empty_and_keeps_what_is_synced() {
 }
 
 #[test]
-fn a_sync_is_one_sync_and_an_empty_one_none() {
+fn a_batch_costs_one_fsync_and_an_empty_batch_none() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "begins the segment");
@@ -302,7 +302,7 @@ fn after_a_failed_sync_the_handle_refuses_and_recovery_rewrites_the_last_batch()
 }
 
 #[test]
-fn a_bad_last_batch_is_cut_and_reported_once() {
+fn a_torn_last_batch_is_truncated_and_reported_once() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "first");
@@ -355,7 +355,7 @@ fn assert_damaged(disk: &SimulatedDisk, sequence: u64, offset: u64) {
 }
 
 #[test]
-fn a_bad_batch_with_a_later_one_is_damage() {
+fn a_bad_batch_followed_by_a_later_one_is_corruption() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "first");
@@ -371,7 +371,7 @@ fn a_bad_batch_with_a_later_one_is_damage() {
 }
 
 #[test]
-fn a_bad_batch_in_an_older_segment_is_damage_even_if_it_is_the_last_there() {
+fn even_the_last_bad_batch_of_an_older_segment_is_corruption() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     let mut index = 0;
@@ -397,7 +397,7 @@ fn a_bad_batch_in_an_older_segment_is_damage_even_if_it_is_the_last_there() {
 }
 
 #[test]
-fn a_torn_first_batch_of_a_segment_is_cut_and_the_segment_used_again() {
+fn a_torn_first_batch_of_a_segment_is_truncated_and_the_segment_reused() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     let mut index = 0;
@@ -426,7 +426,7 @@ fn a_torn_first_batch_of_a_segment_is_cut_and_the_segment_used_again() {
 }
 
 #[test]
-fn a_newer_format_is_named_not_cut() {
+fn a_newer_format_is_a_version_error_not_a_torn_tail() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "one");
@@ -473,7 +473,7 @@ fn the_log_works_on_a_real_disk_and_starts_small() {
 
 /// A full segment must not delay a sync, because the next one is preallocated.
 #[test]
-fn with_an_allocator_beside_it_the_writer_only_ever_syncs_its_batches() {
+fn with_a_background_allocator_the_writer_syncs_only_its_batches() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "begins the first segment");

@@ -234,11 +234,11 @@ impl<D: Disk> WriteAheadLog<D> {
             return Ok(());
         }
         let written = self.write_batch();
-        self.noting(written)
+        self.poison_on_failure(written)
     }
 
     /// Poisons the log on any error but a full disk.
-    fn noting<T>(&mut self, outcome: Result<T, WalError>) -> Result<T, WalError> {
+    fn poison_on_failure<T>(&mut self, outcome: Result<T, WalError>) -> Result<T, WalError> {
         outcome.inspect_err(|error| {
             if !error.is_disk_full() {
                 self.poison = Some(error.to_string());
@@ -258,7 +258,7 @@ impl<D: Disk> WriteAheadLog<D> {
     pub fn tidy(&mut self) -> Result<bool, WalError> {
         self.check_usable()?;
         let marked = self.mark();
-        self.noting(marked)?;
+        self.poison_on_failure(marked)?;
         self.free_segments();
         if let Some(tail) = self.tail.as_ref().filter(|tail| tail.offset > 0) {
             let half_full = tail.offset * 2 >= tail.len;
@@ -282,14 +282,14 @@ impl<D: Disk> WriteAheadLog<D> {
             return Ok(false);
         }
         let stepped = self.segments.step();
-        self.noting(stepped)
+        self.poison_on_failure(stepped)
     }
 
     /// Deletes the spare segments beyond the reserve, to free space on a full disk.
     pub fn give_back_spares(&mut self) -> Result<(), WalError> {
         self.check_usable()?;
         let given = self.segments.give_back();
-        self.noting(given)
+        self.poison_on_failure(given)
     }
 
     /// The segment allocator, for use by a background thread.
@@ -339,7 +339,7 @@ impl<D: Disk> WriteAheadLog<D> {
             let mark = Mark { number }.encode(Seed::of(sequence));
             let path = path(&self.dir, sequence);
             let written = file.write_all_at(&mark, offset);
-            match written.map_err(WalError::taking_space("write", &path)) {
+            match written.map_err(WalError::io_or_disk_full("write", &path)) {
                 Err(error) if error.is_disk_full() => return Ok(()),
                 other => other?,
             }
@@ -411,7 +411,7 @@ impl<D: Disk> WriteAheadLog<D> {
             // padding.
             self.buffer.truncate(unpadded);
             self.refused_at_tail = true;
-            return Err(WalError::taking_space("write", &path)(source));
+            return Err(WalError::io_or_disk_full("write", &path)(source));
         }
         tail.file.sync_data().map_err(WalError::io("sync", &path))?;
         self.refused_at_tail = false;
@@ -432,7 +432,7 @@ impl<D: Disk> WriteAheadLog<D> {
     /// Switches to the next segment. The batch is prefixed with the segment header and every
     /// group's state and start position, so that older segments can be deleted without losing them.
     fn begin_segment(&mut self) -> Result<(), WalError> {
-        self.withdraw_refused_batch()?;
+        self.erase_failed_batch()?;
         self.free_segments();
         let sequence = self.tail_sequence() + 1;
         let seed = Seed::of(sequence);
@@ -476,12 +476,12 @@ impl<D: Disk> WriteAheadLog<D> {
     /// Erases a batch whose write failed on a full disk, before the batch is rewritten to the next
     /// segment because it has outgrown the tail. If it appeared in both segments, recovery would
     /// report corruption.
-    fn withdraw_refused_batch(&mut self) -> Result<(), WalError> {
+    fn erase_failed_batch(&mut self) -> Result<(), WalError> {
         if let Some(tail) = self.tail.as_ref().filter(|_| self.refused_at_tail) {
             let path = path(&self.dir, tail.sequence);
             let nothing = [0; BATCH_HEADER_BYTES];
             let written = tail.file.write_all_at(&nothing, tail.offset);
-            written.map_err(WalError::taking_space("write", &path))?;
+            written.map_err(WalError::io_or_disk_full("write", &path))?;
             tail.file.sync_data().map_err(WalError::io("sync", &path))?;
             self.refused_at_tail = false;
         }

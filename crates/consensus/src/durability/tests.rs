@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_write_under_way_counts_only_below_later_truncations() {
+fn a_pending_write_makes_only_untruncated_entries_durable() {
     let mut disk = Durability::new(LogIndex(0));
     disk.appended(LogIndex(1));
     let first = disk.issue(LogIndex(5));

@@ -17,7 +17,7 @@ pub(crate) const HANDOVER_PAUSE_ELECTION_TIMEOUTS: u32 = 10;
 
 impl Replica {
     /// Records the disk state from a heartbeat reply.
-    pub(crate) fn heard_of_disk(&mut self, from: NodeId, disk_full: bool) {
+    pub(crate) fn record_disk_state(&mut self, from: NodeId, disk_full: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&from)
         {

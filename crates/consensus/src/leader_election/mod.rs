@@ -543,7 +543,7 @@ impl Replica {
     /// Steps down if the leader's disk has stalled or it cannot reach a quorum (check-quorum). A
     /// leader that is being removed does not count itself.
     pub(crate) fn tick_leadership(&mut self) {
-        let stalled = self.disk_is_stalled() && self.others_write_more();
+        let stalled = self.disk_is_stalled() && self.other_voter_disk_is_ahead();
         let Role::Leader(leader) = &self.role else {
             return;
         };
@@ -567,7 +567,7 @@ impl Replica {
 
     /// Whether another voter has persisted entries that this leader is still writing. If all disks
     /// are equally slow, stepping down would not help.
-    fn others_write_more(&self) -> bool {
+    fn other_voter_disk_is_ahead(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
         };

@@ -69,7 +69,8 @@ impl Precedence {
         self.outranked_by > 0
     }
 
-    /// Records that a pre-vote was refused only because the requester's log is shorter.
+    /// Records that a pre-vote was refused only because the requester's log is shorter, or because
+    /// the requester lost the tie-break between pre-candidates.
     pub(crate) fn refused_for_log(&mut self) {
         self.needed = true;
     }
@@ -162,7 +163,7 @@ impl Replica {
         if self.precedence.outranked_by == 0 && !self.abstains {
             return;
         }
-        let best = self.ready_superior();
+        let best = self.ready_higher_priority_voter();
         let wait_ticks = self.transfer_delay_ticks();
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -215,7 +216,7 @@ impl Replica {
 
     /// The active, nearly caught-up voter with the highest priority above this leader's. `None`
     /// during a transfer or a membership change.
-    fn ready_superior(&self) -> Option<NodeId> {
+    fn ready_higher_priority_voter(&self) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else {
             return None;
         };

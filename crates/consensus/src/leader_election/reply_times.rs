@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_timed_from_the_first_question_that_had_none() {
+    fn a_reply_is_timed_from_the_first_unanswered_request() {
         let (near, far) = (NodeId(2), NodeId(3));
         let mut times = ReplyTimes::default();
         times.asked(near);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_is_not_timed() {
+    fn lost_requests_are_not_timed() {
         let mut times = ReplyTimes::default();
         times.asked(NodeId(2));
         pass(&mut times, 2 * ELECTION_TICKS_MAX);

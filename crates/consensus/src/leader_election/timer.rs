@@ -20,7 +20,8 @@ use crate::input::Config;
 pub(crate) struct TimeoutRange {
     min: u32,
     max: u32,
-    /// The number of distinct voter priorities above this replica's, capped at [`RANKS_MAX`].
+    /// The number of distinct voter priorities above this replica's, plus one if its disk is full,
+    /// capped at [`RANKS_MAX`].
     outranked_by: u32,
     /// The expected reply time of the other voters.
     round_trip: u32,

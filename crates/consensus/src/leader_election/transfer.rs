@@ -80,7 +80,7 @@ impl Replica {
     }
 
     /// Records whether `from` declined leadership in its heartbeat reply.
-    pub(crate) fn heard_of_abstention(&mut self, from: NodeId, abstains: bool) {
+    pub(crate) fn record_abstention(&mut self, from: NodeId, abstains: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&from)
         {
@@ -197,7 +197,7 @@ impl Replica {
     }
 
     /// Transfers leadership or steps down, because this leader's removal is committed.
-    pub(crate) fn hand_over_for_good(&mut self) {
+    pub(crate) fn step_down_after_removal(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };

@@ -151,7 +151,8 @@ impl Replica {
         }
     }
 
-    /// With leases, each heartbeat gets a unique number, so that a reply identifies its send time.
+    /// With leases, gives the periodic heartbeat a new number, so that a reply identifies its send
+    /// time.
     pub(crate) fn number_heartbeat(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && leader.lease.is_some()

@@ -15,7 +15,7 @@ fn three() -> crate::membership::Membership {
 }
 
 #[test]
-fn one_round_is_under_way_while_the_next_gathers() {
+fn reads_queue_for_the_next_round_while_one_is_in_flight() {
     let mut rounds = ReadRounds::default();
     rounds.gather(Reader::Local(ReadTicket(1)));
     assert!(rounds.can_start());
@@ -72,7 +72,7 @@ fn forwarded_reads_are_answered_together_and_expire() {
 }
 
 #[test]
-fn a_lease_runs_from_when_the_answered_heartbeat_was_sent_first() {
+fn a_lease_starts_when_the_acknowledged_heartbeat_was_first_sent() {
     let mut lease = Lease::new(3);
     lease.sent(7);
     assert!(!lease.holds(OWN, &three()), "nobody has answered");

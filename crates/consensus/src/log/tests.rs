@@ -27,7 +27,7 @@ fn log(terms: &[u64]) -> Log {
 }
 
 #[test]
-fn a_log_answers_like_a_plain_vector() {
+fn the_log_matches_a_vector_model() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let mut log = Log::new(LogPosition::ZERO, ON_DISK, Vec::new(), 200);
@@ -96,7 +96,7 @@ fn the_hint_is_the_highest_index_whose_term_is_small_enough() {
 }
 
 #[test]
-fn the_hint_says_when_a_compacted_log_cannot_know() {
+fn there_is_no_conflict_hint_if_the_matching_entry_was_compacted() {
     let mut log = log(&[1, 1, 3, 3]);
     log.compact(LogPosition {
         index: LogIndex(3),
@@ -114,7 +114,7 @@ fn the_hint_says_when_a_compacted_log_cannot_know() {
 }
 
 #[test]
-fn entries_that_are_on_disk_only_are_known_by_their_terms() {
+fn the_log_knows_the_terms_of_uncached_entries() {
     let all: Vec<Entry> = (1..)
         .zip([1, 1, 3, 4, 4])
         .map(|(index, term)| entry(index, term))
@@ -150,7 +150,7 @@ fn entries_that_are_on_disk_only_are_known_by_their_terms() {
 }
 
 #[test]
-fn requests_are_cut_by_weight_but_hold_one_entry_at_least() {
+fn requests_are_limited_in_bytes_but_hold_at_least_one_entry() {
     let log = log(&[1; 10]);
     let one = entry(1, 1).bytes();
     assert_eq!(log.cached_up_to_bytes(LogIndex(2), 3 * one).len(), 3);

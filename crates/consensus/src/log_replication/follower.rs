@@ -1,7 +1,7 @@
 //! The follower's side of replication: appends and heartbeats.
 //!
-//! A late or repeated request never truncates entries that match, and never touches committed ones. A rejected
-//! request changes nothing but the election timer.
+//! A late or repeated request never truncates matching entries, and never touches committed ones.
+//! A rejected request changes neither the log nor the commit index.
 
 use crate::messages::{AppendOutcome, Message};
 use crate::position::{Entry, EntryKind, LogIndex, LogPosition, NodeId, Term};

@@ -139,7 +139,7 @@ impl Replica {
                 self.append_membership(next);
             }
         } else if !latest.is_voter(self.config.id) {
-            self.hand_over_for_good();
+            self.step_down_after_removal();
         }
     }
 }

@@ -132,7 +132,7 @@ fn there_are_at_most_seven_voters() {
 }
 
 #[test]
-fn the_history_knows_the_membership_at_every_point_of_truncation() {
+fn truncating_the_history_restores_the_earlier_membership() {
     let mut history = MembershipHistory::new(LogIndex(0), of(&[1], None));
     history.append(LogIndex(5), of(&[1, 2], None));
     history.append(LogIndex(9), of(&[1, 2, 3], None));

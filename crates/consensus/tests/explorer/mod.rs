@@ -188,13 +188,13 @@ impl World {
         if outcome.node.term_on_disk() > self.nodes[place].term_on_disk() {
             let id = outcome.node.replica.id();
             let live = self.sent.iter().filter(|letter| {
-                letter.envelope.to != id || outcome.node.may_heed(&letter.envelope)
+                letter.envelope.to != id || outcome.node.may_be_affected_by(&letter.envelope)
             });
             sent = Some(live.cloned().collect());
         }
         for letter in &outcome.sent {
             let to = &self.nodes[self.place_of(letter.envelope.to)];
-            if !to.may_heed(&letter.envelope) {
+            if !to.may_be_affected_by(&letter.envelope) {
                 continue;
             }
             let known = sent.as_ref().unwrap_or(&self.sent);
@@ -367,7 +367,7 @@ impl Explorer {
                 reached.check(place);
             }));
             if let Err(panic) = checked {
-                self.tell(&origin);
+                self.print_trace(&origin);
                 resume_unwind(panic);
             }
             if self.seen.insert(reached.hash()) {
@@ -405,14 +405,14 @@ impl Explorer {
                     event: event.clone(),
                     synced: 0,
                 };
-                self.tell(&origin);
+                self.print_trace(&origin);
                 resume_unwind(panic);
             }
         }
     }
 
     /// Prints the trace that leads to a violation.
-    fn tell(&self, last: &Origin) {
+    fn print_trace(&self, last: &Origin) {
         let mut way = vec![last.clone()];
         let mut at = last.from;
         while let Some(origin) = &self.origins[at] {

@@ -131,7 +131,7 @@ impl Node {
 
     /// Whether a message may still have an effect, now or after a crash. Replies of an older term
     /// have none.
-    pub fn may_heed(&self, envelope: &Envelope) -> bool {
+    pub fn may_be_affected_by(&self, envelope: &Envelope) -> bool {
         let own = self.hard_state.term;
         match envelope.message {
             Message::VoteReply { .. }

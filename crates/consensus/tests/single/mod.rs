@@ -98,7 +98,7 @@ pub fn append(
     )
 }
 
-/// Reports the persist in `effects`, if any, as durable.
+/// Reports all persists up to `effects.sync_position` as durable.
 pub fn sync(replica: &mut Replica, effects: &Effects) -> Effects {
     step(replica, Input::Durable(effects.sync_position))
 }

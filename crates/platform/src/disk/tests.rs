@@ -7,7 +7,7 @@ const WRITE: OpenOptions = OpenOptions {
 };
 
 #[test]
-fn allocate_extends_with_zeros_and_keeps_what_is_there() {
+fn allocate_extends_with_zeros_and_keeps_existing_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     let file = OsDisk.open(&path, WRITE).unwrap();
@@ -69,7 +69,7 @@ fn names_are_created_listed_renamed_and_removed() {
 }
 
 #[test]
-fn a_listing_goes_on_over_names_that_vanish_meanwhile() {
+fn listing_tolerates_concurrently_removed_files() {
     let dir = tempfile::tempdir().unwrap();
     OsDisk.open(&dir.path().join("stays"), WRITE).unwrap();
     let done = std::sync::atomic::AtomicBool::new(false);
@@ -91,7 +91,7 @@ fn a_listing_goes_on_over_names_that_vanish_meanwhile() {
 }
 
 #[test]
-fn a_directory_is_made_with_its_ancestors_and_again() {
+fn create_dir_all_creates_ancestors_and_is_idempotent() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("a/b/c");
     for _ in 0..2 {

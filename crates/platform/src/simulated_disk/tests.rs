@@ -68,7 +68,7 @@ fn a_failed_sync_loses_the_bytes_though_the_next_sync_succeeds() {
 }
 
 #[test]
-fn locks_exclude_and_capacity_limits() {
+fn locks_are_exclusive_and_the_capacity_is_enforced() {
     let disk = SimulatedDisk::new(1);
     let lock = disk.lock(Path::new("/d/LOCK")).unwrap();
     assert_eq!(
@@ -123,7 +123,7 @@ fn a_killed_process_loses_its_handles_and_nothing_else() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits_and_goes_on_when_space_comes_back() {
+fn a_full_disk_writes_partially_and_recovers_when_space_is_freed() {
     let disk = SimulatedDisk::new(1);
     let file = synced(&disk, "/d/file", 100);
     disk.limit_capacity(Some(disk.used_bytes() + 10));
@@ -137,7 +137,7 @@ fn a_full_disk_takes_what_fits_and_goes_on_when_space_comes_back() {
 }
 
 #[test]
-fn a_read_only_disk_is_read_and_not_changed() {
+fn a_read_only_disk_allows_reads_and_rejects_changes() {
     let disk = SimulatedDisk::new(1);
     let file = synced(&disk, "/d/file", 100);
     disk.set_read_only(true);
@@ -174,7 +174,7 @@ fn a_removed_file_gives_its_space_back() {
 }
 
 #[test]
-fn a_write_over_old_bytes_may_find_the_disk_full() {
+fn an_overwrite_may_fail_with_a_full_disk() {
     let disk = SimulatedDisk::new(1);
     let file = create(&disk, "/d/file");
     file.write_all_at(&[1; 100], 0).unwrap();
@@ -186,7 +186,7 @@ fn a_write_over_old_bytes_may_find_the_disk_full() {
 }
 
 #[test]
-fn a_failing_write_is_short_and_a_failing_read_passes() {
+fn a_failed_write_is_partial_and_a_read_failure_is_transient() {
     let disk = SimulatedDisk::new(3);
     let file = synced(&disk, "/d/file", 1_000);
     disk.fail_write_after(1);
@@ -201,7 +201,7 @@ fn a_failing_write_is_short_and_a_failing_read_passes() {
 }
 
 #[test]
-fn a_spoilt_sector_cannot_be_read_until_it_is_written() {
+fn a_bad_sector_is_unreadable_until_it_is_rewritten() {
     let disk = SimulatedDisk::new(3);
     let file = synced(&disk, "/d/file", 4 * SECTOR_BYTES);
     disk.spoil_sector(Path::new("/d/file"), SECTOR_BYTES as u64 + 7);
@@ -215,7 +215,7 @@ fn a_spoilt_sector_cannot_be_read_until_it_is_written() {
 }
 
 #[test]
-fn flipped_bits_are_in_synced_data_and_stay() {
+fn bit_flips_hit_only_synced_data_and_survive_a_crash() {
     for seed in 0..64 {
         let disk = SimulatedDisk::new(seed);
         let file = synced(&disk, "/d/wal/one", 100);
@@ -242,7 +242,7 @@ fn flipped_bits_are_in_synced_data_and_stay() {
 }
 
 #[test]
-fn operations_say_how_long_they_took() {
+fn operations_accumulate_their_simulated_latency() {
     let disk = SimulatedDisk::new(1);
     disk.set_costs(DiskCosts {
         read: Duration::from_micros(1),
@@ -259,7 +259,7 @@ fn operations_say_how_long_they_took() {
 }
 
 #[test]
-fn a_file_cut_and_grown_again_reads_zeros_after_a_crash_too() {
+fn a_truncated_and_extended_file_reads_zeros_after_a_crash() {
     let disk = SimulatedDisk::new(1);
     let file = synced(&disk, "/d/file", 2_000);
     file.set_len(700).unwrap();
@@ -273,7 +273,7 @@ fn a_file_cut_and_grown_again_reads_zeros_after_a_crash_too() {
 }
 
 #[test]
-fn a_directory_is_renamed_with_what_is_in_it() {
+fn a_directory_is_renamed_with_its_contents() {
     let disk = SimulatedDisk::new(1);
     let file = create(&disk, "/d/a/file");
     file.write_all_at(&[7; 100], 0).unwrap();

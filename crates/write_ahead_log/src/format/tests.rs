@@ -3,7 +3,7 @@ use super::*;
 const SEED: u64 = 7;
 
 #[test]
-fn headers_survive_and_fail_on_any_flipped_bit() {
+fn headers_round_trip_and_any_flipped_bit_is_detected() {
     let segment = SegmentHeader {
         version: 1,
         sequence: SEED,
@@ -39,7 +39,7 @@ fn headers_survive_and_fail_on_any_flipped_bit() {
 }
 
 #[test]
-fn records_carry_their_payload_compressed_when_it_pays() {
+fn payloads_round_trip_and_are_compressed_if_that_saves_space() {
     let seed = Seed::of(SEED);
     let noise: Vec<u8> = (0..4000_u32)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
@@ -93,7 +93,7 @@ fn a_resealed_record_belongs_to_its_new_segment_only() {
 }
 
 #[test]
-fn intact_records_that_nobody_writes_are_refused() {
+fn records_with_a_valid_checksum_but_invalid_fields_are_rejected() {
     let seed = Seed::of(1);
     for (kind, index) in [
         (RecordKind::Entry, 0),

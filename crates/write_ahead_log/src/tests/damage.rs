@@ -44,7 +44,7 @@ fn first_entry_of(disk: &SimulatedDisk, sequence: u64) -> u64 {
 }
 
 #[test]
-fn decay_of_a_marked_last_batch_is_damage() {
+fn a_bad_last_batch_with_a_sync_marker_is_corruption() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "first");
@@ -63,7 +63,7 @@ fn decay_of_a_marked_last_batch_is_damage() {
 }
 
 #[test]
-fn decay_of_a_marked_first_batch_of_the_last_segment_is_damage() {
+fn a_bad_first_batch_of_the_last_segment_with_a_sync_marker_is_corruption() {
     let disk = SimulatedDisk::new(1);
     several_segments(&disk, 2);
     for at in [3, 20, 66, 100, find(&disk, &segment(2), "entry ")] {
@@ -76,7 +76,7 @@ fn decay_of_a_marked_first_batch_of_the_last_segment_is_damage() {
 }
 
 #[test]
-fn a_damaged_mark_is_no_mark() {
+fn a_corrupt_sync_marker_is_ignored() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "first");
@@ -93,7 +93,7 @@ fn a_damaged_mark_is_no_mark() {
 }
 
 #[test]
-fn an_examination_tells_what_stands_before_and_after_damage() {
+fn an_examination_reports_the_entries_before_and_after_corruption() {
     let disk = SimulatedDisk::new(1);
     let last = several_segments(&disk, 4);
     let (second, third) = (first_entry_of(&disk, 2), first_entry_of(&disk, 3));
@@ -121,7 +121,7 @@ fn an_examination_tells_what_stands_before_and_after_damage() {
 }
 
 #[test]
-fn damage_in_the_last_segment_leaves_nothing_after_it() {
+fn corruption_in_the_last_segment_leaves_no_readable_suffix() {
     let disk = SimulatedDisk::new(1);
     several_segments(&disk, 3);
     let (mut log, recovered) = open(&disk);
@@ -136,7 +136,7 @@ fn damage_in_the_last_segment_leaves_nothing_after_it() {
 }
 
 #[test]
-fn a_damaged_beginning_that_is_held_elsewhere_is_dropped() {
+fn a_corrupt_prefix_that_is_stored_elsewhere_is_dropped() {
     let disk = SimulatedDisk::new(1);
     let last = several_segments(&disk, 4);
     let third = first_entry_of(&disk, 3);
@@ -185,7 +185,7 @@ fn a_damaged_beginning_that_is_held_elsewhere_is_dropped() {
 }
 
 #[test]
-fn dropping_a_damaged_beginning_is_continued_after_a_crash_at_any_point() {
+fn dropping_a_corrupt_prefix_resumes_after_a_crash() {
     for seed in 0..60 {
         let disk = SimulatedDisk::new(seed);
         let last = several_segments(&disk, 5);
@@ -204,7 +204,7 @@ fn dropping_a_damaged_beginning_is_continued_after_a_crash_at_any_point() {
 }
 
 #[test]
-fn lost_oldest_segments_are_damage_unless_held_elsewhere() {
+fn missing_oldest_segments_are_corruption_unless_stored_elsewhere() {
     let disk = SimulatedDisk::new(1);
     let last = several_segments(&disk, 3);
     let second = first_entry_of(&disk, 2);
@@ -216,7 +216,7 @@ fn lost_oldest_segments_are_damage_unless_held_elsewhere() {
 }
 
 #[test]
-fn lost_newest_segments_are_damage() {
+fn missing_newest_segments_are_corruption() {
     for lost in [&[4][..], &[3, 4], &[2, 3, 4]] {
         let disk = SimulatedDisk::new(1);
         several_segments(&disk, 4);
@@ -249,7 +249,7 @@ fn several_segments_of(disk: &SimulatedDisk, log_id: u64) {
 }
 
 #[test]
-fn a_segment_of_another_log_is_damage() {
+fn a_segment_of_another_log_is_corruption() {
     let (own, other) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
     several_segments_of(&own, 7);
     several_segments_of(&other, 8);
@@ -272,7 +272,7 @@ fn a_segment_of_another_log_is_damage() {
 }
 
 #[test]
-fn a_log_of_another_directory_is_refused_and_one_that_says_nothing_is_not() {
+fn a_mismatched_log_id_is_rejected_unless_either_id_is_zero() {
     let disk = SimulatedDisk::new(1);
     several_segments_of(&disk, 7);
     let open = |disk: &SimulatedDisk, log_id| {
@@ -302,7 +302,7 @@ fn a_log_of_another_directory_is_refused_and_one_that_says_nothing_is_not() {
 }
 
 #[test]
-fn a_missing_segment_in_the_middle_is_treated_like_a_damaged_one() {
+fn a_missing_segment_in_the_middle_is_treated_like_a_corrupt_one() {
     let disk = SimulatedDisk::new(1);
     several_segments(&disk, 4);
     let third = first_entry_of(&disk, 3);
@@ -315,7 +315,7 @@ fn a_missing_segment_in_the_middle_is_treated_like_a_damaged_one() {
 /// If the segments after the corruption hold only state and start records, the last entry is
 /// unknown.
 #[test]
-fn an_end_that_nothing_after_the_damage_tells_is_not_guessed() {
+fn a_corrupt_prefix_is_not_dropped_if_the_last_entry_is_unknown() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "one");
@@ -333,7 +333,7 @@ fn an_end_that_nothing_after_the_damage_tells_is_not_guessed() {
 }
 
 #[test]
-fn a_cut_keeps_what_stands_before_the_damage_and_puts_the_rest_aside() {
+fn truncating_at_corruption_keeps_the_prefix_and_quarantines_the_rest() {
     for (sequence, at) in [(1, 200), (2, 8), (2, 200), (3, 200)] {
         let disk = SimulatedDisk::new(1);
         several_segments(&disk, 4);
@@ -366,7 +366,7 @@ proptest! {
     /// After one bit is flipped anywhere in a log that ends with a sync marker, the log either
     /// opens without losing a needed entry, or is rejected as corrupt.
     #[test]
-    fn a_flipped_bit_loses_nothing_in_silence(
+    fn a_flipped_bit_causes_no_silent_data_loss(
         sequence in 1..4_u64, at in 0..4096_u64, bit in 0..8_u32, held_to in 0..30_u64
     ) {
         let disk = SimulatedDisk::new(1);

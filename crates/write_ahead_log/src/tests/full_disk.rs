@@ -87,7 +87,7 @@ fn a_crash_on_a_full_disk_loses_only_what_was_not_synced() {
 }
 
 #[test]
-fn a_full_disk_is_met_with_a_segment_in_reserve() {
+fn the_reserve_segment_takes_writes_on_a_full_disk() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "one");
@@ -132,7 +132,7 @@ fn a_full_disk_is_met_with_a_segment_in_reserve() {
 }
 
 #[test]
-fn a_write_that_finds_the_disk_full_is_written_again_and_not_believed_before() {
+fn a_partial_write_on_a_full_disk_is_retried_and_never_partly_recovered() {
     for seed in 0..60 {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk);
@@ -168,7 +168,7 @@ fn a_write_that_finds_the_disk_full_is_written_again_and_not_believed_before() {
 }
 
 #[test]
-fn a_batch_that_a_full_disk_refused_stands_in_one_segment_only() {
+fn a_batch_retried_after_a_full_disk_is_stored_in_only_one_segment() {
     for seed in 0..200 {
         let disk = SimulatedDisk::new(seed);
         let (mut log, _) = open(&disk);
@@ -192,7 +192,7 @@ fn a_batch_that_a_full_disk_refused_stands_in_one_segment_only() {
 }
 
 #[test]
-fn spares_beyond_the_reserve_are_given_back() {
+fn spares_beyond_the_reserve_are_deleted_on_request() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     for index in 1..=100 {
@@ -211,7 +211,7 @@ fn spares_beyond_the_reserve_are_given_back() {
 }
 
 #[test]
-fn a_failed_sync_while_a_segment_is_prepared_is_never_repeated() {
+fn a_failed_sync_during_preallocation_poisons_the_log() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     for index in 1..=6 {
@@ -230,7 +230,7 @@ fn a_failed_sync_while_a_segment_is_prepared_is_never_repeated() {
 }
 
 #[test]
-fn a_short_write_is_fatal_and_cut_at_the_next_start() {
+fn a_short_write_is_fatal_and_truncated_by_recovery() {
     let mut cut = 0;
     for seed in 0..20 {
         let disk = SimulatedDisk::new(seed);
@@ -253,7 +253,7 @@ fn a_short_write_is_fatal_and_cut_at_the_next_start() {
 }
 
 #[test]
-fn a_read_that_fails_is_told_and_the_log_is_left_as_it_is() {
+fn a_read_error_is_reported_and_leaves_the_log_unchanged() {
     let disk = SimulatedDisk::new(1);
     let (mut log, _) = open(&disk);
     append_synced(&mut log, 1, "one");
@@ -266,17 +266,17 @@ fn a_read_that_fails_is_told_and_the_log_is_left_as_it_is() {
         "{error}"
     );
     drop(log);
-    let before = bytes_around(&disk);
+    let before = first_segment_sectors(&disk);
     let error = try_open(&disk).err().unwrap();
     assert!(
         matches!(error, WalError::Io { action: "read", .. }),
         "an unreadable sector is not a torn tail: {error}"
     );
-    assert_eq!(bytes_around(&disk), before);
+    assert_eq!(first_segment_sectors(&disk), before);
 }
 
 /// The first segment's sectors; `None` for unreadable ones.
-fn bytes_around(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
+fn first_segment_sectors(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
     let file = disk.open(&segment(1), OpenOptions::default()).unwrap();
     let sectors = 0..file.len().unwrap() / 512;
     let read = |sector| {

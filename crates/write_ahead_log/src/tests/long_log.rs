@@ -50,7 +50,7 @@ fn only_the_end_is_read_and_older_entries_are_indexed_on_demand() {
 }
 
 #[test]
-fn everything_that_is_not_held_is_read_at_once() {
+fn all_entries_after_the_held_position_are_read_on_open() {
     let (_, recovered) = open_end(&filled(3000), 1000);
     assert_eq!(recovered.groups[&1].entries.len(), 2000);
 }

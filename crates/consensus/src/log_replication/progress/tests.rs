@@ -30,7 +30,7 @@ fn log(count: u64) -> Log {
 }
 
 #[test]
-fn a_probe_goes_alone_and_is_repeated_only_after_a_sign_of_life() {
+fn one_probe_is_in_flight_and_is_resent_only_after_a_heartbeat_reply() {
     let (config, log) = (config(), log(5));
     let mut progress = Progress::new(LogIndex(6));
     assert_eq!(progress.next(&log, &config), Next::Append);
@@ -69,7 +69,7 @@ fn entries_are_pipelined_within_the_window() {
 }
 
 #[test]
-fn a_window_that_makes_no_progress_is_asked_about() {
+fn a_stalled_window_triggers_an_empty_append() {
     let (config, log) = (config(), log(5));
     let mut progress = Progress::new(LogIndex(1));
     progress.accepted(LogIndex(1), &log);
@@ -94,7 +94,7 @@ fn a_window_that_makes_no_progress_is_asked_about() {
 }
 
 #[test]
-fn answers_to_former_requests_are_ignored() {
+fn stale_append_replies_are_ignored() {
     let log = log(5);
     let mut progress = Progress::new(LogIndex(6));
     let nowhere = LogPosition::ZERO;
@@ -117,7 +117,7 @@ fn answers_to_former_requests_are_ignored() {
 }
 
 #[test]
-fn entries_out_of_memory_are_fetched() {
+fn evicted_entries_are_fetched_from_disk() {
     let (config, mut log) = (config(), log(5));
     log.evict(LogIndex(3));
     let mut progress = Progress::new(LogIndex(1));
@@ -136,7 +136,7 @@ fn entries_out_of_memory_are_fetched() {
 }
 
 #[test]
-fn a_snapshot_goes_only_to_the_living_and_ends_with_its_acceptance() {
+fn only_an_active_follower_gets_a_snapshot_and_appends_resume_after_it() {
     let (config, mut log) = (config(), log(5));
     log.compact(LogPosition {
         index: LogIndex(3),
@@ -165,7 +165,7 @@ fn a_snapshot_goes_only_to_the_living_and_ends_with_its_acceptance() {
 }
 
 #[test]
-fn a_snapshot_that_failed_is_tried_again_after_a_sign_of_life() {
+fn a_failed_snapshot_is_retried_after_a_heartbeat_reply() {
     let (config, mut log) = (config(), log(5));
     log.compact(LogPosition {
         index: LogIndex(3),
@@ -198,7 +198,7 @@ fn acknowledgements_may_overtake_a_fetch() {
 }
 
 #[test]
-fn a_follower_that_lost_what_it_acknowledged_is_not_asked_at_full_speed() {
+fn probes_of_a_follower_that_lost_acknowledged_entries_are_throttled() {
     let (config, log) = (config(), log(5));
     let mut progress = Progress::new(LogIndex(1));
     progress.accepted(LogIndex(3), &log);

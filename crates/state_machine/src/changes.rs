@@ -237,7 +237,8 @@ impl ChangeRecord {
         self.pending.unwrap_or_default()
     }
 
-    /// Reports a write to the document at `key`. Ignored in a commit, which records its own events.
+    /// Reports a write to the document at `key`. Ignored for a time series collection, and in a
+    /// commit, which records its own events.
     pub(crate) fn written(
         &mut self,
         collection: &CollectionEntry,

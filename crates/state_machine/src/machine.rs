@@ -119,7 +119,7 @@ impl StateMachine {
         let command = match Command::decode(command) {
             Ok(command) => command,
             Err(error) => {
-                self.pass();
+                self.finish_empty_entry();
                 return Ok(Reply::Failed(CommandError::Malformed(error)));
             }
         };
@@ -200,14 +200,14 @@ impl StateMachine {
     /// Applies an entry that holds no command.
     pub fn apply_noop(&mut self, index: u64, term: u64) {
         self.advance(index, term);
-        self.pass();
+        self.finish_empty_entry();
     }
 
     /// Applies a membership entry; [`StateMachine::applied`] returns its bytes from then on.
     pub fn apply_membership(&mut self, index: u64, term: u64, membership: &[u8]) {
         self.advance(index, term);
         self.applied.membership = membership.into();
-        self.pass();
+        self.finish_empty_entry();
     }
 
     /// The change record of the last applied entry, which [`crate::ChangedEntry`] decodes; empty if
@@ -293,7 +293,7 @@ impl StateMachine {
     }
 
     /// Completes an entry whose only effect is to advance the cluster time.
-    fn pass(&mut self) {
+    fn finish_empty_entry(&mut self) {
         self.tick(None);
         self.publish(BTreeMap::new());
     }

@@ -48,7 +48,8 @@ pub enum Reply {
     ClockSet,
     /// The reply to [`crate::Command::ScanForArrays`].
     ArraysScanned,
-    /// The whole command was rejected; nothing changed.
+    /// The whole command was rejected. Nothing changed, except that a failed index build step drops
+    /// the build's indexes.
     Failed(CommandError),
 }
 
@@ -113,8 +114,9 @@ pub enum StatementResult {
     /// The documents that the planner found no longer match, so the statement must be planned
     /// again.
     Stale,
-    /// A `multi` statement reached the log entry's size limit before its last document. Always the
-    /// last result.
+    /// A `multi` statement stopped before its last document, for example at the log entry's size
+    /// limit. This is the last result, unless the statement only has to retry time series
+    /// measurements that were deleted or moved since its search.
     Suspended {
         /// The counts so far: `Updated` or `Deleted`.
         done: Box<StatementResult>,

@@ -2,8 +2,8 @@
 //!
 //! It serves three purposes:
 //!
-//! - *Latches* let one writer at a time evaluate a document. A latch is released when the entry has
-//!   its place in the queue of proposals, not at commit, so a hot document stays pipelined.
+//! - *Latches* let one writer at a time evaluate a document. A latch is released when the entry is
+//!   enqueued as a proposal, not at commit, so a hot document stays pipelined.
 //! - The *latest version* of each document in flight lets the next writer continue from it.
 //! - A [`Watch`] lists the entries that a sorted write must consider besides its snapshot.
 //!

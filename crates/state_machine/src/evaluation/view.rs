@@ -127,13 +127,13 @@ impl<'a> View<'a> {
             .map(|stored| stored.bytes.into()))
     }
 
-    /// The writer's own version of a document, if it has changed it.
+    /// The writer's own version of a document, if the writer has changed the document.
     pub(super) fn own(&self, id: &IdKey) -> Option<Option<Contents>> {
         Some(self.writes.versions[*self.own.get(id)?].document.clone())
     }
 
-    /// Latches a document, and returns its own or pending version; `None` if it has neither, so
-    /// that the applied version is current.
+    /// Latches a document, and returns the writer's own version or else the pending one; `None` if
+    /// neither exists, so that the applied version is current.
     pub(super) fn latch(&mut self, id: &IdKey) -> Result<Option<Option<Contents>>, Halt> {
         if let Some(own) = self.own(id) {
             return Ok(Some(own));
@@ -172,7 +172,7 @@ impl<'a> View<'a> {
     /// Whether the document has an explicit auto-increment value below the applied counter. The
     /// counter never decreases, so such a write needs neither the counter's latch nor a
     /// precondition on it.
-    pub(super) fn has_passed(
+    pub(super) fn is_below_counter(
         &mut self,
         id: u32,
         sequence: &Sequence,

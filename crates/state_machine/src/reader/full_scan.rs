@@ -1,4 +1,4 @@
-//! Reads whole collections and indexes in batches, on threads that the caller lends, and reports
+//! Reads whole collections and indexes in batches, on threads that the caller provides, and reports
 //! the progress.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -41,7 +41,7 @@ pub(super) fn missing(index: &IndexEntry, document: &RawDocument, places: &mut V
 impl Snapshot {
     /// Counts the documents for which [`Snapshot::misfiling`] reports an error, and lists the first
     /// few.
-    pub(super) fn name_misfiled(
+    pub(super) fn list_misfiled(
         &self,
         collection: &CollectionEntry,
         next_record_id: u64,
@@ -57,8 +57,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Checks that a document is valid BSON and is stored under the key that its `_id` leads to. If
-    /// not, returns the kind of error and its description.
+    /// Checks that a document is valid BSON and is stored under the key that a lookup of its `_id`
+    /// returns. If not, returns the kind of error and its description.
     pub(super) fn misfiling(
         &self,
         collection: &CollectionEntry,
@@ -74,7 +74,7 @@ impl Snapshot {
             let place = format!(
                 "the document with _id {} {kind}: {error}; it is stored under key {}",
                 id_of(document),
-                digits(key)
+                to_hex(key)
             );
             return Ok(Some((kind, place)));
         }
@@ -103,7 +103,7 @@ impl Snapshot {
             format!("the document with _id {}", id_of(document))
         });
         let kind = "is stored under the wrong key";
-        Ok(Some((kind, format!("{what} {kind}: {}", digits(key)))))
+        Ok(Some((kind, format!("{what} {kind}: {}", to_hex(key)))))
     }
 
     /// Lists the entries of an index that match no document.
@@ -137,13 +137,13 @@ impl Snapshot {
         value: &[u8],
     ) -> Result<Option<String>, StorageFault> {
         let Some(parts) = keyspace::index_entry_parts(index.unique, key, value) else {
-            return Ok(Some(format!("that cannot be read: {}", digits(key))));
+            return Ok(Some(format!("that cannot be read: {}", to_hex(key))));
         };
         let document_key = keyspace::document_key_from_id_part(collection.id, parts.id);
         let Some(bytes) = self.get_key(&document_key)? else {
             return Ok(Some(format!(
                 "for a missing document whose key is {}",
-                digits(parts.id)
+                to_hex(parts.id)
             )));
         };
         let document = RawDocument::from_bytes(&bytes).ok();
@@ -214,6 +214,6 @@ impl Snapshot {
     }
 }
 
-fn digits(bytes: &[u8]) -> String {
+fn to_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

@@ -121,7 +121,7 @@ impl Snapshot {
         scan.read(self.scan(collection.id), count, check)?;
 
         if has_misfiled.into_inner() {
-            self.name_misfiled(collection, next, &mut found)?;
+            self.list_misfiled(collection, next, &mut found)?;
         }
         let required = required.into_inner();
         if verify {

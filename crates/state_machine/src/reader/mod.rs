@@ -171,7 +171,7 @@ impl Reader {
     }
 
     /// The keys of the documents that applying an encoded [`Command`] will look up, as far as the
-    /// command lists them. Pass them to [`Reader::prefetch`].
+    /// command contains their `_id`s. Pass them to [`Reader::prefetch`].
     pub fn keys_to_apply(&self, command: &[u8]) -> Vec<PrefetchKey> {
         prefetch::keys(&self.shared, command)
     }

@@ -152,8 +152,8 @@ impl Snapshot {
         Ok(Some(Snapshot::new(registration, catalog, time, None)))
     }
 
-    /// Finds the state at a cluster time by binary search over the readable versions. If the
-    /// versions next to a readable one were released, only its exact time finds it.
+    /// Finds the state at a cluster time by binary search over the readable versions. A version
+    /// whose neighbors were released is found only by its exact time.
     pub(super) fn at_wall_time(
         shared: &Arc<Shared>,
         time: Timestamp,
@@ -212,7 +212,7 @@ impl Snapshot {
         }
     }
 
-    /// The log index this shows.
+    /// The snapshot's log index.
     pub fn as_of(&self) -> u64 {
         self.pinned.registration.version
     }

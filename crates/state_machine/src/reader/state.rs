@@ -21,7 +21,7 @@ pub type EntryScan =
 /// access (the other is into the engine), but each planner, scan and cursor would be monomorphized
 /// for every kind of state, and the parameter would spread to all callers.
 pub trait ReadableState: Send + Sync {
-    /// The log index whose effects this shows.
+    /// The last log index whose effects are visible in this state.
     fn as_of(&self) -> u64;
 
     /// The collections and indexes.

@@ -58,7 +58,7 @@ fn writes_and_builds_record_each_prefix_that_is_an_array() {
 }
 
 #[test]
-fn an_index_of_an_earlier_level_learns_them_beside_writes() {
+fn a_scan_records_array_paths_of_an_older_index_despite_concurrent_writes() {
     let mut host = Host::new().with_statements();
     host.apply(&index());
     add(&mut host, (0..4_100).map(|id| doc! { "_id": id }));

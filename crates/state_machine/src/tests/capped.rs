@@ -166,7 +166,7 @@ fn a_large_excess_is_evicted_over_several_inserts() {
 }
 
 #[test]
-fn the_window_survives_a_restart_and_ends_with_its_collection() {
+fn the_capped_window_survives_a_restart_and_is_dropped_with_its_collection() {
     let mut host = capped(1_000, 2);
     host.write(write((0..3).map(|id| insert(sized(id, 30))).collect()));
     host.rotate();

@@ -34,7 +34,7 @@ fn checksum(host: &Host) -> Checksum {
 }
 
 #[test]
-fn it_starts_with_the_first_entry_of_format_7() {
+fn the_checksum_starts_with_the_first_entry_of_format_7() {
     let mut host = Host::new();
     insert_text(&mut host, 1, "old");
     let applied = host.machine.applied();
@@ -50,7 +50,7 @@ fn it_starts_with_the_first_entry_of_format_7() {
 }
 
 #[test]
-fn it_survives_rotation_replay_and_snapshot_transfer() {
+fn the_checksum_survives_rotation_replay_and_snapshot_transfer() {
     let (mut steady, mut restarted) = (started(), started());
     for id in 0..6 {
         insert_text(&mut steady, id, "text");
@@ -82,7 +82,7 @@ fn it_survives_rotation_replay_and_snapshot_transfer() {
 }
 
 #[test]
-fn a_different_write_changes_it_for_good() {
+fn a_divergent_write_changes_the_checksum_permanently() {
     let (mut left, mut right) = (started(), started());
     insert_text(&mut left, 1, "text");
     insert_text(&mut right, 1, "test");
@@ -99,7 +99,7 @@ fn a_different_write_changes_it_for_good() {
 }
 
 #[test]
-fn a_member_that_writes_nothing_where_others_write_differs() {
+fn a_write_that_fails_on_only_one_member_makes_its_checksum_differ() {
     let (mut sound, mut altered) = (started(), started());
     let collection = altered.snapshot().collection(&places()).map(|it| it.id);
     let key = crate::keyspace::document_key(collection.expect("created"), 1.into());
@@ -118,7 +118,7 @@ fn a_member_that_writes_nothing_where_others_write_differs() {
 }
 
 #[test]
-fn boundaries_deletions_and_the_log_index_count() {
+fn the_checksum_covers_key_boundaries_deletions_and_the_log_index() {
     let put = |key: &str, value: &str| (key.into(), Some(value.into()));
     let delete = |key: &str| (key.into(), None);
     let batches = [

@@ -68,7 +68,7 @@ fn a_member_picks_the_same_document_after_a_restart_or_a_snapshot_transfer() {
 }
 
 #[test]
-fn a_restricted_claim_writes_only_what_it_names() {
+fn a_restricted_claim_writes_only_its_candidates() {
     let (mut host, mut command) = overtaken_claim();
     let restricted = |command: &WriteCommand| {
         let mut bytes = Command::Write(command.clone()).encode().into();

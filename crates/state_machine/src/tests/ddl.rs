@@ -59,7 +59,7 @@ fn databases_exist_while_they_have_collections() {
 }
 
 #[test]
-fn creating_again_is_fine_only_with_the_same_options() {
+fn recreating_a_collection_succeeds_only_with_the_same_options() {
     let mut host = Host::new();
     host.apply(&create(places()));
     assert_eq!(
@@ -79,7 +79,7 @@ fn creating_again_is_fine_only_with_the_same_options() {
 }
 
 #[test]
-fn names_are_checked() {
+fn invalid_namespaces_are_rejected() {
     let mut host = Host::new();
     let long = "x".repeat(300);
     for (database, collection) in [
@@ -143,7 +143,7 @@ fn dropped_data_is_reclaimed_and_ids_are_not_reused() {
     assert!(steps >= 10);
     assert_eq!(host.machine.reader().background_command(), None);
     assert_eq!(host.documents().len(), 1);
-    // Two catalog records, one document, its `_id_` entry and the next record id.
+    // The catalog record, the next ids, one document, its `_id_` entry and the next record id.
     assert_eq!(host.contents().len(), 5, "{:?}", host.contents());
     assert_eq!(super::host::documents(&before, &places()).len(), 50);
 }
@@ -177,7 +177,7 @@ fn renaming_keeps_the_data() {
 }
 
 #[test]
-fn creating_an_index_again_is_idempotent_and_conflicts_are_told_apart() {
+fn index_creation_is_idempotent_and_conflicts_have_distinct_errors() {
     let mut host = Host::new();
     let reply = host.apply(&create_index(doc! { "a": 1 }, "a_1", doc! {}));
     assert_eq!(
@@ -234,7 +234,7 @@ fn creating_an_index_again_is_idempotent_and_conflicts_are_told_apart() {
 }
 
 #[test]
-fn what_is_not_supported_is_refused_by_name() {
+fn unsupported_index_specs_are_rejected_with_an_explicit_error() {
     let mut host = Host::new();
     for (key, options, named) in [
         (doc! { "a": "columnstore" }, doc! {}, "columnstore"),
@@ -303,7 +303,7 @@ fn a_partial_index_holds_the_documents_of_its_filter_and_no_others() {
 }
 
 #[test]
-fn a_command_of_the_first_format_knows_no_partial_index() {
+fn a_partial_index_is_rejected_in_command_format_1() {
     let mut host = Host::new();
     let partial = doc! { "partialFilterExpression": { "a": 1 } };
     let command = create_index(doc! { "a": 1 }, "a_1", partial);

@@ -24,7 +24,7 @@ fn run(host: &mut Host, edition: Edition, operations: Vec<Operation>) -> Vec<Sta
 }
 
 /// For each edition, the last result and the documents after `commands` and then `operations`.
-fn under_both(
+fn under_both_editions(
     commands: &[Command],
     operations: &[Operation],
 ) -> [(StatementResult, Vec<Document>); 2] {
@@ -53,7 +53,7 @@ fn a_validator_compares_in_the_collation_of_the_collection() {
         namespace: places(),
         options: raw(options),
     };
-    let [(first, _), (second, _)] = under_both(&[create], &[insert(doc! { "_id": 1, "a": "XYZ" })]);
+    let [(first, _), (second, _)] = under_both_editions(&[create], &[insert(doc! { "_id": 1, "a": "XYZ" })]);
     assert!(is_refused(&first), "{first:?}");
     assert_eq!(second, StatementResult::Inserted);
 }
@@ -63,7 +63,7 @@ fn a_replacement_without_id_is_a_change_and_is_validated() {
     let document = doc! { "_id": 1, "a": 1 };
     let replace = |by: Document| update(doc! { "_id": 1 }, by, vec![]);
     let operations = [insert(document.clone()), replace(doc! { "a": 1 })];
-    let [(first, _), (second, _)] = under_both(&[], &operations);
+    let [(first, _), (second, _)] = under_both_editions(&[], &operations);
     assert_eq!((first, second), (updated(1, 0), updated(1, 1)));
 
     for (edition, is_validated) in [(Edition::First, false), (Edition::Second, true)] {
@@ -88,10 +88,10 @@ fn a_replacement_without_id_is_a_change_and_is_validated() {
 }
 
 #[test]
-fn a_number_in_an_index_is_a_field_where_no_member_has_that_position() {
+fn a_numeric_index_path_is_a_field_name_if_the_array_lacks_that_position() {
     let index = create_index(doc! { "a.1": 1 }, "a", doc! {});
     let inserted = doc! { "_id": 1, "a": [{ "1": 7 }] };
-    let [(first, _), (second, documents)] = under_both(&[index], &[insert(inserted.clone())]);
+    let [(first, _), (second, documents)] = under_both_editions(&[index], &[insert(inserted.clone())]);
     assert!(is_refused(&first), "{first:?}");
     assert_eq!(
         (second, documents),
@@ -100,7 +100,7 @@ fn a_number_in_an_index_is_a_field_where_no_member_has_that_position() {
 }
 
 #[test]
-fn references_to_other_documents_are_indexed() {
+fn dbref_fields_are_indexed() {
     let index = create_index(doc! { "o.$id": 1 }, "o", doc! {});
     let mut host = Host::new();
     host.apply(&index);
@@ -110,7 +110,7 @@ fn references_to_other_documents_are_indexed() {
 }
 
 #[test]
-fn a_choice_of_one_id_is_an_equality_of_an_upsert() {
+fn an_upsert_treats_a_single_element_in_on_id_as_an_equality() {
     let upserted = || {
         let set = doc! { "$set": { "a": 1 } };
         upsert(
@@ -119,24 +119,24 @@ fn a_choice_of_one_id_is_an_equality_of_an_upsert() {
             Some(Bson::from("generated")),
         )
     };
-    let [(_, first), (_, second)] = under_both(&[], &[upserted(), upserted()]);
+    let [(_, first), (_, second)] = under_both_editions(&[], &[upserted(), upserted()]);
     assert_eq!(first, [doc! { "_id": "generated", "a": 1 }]);
     assert_eq!(second, [doc! { "_id": 1, "a": 1 }]);
 }
 
 #[test]
-fn the_positional_operator_takes_no_position_of_a_path() {
+fn the_positional_operator_ignores_numeric_path_components_in_the_filter() {
     let document = doc! { "_id": 1, "a": [5, 6], "b": [9] };
     let filter = doc! { "_id": 1, "a": 6, "b.0": 9 };
     let set = update(filter, doc! { "$set": { "a.$": 7 } }, vec![]);
-    let [(_, first), (_, second)] = under_both(&[], &[insert(document), set]);
+    let [(_, first), (_, second)] = under_both_editions(&[], &[insert(document), set]);
     assert_eq!(first, [doc! { "_id": 1, "a": [7, 6], "b": [9] }]);
     assert_eq!(second, [doc! { "_id": 1, "a": [5, 7], "b": [9] }]);
 }
 
 /// In a single entry, this many statements on a large document would block all other writes.
 #[test]
-fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
+fn a_command_stops_at_its_byte_limit_and_defers_the_remaining_statements() {
     const DOCUMENT_BYTES: usize = 8 << 20;
     let count = COMMAND_DOCUMENT_BYTES_MAX / DOCUMENT_BYTES;
     let add = || update(doc! { "_id": 1 }, doc! { "$inc": { "n": 1 } }, vec![]);
@@ -158,7 +158,7 @@ fn a_command_that_has_rewritten_much_leaves_the_rest_to_the_next() {
 /// Oversized keys must be rejected before they are all generated: the key of each array element
 /// would repeat the long value of the other field.
 #[test]
-fn keys_that_no_index_takes_are_not_worked_out() {
+fn oversized_index_keys_are_rejected_before_all_are_generated() {
     let long = "x".repeat(1 << 20);
     let members: Vec<i32> = (0..20_000).collect();
     let documents = [
@@ -198,7 +198,7 @@ fn keys_that_no_index_takes_are_not_worked_out() {
 /// An index build fails when it reaches a document whose key is too long; until then the document
 /// can be deleted.
 #[test]
-fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
+fn a_document_with_an_oversized_key_can_be_deleted_during_an_index_build() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "v": "x".repeat(70_000) }));
     host.apply(&create_index(doc! { "v": 1 }, "v", doc! {}));
@@ -209,7 +209,7 @@ fn what_is_too_long_for_an_index_can_be_removed_while_that_is_built() {
 
 /// Writes to `admin.system.users` failed in the first edition, and must still fail on replay.
 #[test]
-fn users_are_kept_since_the_second_edition() {
+fn writes_to_system_users_succeed_from_the_second_edition_on() {
     let mut host = Host::new();
     let command = Command::Write(WriteCommand {
         namespace: Namespace::new("admin", "system.users"),

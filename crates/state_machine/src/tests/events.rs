@@ -106,7 +106,7 @@ fn the_second_edition_reports_differences_and_net_changes() {
 }
 
 #[test]
-fn a_collection_that_is_created_across_a_rise_of_the_level_has_the_order_of_its_events() {
+fn a_collection_created_across_a_feature_level_upgrade_is_stored_in_event_order() {
     for (edition, stored) in [(Edition::Second, [1, 2, 3]), (Edition::CURRENT, [3, 1, 2])] {
         let mut host = Host::new();
         let mut transaction = begin(&host);
@@ -145,7 +145,7 @@ fn a_commit_lists_the_documents_of_a_new_clustered_collection_as_they_were_inser
 }
 
 #[test]
-fn a_write_of_the_same_bytes_can_count_from_the_third_edition_on() {
+fn an_identical_rewrite_can_count_as_modified_from_the_third_edition_on() {
     let mut host = Host::new();
     host.one(insert(doc! {"_id": 1, "l": [1]}));
     let push = doc! {"$push": {"l": {"$each": [2], "$slice": 1}}};

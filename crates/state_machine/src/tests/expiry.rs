@@ -50,7 +50,7 @@ fn ids(host: &Host) -> Vec<i32> {
 }
 
 #[test]
-fn dates_that_have_passed_expire_and_nothing_else_does() {
+fn only_dates_older_than_the_ttl_expire() {
     for (direction, options) in [
         (1, doc! {}),
         (-1, doc! {}),
@@ -102,7 +102,7 @@ fn a_unique_index_expires_as_well() {
 
 /// Any command may be applied between the scan and its `ExpireDocuments`.
 #[test]
-fn each_document_is_looked_at_again() {
+fn apply_rechecks_each_expired_document() {
     let mut host = host(1, doc! {});
     for id in 1..=4 {
         host.one(insert(doc! { "_id": id, "at": at(id.into()) }));
@@ -133,7 +133,7 @@ fn each_document_is_looked_at_again() {
 }
 
 #[test]
-fn without_its_index_nothing_expires() {
+fn an_expiry_batch_deletes_nothing_after_its_index_is_dropped() {
     let mut host = host(1, doc! {});
     host.one(insert(doc! { "_id": 1, "at": at(1) }));
     let batch = find(&host, None, 100).expect("one has expired");
@@ -156,7 +156,7 @@ fn without_its_index_nothing_expires() {
 }
 
 #[test]
-fn a_search_goes_on_where_the_last_one_ended() {
+fn an_expiry_scan_resumes_after_the_previous_batch() {
     let mut host = host(1, doc! {});
     for id in 0..25 {
         host.one(insert(doc! { "_id": id, "at": at(i64::from(id / 3)) }));
@@ -177,7 +177,7 @@ fn a_search_goes_on_where_the_last_one_ended() {
 }
 
 #[test]
-fn the_option_is_checked_as_mongodb_does() {
+fn expire_after_seconds_is_validated_as_in_mongodb() {
     let mut host = Host::new();
     for (given, stored) in [
         (Bson::Int32(0), 0),
@@ -233,7 +233,7 @@ fn the_option_is_checked_as_mongodb_does() {
 }
 
 #[test]
-fn another_time_for_the_same_index_is_a_conflict() {
+fn a_different_ttl_for_the_same_index_is_a_conflict() {
     let mut host = host(1, doc! {});
     host.apply(&create_index(
         doc! { "at": 1 },
@@ -249,9 +249,9 @@ fn another_time_for_the_same_index_is_a_conflict() {
     }
 }
 
-/// As after `collMod`, the specification matches the index's new TTL.
+/// Changing the TTL, as `collMod` does, also updates the index's specification.
 #[test]
-fn the_time_can_be_changed() {
+fn the_ttl_of_an_index_can_be_changed() {
     let host = host(-1, doc! { "sparse": true });
     let (_, index) = host.snapshot().expiring_indexes().remove(0);
     let spec = |mut expected: Document, more: Document| {

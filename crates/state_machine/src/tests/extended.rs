@@ -8,7 +8,7 @@ use super::host::{Host, documents, insert, places, raw};
 use crate::{CollectionCounts, Namespace, ReadableState, keyspace};
 
 #[test]
-fn what_is_added_is_read_beside_what_is_there() {
+fn a_virtual_collection_is_readable_alongside_stored_collections() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "stored": true }));
     let own = Namespace::new("shop", "system.profile");

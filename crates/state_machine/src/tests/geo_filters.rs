@@ -1,4 +1,4 @@
-//! `$geoWithin` in statements, validators and partial indexes: only the third edition has it.
+//! `$geoWithin` in statements, validators and partial indexes: supported from the third edition on.
 
 use bson::{Document, doc};
 
@@ -11,7 +11,7 @@ fn within(side: i32) -> Document {
 }
 
 #[test]
-fn statements_and_validators_test_regions() {
+fn statements_and_validators_support_geo_within() {
     let create = Command::CreateCollection {
         namespace: places(),
         options: raw(doc! { "validator": { "at": within(9) } }),

@@ -49,7 +49,7 @@ fn index_count(host: &Host) -> usize {
 }
 
 #[test]
-fn a_build_keeps_its_identity_over_a_restart_and_fails_alone() {
+fn a_failed_build_drops_only_its_own_indexes_even_after_a_restart() {
     let mut host = with_documents();
     let (failing, _) = started(&mut host, &start(&["a", "c"]));
     let (other, _) = started(&mut host, &start(&["b"]));
@@ -106,7 +106,7 @@ fn an_abort_drops_a_build_unless_it_is_ready() {
 }
 
 #[test]
-fn below_level_9_commands_have_the_bytes_of_their_predecessors() {
+fn below_level_9_commands_are_encoded_as_their_older_equivalents() {
     let plain = write(vec![insert(doc! { "_id": 1 })]);
     let mut by_id = plain.clone();
     by_id.terms.collection_id = Some(3);

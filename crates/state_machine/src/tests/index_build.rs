@@ -38,7 +38,7 @@ fn with_documents(count: i32) -> Host {
 }
 
 #[test]
-fn writes_go_on_while_an_index_is_built() {
+fn writes_continue_during_an_index_build() {
     let mut host = with_documents(100);
     let id = building(
         &mut host,
@@ -100,7 +100,7 @@ fn writes_go_on_while_an_index_is_built() {
 }
 
 #[test]
-fn a_build_that_meets_a_duplicate_fails_and_drops_the_index() {
+fn a_build_that_finds_a_duplicate_fails_and_drops_the_index() {
     let mut host = with_documents(20);
     host.one(insert(doc! { "_id": 100, "a": 15 }));
     let id = building(
@@ -129,7 +129,7 @@ fn a_build_that_meets_a_duplicate_fails_and_drops_the_index() {
 }
 
 #[test]
-fn an_unscanned_document_that_leaves_a_key_does_not_take_anothers_entry() {
+fn updating_an_unscanned_document_keeps_another_documents_unique_entry() {
     let mut host = with_documents(20);
     let id = building(
         &mut host,
@@ -176,7 +176,7 @@ fn a_build_survives_a_restart() {
 }
 
 #[test]
-fn asking_again_names_the_index_that_is_being_built() {
+fn a_repeated_create_index_returns_the_id_of_the_running_build() {
     let mut host = with_documents(5);
     let command = create_index(doc! { "a": 1 }, "a", doc! {});
     let id = building(&mut host, &command);

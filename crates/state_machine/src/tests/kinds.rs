@@ -49,7 +49,7 @@ fn check_format(host: &mut Host, command: &Command) {
 }
 
 #[test]
-fn a_hashed_index_takes_no_arrays_and_knows_no_order() {
+fn a_hashed_index_rejects_arrays_uniqueness_and_ttl() {
     let mut host = Host::new().clustered();
     let hashed = create_index(doc! { "a": "hashed", "b": 1 }, "a", doc! {});
     check_format(&mut host, &hashed);
@@ -109,7 +109,7 @@ fn a_build_of_a_hashed_index_fails_at_an_array() {
 }
 
 #[test]
-fn a_wildcard_index_follows_every_path_and_is_told_by_its_key() {
+fn a_wildcard_index_covers_every_path_and_rejects_uniqueness_and_ttl() {
     // Stay below feature level 9, at which recording array paths would raise the catalog record's
     // version.
     let mut host = Host::new().clustered().with_statements();
@@ -227,7 +227,7 @@ fn a_collection_has_one_text_index_and_it_is_stored_as_mongodb_shows_it() {
 }
 
 #[test]
-fn what_a_text_index_cannot_be() {
+fn invalid_text_index_options_are_rejected() {
     let mut host = Host::new();
     let text = |options| create_index(doc! { "t": "text" }, "t", options);
     for options in [
@@ -258,7 +258,7 @@ fn what_a_text_index_cannot_be() {
 }
 
 #[test]
-fn a_write_whose_search_has_lost_its_index_is_refused() {
+fn a_write_with_a_text_filter_fails_after_the_text_index_is_dropped() {
     let mut host = Host::new();
     host.apply(&create_index(doc! { "t": "text" }, "t", doc! {}));
     host.one(insert(doc! { "_id": 1, "t": "tea" }));
@@ -285,7 +285,7 @@ fn apply_in(host: &mut Host, edition: Edition, command: &Command) -> Reply {
 }
 
 #[test]
-fn indexes_that_came_with_the_second_edition_are_refused_under_the_first() {
+fn dbref_and_unique_text_indexes_need_the_second_edition() {
     for (key, options) in [
         (doc! { "o.$id": 1 }, doc! {}),
         (doc! { "a": 1, "l.$ref": -1, "l.$db": 1 }, doc! {}),
@@ -325,7 +325,7 @@ fn indexes_that_came_with_the_second_edition_are_refused_under_the_first() {
 }
 
 #[test]
-fn a_term_with_one_score_is_in_one_document_of_a_unique_text_index() {
+fn a_unique_text_index_rejects_the_same_term_with_the_same_score() {
     let mut host = Host::new();
     host.apply(&create_index(
         doc! { "t": "text" },
@@ -360,7 +360,7 @@ fn a_term_with_one_score_is_in_one_document_of_a_unique_text_index() {
 }
 
 #[test]
-fn a_text_has_as_many_words_as_it_likes() {
+fn a_text_index_has_no_word_count_limit_from_the_second_edition_on() {
     let words: Vec<String> = (0..=INDEX_ENTRIES_PER_DOCUMENT_MAX)
         .map(|n| format!("w{n}"))
         .collect();

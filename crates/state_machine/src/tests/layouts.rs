@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn a_transaction_inserts_at_its_commit() {
+fn the_inserts_of_a_transaction_are_ordered_at_its_commit() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 9, "n": 0 }));
     let mut transaction = begin(&host);
@@ -105,7 +105,7 @@ fn a_transaction_inserts_at_its_commit() {
 }
 
 #[test]
-fn writes_are_named_by_their_id_in_every_layout() {
+fn write_sets_identify_documents_by_id_in_every_layout() {
     let with_collation = {
         let mut host = Host::new();
         host.apply(&create(places(), collated()));
@@ -216,7 +216,7 @@ fn a_dropped_collection_leaves_no_id_map_or_counter() {
 }
 
 #[test]
-fn verification_finds_a_record_that_its_id_does_not_lead_to() {
+fn verification_detects_a_missing_id_map_entry_or_record_id_counter() {
     for options in [doc! {}, collated()] {
         for loses_counter in [false, true] {
             let mut host = Host::new();

@@ -36,7 +36,7 @@ fn only_the_third_edition_rejects_a_word_of_100_kb() {
 }
 
 #[test]
-fn a_write_removes_the_entries_of_either_rule() {
+fn a_write_removes_long_word_entries_that_another_edition_wrote() {
     let editions = [Edition::Second, Edition::CURRENT];
     for (writer, remover) in editions.into_iter().zip(editions.into_iter().rev()) {
         let mut host = indexed();

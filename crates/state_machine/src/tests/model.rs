@@ -227,7 +227,7 @@ fn shown(document: &Document) -> (i32, Expected) {
 }
 
 /// The storage of a machine's engine, which determines how it crashes.
-trait Place {
+trait Backend {
     fn start(&mut self) -> Host;
     fn rotate(&mut self, host: &mut Host) {
         host.rotate();
@@ -238,7 +238,7 @@ trait Place {
 
 struct InMemory;
 
-impl Place for InMemory {
+impl Backend for InMemory {
     fn start(&mut self) -> Host {
         Host::new()
     }
@@ -256,7 +256,7 @@ impl OnDisk<'_> {
     }
 }
 
-impl Place for OnDisk<'_> {
+impl Backend for OnDisk<'_> {
     fn start(&mut self) -> Host {
         Host::on(self.open())
     }
@@ -272,7 +272,7 @@ impl Place for OnDisk<'_> {
     }
 }
 
-struct Run<P: Place> {
+struct Run<P: Backend> {
     place: P,
     host: Host,
     model: Model,
@@ -280,7 +280,7 @@ struct Run<P: Place> {
     txn_number: i64,
 }
 
-impl<P: Place> Run<P> {
+impl<P: Backend> Run<P> {
     fn new(mut place: P) -> Self {
         let host = place.start();
         let mut run = Run {
@@ -402,7 +402,7 @@ impl<P: Place> Run<P> {
     }
 }
 
-fn run(place: impl Place, steps: &[Step]) {
+fn run(place: impl Backend, steps: &[Step]) {
     let mut run = Run::new(place);
     for step in steps {
         match step {

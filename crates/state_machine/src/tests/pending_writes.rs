@@ -173,7 +173,7 @@ fn an_outdated_version_from_the_search_is_never_applied() {
         let evaluated = ready(leader.evaluate(&mut writer, &command, None));
         let proposed = leader.submit(&mut writer, evaluated, None);
         let results = leader.apply(proposed.expect("it is current"));
-        // The first candidate is always reread, and if it is outdated, so are all the others.
+        // The first candidate is always reread, and if it is outdated, the others are reread too.
         // Otherwise apply stops at the outdated one.
         let done = if outdated == 1 { 3 } else { outdated - 1 };
         let counts = updated(done as u64, done as u64);
@@ -208,7 +208,7 @@ fn a_small_batch_is_not_split_by_a_lost_write_to_its_second_document() {
 }
 
 #[test]
-fn nothing_rests_on_a_write_that_is_lost() {
+fn writes_that_depend_on_a_lost_write_are_not_applied() {
     let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
     let lost = leader.propose(update(
         doc! {"_id": 1},
@@ -305,7 +305,7 @@ fn a_statement_that_needs_two_hot_latches_gets_both() {
 }
 
 #[test]
-fn an_update_moves_a_new_sequence_past_the_number_that_it_keeps() {
+fn an_update_advances_a_new_sequence_past_the_documents_existing_value() {
     let mut host = Host::new();
     host.one(insert(doc! {"_id": 1, "k": 50}));
     host.apply(&Command::ModifyCollection {
@@ -472,10 +472,11 @@ impl Client {
     }
 }
 
-/// If the claim became stale, it would keep other proposals to the collection paused, and so block
-/// the commit that releases the lock.
+/// The first proposal is rejected, as if a transaction had locked its document. If the claim then
+/// became stale, it would keep other proposals to the collection paused, and so block the commit
+/// that releases the lock.
 #[test]
-fn a_claim_that_met_a_lock_keeps_its_only_candidate() {
+fn a_claim_rejected_by_a_lock_keeps_its_only_candidate() {
     let mut leader = Leader::with((0..IDS).map(|id| doc! {"_id": id, "n": 0, "rank": id}));
     let mut client = Client::plan(&leader, vec![Request::Claim(doc! {"rank": 1})]);
     let propose = |leader: &Leader, client: &Client| {

@@ -29,7 +29,7 @@ fn keys_of(ids: &[i32]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn documents_that_a_command_names_are_known_before_it_is_applied() {
+fn the_ids_and_candidates_of_a_write_are_prefetched() {
     let set = || doc! { "$set": { "x": 1 } };
     for (operation, ids) in [
         (insert(doc! { "_id": 2, "x": 1 }), &[2][..]),
@@ -48,7 +48,7 @@ fn documents_that_a_command_names_are_known_before_it_is_applied() {
 }
 
 #[test]
-fn so_are_those_that_a_transaction_has_changed() {
+fn the_documents_changed_by_a_commit_are_prefetched() {
     let mut host = Host::new();
     host.write(write(vec![
         insert(doc! { "_id": 1 }),
@@ -84,7 +84,7 @@ fn so_are_those_that_a_transaction_has_changed() {
 }
 
 #[test]
-fn of_what_cannot_be_applied_nothing_is_expected() {
+fn nothing_is_prefetched_for_a_missing_collection_ddl_or_a_malformed_command() {
     let host = Host::new();
     let reader = host.machine.reader();
     // The collection does not exist.
@@ -99,7 +99,7 @@ fn of_what_cannot_be_applied_nothing_is_expected() {
 }
 
 #[test]
-fn a_key_may_be_looked_up_whether_it_is_there_or_not() {
+fn prefetch_accepts_present_and_absent_keys() {
     let mut host = Host::new();
     host.write(write(vec![insert(doc! { "_id": 1 })]));
     let reader = host.machine.reader();

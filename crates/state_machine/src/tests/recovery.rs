@@ -8,7 +8,7 @@ use super::host::{Host, create_index, documents, insert, places, under_session, 
 use crate::{Command, StateMachine};
 
 #[test]
-fn the_durable_position_and_membership_come_back() {
+fn a_restart_restores_the_durable_position_and_membership() {
     let mut host = Host::new();
     host.machine.apply_membership(1, 1, b"three members");
     host.one(insert(doc! { "_id": 1 }));
@@ -26,7 +26,7 @@ fn the_durable_position_and_membership_come_back() {
 }
 
 #[test]
-fn nothing_durable_is_an_empty_state() {
+fn an_engine_without_durable_data_opens_as_an_empty_state() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1 }));
     let machine = StateMachine::open(host.durable_copy()).expect("sound");
@@ -80,7 +80,7 @@ fn replay_from_any_durable_point_gives_the_same_state_and_replies() {
 }
 
 #[test]
-fn snapshots_of_the_past_stay_as_they_were() {
+fn historical_snapshots_are_unaffected_by_later_writes() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1 }));
     host.apply(&create_index(doc! { "a": 1 }, "a", doc! {}));
@@ -118,7 +118,7 @@ fn snapshots_of_the_past_stay_as_they_were() {
 }
 
 #[test]
-fn old_versions_go_unless_a_snapshot_needs_them() {
+fn old_versions_are_released_unless_a_snapshot_needs_them() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 0 }));
     let old = host.snapshot();

@@ -83,7 +83,7 @@ fn a_command_may_bypass_the_validator() {
 }
 
 #[test]
-fn a_moderate_validator_leaves_old_documents_alone() {
+fn a_moderate_validator_exempts_documents_that_were_already_invalid() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": "old" }));
     host.one(insert(doc! { "_id": 2, "n": 2 }));
@@ -133,7 +133,7 @@ fn fields_may_be_required() {
 }
 
 #[test]
-fn a_sequence_counts_once_for_a_write_that_is_sent_twice() {
+fn a_retried_write_advances_the_sequence_only_once() {
     let mut host = with(
         doc! { "cstore": { "autoIncrement": { "field": "n", "start": 10_i64, "step": 5_i64 } } },
     );
@@ -168,7 +168,7 @@ fn a_sequence_counts_once_for_a_write_that_is_sent_twice() {
 }
 
 #[test]
-fn a_sequence_is_in_snapshots_and_ends_with_its_collection() {
+fn a_sequence_survives_snapshot_transfer_and_is_dropped_with_its_collection() {
     let options = doc! { "cstore": { "autoIncrement": { "field": "n" } } };
     let mut host = with(options.clone());
     host.one(insert(doc! { "_id": 1 }));
@@ -195,7 +195,7 @@ fn a_sequence_is_in_snapshots_and_ends_with_its_collection() {
 }
 
 #[test]
-fn times_are_the_commands() {
+fn automatic_timestamps_use_the_planning_time_of_the_command() {
     let mut host =
         with(doc! { "cstore": { "timestamps": { "createdAt": "made", "updatedAt": "changed" } } });
     host.one(insert(doc! { "_id": 1 }));
@@ -235,7 +235,7 @@ fn times_are_the_commands() {
 }
 
 #[test]
-fn views_are_not_written_and_do_not_read_themselves() {
+fn views_reject_writes_and_cyclic_definitions() {
     let mut host = Host::new();
     let view = |name: &str, on: &str, pipeline: Vec<Document>| {
         create(
@@ -268,7 +268,7 @@ fn views_are_not_written_and_do_not_read_themselves() {
 }
 
 #[test]
-fn constants_reach_filters_and_pipelines() {
+fn let_variables_are_visible_in_filters_and_update_pipelines() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 1 }));
     let change = crate::Operation::Update {
@@ -295,7 +295,7 @@ fn constants_reach_filters_and_pipelines() {
 }
 
 #[test]
-fn what_older_members_read_is_written_as_they_read_it() {
+fn commands_are_encoded_in_the_oldest_format_that_supports_them() {
     assert_eq!(create(places(), doc! {}).encode_in(Edition::First)[0], 1);
     assert_eq!(
         create(places(), doc! { "validator": {} }).encode_in(Edition::First)[0],

@@ -6,7 +6,7 @@ use bson::doc;
 use proptest::prelude::*;
 
 use super::host::{Host, create_index, delete, insert, places, raw, write};
-use super::transactions::{begin, change, commit, count_in, counting, people, run, set, written};
+use super::transactions::{begin, change, commit, reserve_and_write, with_auto_increment, people, run, set, written};
 use crate::{Command, Operation, ReadableState, Reply, SessionStamp, Transaction, keyspace};
 
 #[derive(Debug, Clone)]
@@ -131,10 +131,10 @@ fn a_rollback_keeps_the_read_set() {
 
 #[test]
 fn a_rollback_keeps_sequence_numbers_reserved() {
-    let mut host = counting();
+    let mut host = with_auto_increment();
     let mut transaction = begin(&host);
     let savepoint = transaction.savepoint();
-    count_in(&mut host, &mut transaction, vec![insert(doc! { "_id": 1 })]);
+    reserve_and_write(&mut host, &mut transaction, vec![insert(doc! { "_id": 1 })]);
     let next = |it: &Transaction| {
         let id = it
             .view()
@@ -148,7 +148,7 @@ fn a_rollback_keeps_sequence_numbers_reserved() {
     let reserved = next(&transaction);
     transaction.rollback_to(&savepoint);
     assert_eq!(next(&transaction), reserved);
-    count_in(&mut host, &mut transaction, vec![insert(doc! { "_id": 2 })]);
+    reserve_and_write(&mut host, &mut transaction, vec![insert(doc! { "_id": 2 })]);
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
     assert_eq!(host.documents(), [doc! { "_id": 2, "n": 15_i64 }]);
 }

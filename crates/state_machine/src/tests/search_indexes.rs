@@ -77,7 +77,7 @@ fn creation_is_atomic_and_idempotent() {
 }
 
 #[test]
-fn an_id_and_a_version_never_name_two_definitions() {
+fn an_id_and_version_identify_exactly_one_definition() {
     let mut host = with_collection();
     let id = ids(&mut host, &create(&[("a", 1)]))[0];
     let definition = rawdoc! { "number": 2 };

@@ -15,7 +15,7 @@ fn increment() -> Operation {
 }
 
 #[test]
-fn a_retry_is_answered_not_repeated() {
+fn a_retry_returns_the_recorded_result_without_executing_again() {
     let mut host = Host::new();
     let command = under_session(
         write(vec![
@@ -41,7 +41,7 @@ fn a_retry_is_answered_not_repeated() {
 }
 
 #[test]
-fn images_are_remembered() {
+fn a_retry_returns_the_recorded_post_image() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 0 }));
     let find_and_modify = Operation::Update {
@@ -77,7 +77,7 @@ fn failed_and_stale_statements_are_executed_again() {
 }
 
 #[test]
-fn transaction_numbers_only_rise() {
+fn an_older_transaction_number_is_rejected() {
     let mut host = Host::new();
     host.write(under_session(
         write(vec![insert(doc! { "_id": 1, "n": 0 })]),
@@ -105,7 +105,7 @@ fn transaction_numbers_only_rise() {
 }
 
 #[test]
-fn a_bulk_insert_takes_a_few_bytes_however_large() {
+fn the_session_record_of_a_large_bulk_insert_stays_small() {
     let mut host = Host::new();
     for chunk in 0..5 {
         let statements = (chunk * 1000..(chunk + 1) * 1000)

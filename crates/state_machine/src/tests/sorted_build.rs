@@ -112,7 +112,7 @@ fn a_step_is_bounded_by_its_entries() {
 }
 
 #[test]
-fn a_companion_that_fails_reports_it_in_its_own_step_after_a_restart() {
+fn an_index_that_fails_in_a_shared_scan_reports_it_in_its_own_step_after_a_restart() {
     let mut host = with_documents(30, |n| doc! { "_id": n, "a": n, "b": n % 25 });
     let indexes = [
         (doc! { "a": 1 }, true),

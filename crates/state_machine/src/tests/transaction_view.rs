@@ -179,7 +179,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn its_own_writes_lie_on_its_snapshot(
+    fn a_view_overlays_its_writes_on_its_snapshot_in_memory(
         before in changes(), own in own(), scans in prop::collection::vec(scan(), 1..8),
     ) {
         run(Arc::new(MemoryEngine::new()), &before, &own, &scans);
@@ -190,7 +190,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
     #[test]
-    fn so_they_do_on_disk(
+    fn a_view_overlays_its_writes_on_its_snapshot_on_disk(
         before in changes(), own in own(), scans in prop::collection::vec(scan(), 1..8),
     ) {
         let dir = tempfile::tempdir().expect("a temporary directory");

@@ -95,7 +95,7 @@ pub(super) fn set(of: i32, field: &str, value: impl Into<Bson>) -> Operation {
 }
 
 #[test]
-fn all_that_it_wrote_comes_under_one_index() {
+fn a_commit_applies_all_writes_at_one_log_index() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 1 }));
     host.one(insert(doc! { "_id": 2, "n": 2 }));
@@ -261,7 +261,7 @@ fn with_unique_values() -> Host {
 }
 
 #[test]
-fn whatever_cannot_stand_beside_others_writes_is_a_conflict() {
+fn incompatible_concurrent_changes_fail_the_commit_with_a_write_conflict() {
     for conflict in CONFLICTS {
         for is_disturbed in [false, true] {
             let mut host = with_unique_values();
@@ -286,7 +286,7 @@ fn whatever_cannot_stand_beside_others_writes_is_a_conflict() {
 }
 
 #[test]
-fn two_may_both_be_the_first_to_write_to_a_collection() {
+fn concurrent_implicit_creation_of_a_collection_is_not_a_conflict() {
     let mut host = Host::new();
     let mut transaction = begin(&host);
     change(&mut transaction, places(), vec![insert(doc! { "_id": 1 })]);
@@ -297,7 +297,7 @@ fn two_may_both_be_the_first_to_write_to_a_collection() {
 }
 
 #[test]
-fn a_collection_comes_with_its_options_and_indexes() {
+fn a_commit_creates_a_collection_with_its_options_and_indexes() {
     let mut host = Host::new();
     let mut transaction = begin(&host);
     let create = Command::CreateCollection {
@@ -329,10 +329,11 @@ fn a_collection_comes_with_its_options_and_indexes() {
 }
 
 #[test]
-fn documents_may_exchange_values_that_only_one_may_have() {
+fn a_transaction_may_swap_unique_keys() {
     let mut host = with_unique_values();
     let mut transaction = begin(&host);
-    // The document that takes over a deleted one's unique key precedes it in `_id` order.
+    // Swap the two unique keys. Then move one from a deleted document to a new document with a
+    // lower `_id`.
     for step in [set(1, "u", 9), set(2, "u", 1), set(1, "u", 2)] {
         change(&mut transaction, places(), vec![step]);
     }
@@ -350,7 +351,7 @@ fn documents_may_exchange_values_that_only_one_may_have() {
 }
 
 #[test]
-fn indexes_of_every_kind_follow() {
+fn a_commit_maintains_text_wildcard_hashed_and_multikey_indexes() {
     for (key, name) in [
         (doc! { "t": "text" }, "words"),
         (doc! { "$**": 1 }, "all"),
@@ -375,7 +376,7 @@ fn indexes_of_every_kind_follow() {
 }
 
 #[test]
-fn no_other_leader_commits_it() {
+fn a_commit_from_another_term_is_rejected() {
     let mut host = with_unique_values();
     let mut transaction = begin(&host);
     change(&mut transaction, places(), vec![set(1, "n", 1)]);
@@ -414,7 +415,7 @@ fn a_document_that_expired_meanwhile_is_a_conflict() {
     assert_eq!(error, CommandError::WriteConflict { namespace });
 }
 
-pub(super) fn counting() -> Host {
+pub(super) fn with_auto_increment() -> Host {
     let mut host = Host::new();
     let field = doc! { "field": "n", "start": 10_i64, "step": 5_i64 };
     let options = doc! { "cstore": { "autoIncrement": field } };
@@ -423,7 +424,7 @@ pub(super) fn counting() -> Host {
 }
 
 /// Reserves the sequence values that a write of the transaction needs, and runs it.
-pub(super) fn count_in(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
+pub(super) fn reserve_and_write(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
     let draw = transaction.draw_numbers(&write(operations.clone()));
     let draw = draw.expect("sound").expect("it needs some");
     let Reply::NumbersDrawn { first: Some(first) } = host.apply(&draw) else {
@@ -434,14 +435,14 @@ pub(super) fn count_in(host: &mut Host, transaction: &mut Transaction, operation
 }
 
 #[test]
-fn fields_that_count_up_give_no_number_twice() {
-    let mut host = counting();
+fn concurrent_transactions_get_distinct_auto_increment_values() {
+    let mut host = with_auto_increment();
     let (mut one, mut two) = (begin(&host), begin(&host));
     let new = |id: i32| insert(doc! { "_id": id });
-    count_in(&mut host, &mut one, vec![new(1), new(2)]);
-    count_in(&mut host, &mut two, vec![new(3)]);
+    reserve_and_write(&mut host, &mut one, vec![new(1), new(2)]);
+    reserve_and_write(&mut host, &mut two, vec![new(3)]);
     host.one(new(4));
-    count_in(&mut host, &mut one, vec![new(5)]);
+    reserve_and_write(&mut host, &mut one, vec![new(5)]);
     assert_eq!(commit(&mut host, &one), Reply::Committed);
     // The other transaction aborts, so its value stays unused.
     drop(two);
@@ -458,25 +459,25 @@ fn fields_that_count_up_give_no_number_twice() {
 }
 
 #[test]
-fn a_number_that_a_transaction_brings_moves_the_sequence_on() {
-    let mut host = counting();
+fn an_explicit_value_in_a_transaction_advances_the_sequence() {
+    let mut host = with_auto_increment();
     let mut transaction = begin(&host);
     let brought = vec![insert(doc! { "_id": 1, "n": 100 })];
-    count_in(&mut host, &mut transaction, brought);
+    reserve_and_write(&mut host, &mut transaction, brought);
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
     host.one(insert(doc! { "_id": 2 }));
     assert_eq!(host.documents()[1], doc! { "_id": 2, "n": 105_i64 });
 }
 
 #[test]
-fn a_transaction_that_brings_numbers_counts_on_behind_them() {
-    let mut host = counting();
+fn a_transaction_continues_the_sequence_after_its_explicit_values() {
+    let mut host = with_auto_increment();
     let mut transaction = begin(&host);
     for new in [
         vec![insert(doc! { "_id": 1, "n": 20 })],
         vec![insert(doc! { "_id": 2 }), insert(doc! { "_id": 3 })],
     ] {
-        count_in(&mut host, &mut transaction, new);
+        reserve_and_write(&mut host, &mut transaction, new);
     }
     host.one(insert(doc! { "_id": 4 }));
     assert_eq!(commit(&mut host, &transaction), Reply::Committed);
@@ -487,7 +488,7 @@ fn a_transaction_that_brings_numbers_counts_on_behind_them() {
 }
 
 #[test]
-fn numbers_are_drawn_only_where_others_count_as_well() {
+fn auto_increment_values_are_reserved_only_from_shared_sequences() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1 }));
     for namespace in [places(), people()] {
@@ -510,7 +511,7 @@ fn numbers_are_drawn_only_where_others_count_as_well() {
     };
     let new = || insert(doc! { "_id": 2 });
     assert_eq!(needed(&begin(&host), new()), 0);
-    let host = counting();
+    let host = with_auto_increment();
     assert_eq!(needed(&begin(&host), new()), 1);
     let deletion = delete(doc! { "_id": 2 }, vec![]);
     assert_eq!(needed(&begin(&host), deletion), 0);
@@ -527,7 +528,7 @@ fn numbers_are_drawn_only_where_others_count_as_well() {
 }
 
 #[test]
-fn a_commit_that_is_sent_again_is_answered_not_repeated() {
+fn a_retried_commit_is_answered_from_the_session_record() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1, "n": 0 }));
     let mut transaction = begin(&host);
@@ -584,7 +585,7 @@ fn a_refused_commit_leaves_the_session_as_it_was() {
 }
 
 #[test]
-fn members_of_older_formats_are_sent_neither_command() {
+fn commit_and_draw_numbers_need_command_format_5() {
     let mut host = Host::new();
     let mut transaction = begin(&host);
     let statement = Command::Write(write(vec![insert(doc! { "_id": 1 })]));
@@ -607,7 +608,7 @@ fn members_of_older_formats_are_sent_neither_command() {
 
 /// The leader detects conflicts by the write sets of commands.
 #[test]
-fn a_write_names_every_document_that_it_may_change() {
+fn a_write_set_contains_every_document_that_the_write_may_change() {
     let mut host = Host::new();
     let named = |host: &Host, operation: Operation| {
         let executed = execute(&begin(host), Command::Write(write(vec![operation])));
@@ -661,7 +662,7 @@ fn a_write_names_every_document_that_it_may_change() {
 }
 
 #[test]
-fn commands_on_a_collection_name_it_where_documents_change_their_meaning() {
+fn the_write_set_contains_the_collection_for_modify_and_rename_but_not_drop_indexes() {
     let mut host = Host::new();
     host.one(insert(doc! { "_id": 1 }));
     let write = Command::Write(write(vec![set(1, "n", 1)]));

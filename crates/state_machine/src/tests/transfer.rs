@@ -18,9 +18,9 @@ pub fn import_into(staging: &Path, index: u64) -> SnapshotImport {
 }
 
 /// A bulk loader that discards its input.
-struct Nowhere;
+struct DiscardingLoader;
 
-impl BulkLoad for Nowhere {
+impl BulkLoad for DiscardingLoader {
     fn add(&mut self, _: &[u8], _: &[u8]) -> Result<(), StorageFault> {
         Ok(())
     }
@@ -160,14 +160,14 @@ fn a_survey_gives_the_hashes_of_the_state() {
 }
 
 #[test]
-fn a_stream_that_is_cut_or_changed_is_refused() {
+fn a_truncated_or_altered_stream_is_rejected() {
     let host = filled();
     let export = Export::new(host.snapshot()).expect("a snapshot of the applied index");
     let index = export.applied().index;
     let stream = chunks(export);
     assert!(stream.len() > 4 && stream.iter().map(Vec::len).sum::<usize>() < 500_000);
     let import = |stream: &[Vec<u8>]| -> Result<(), ImportError> {
-        let mut import = SnapshotImport::new(Box::new(Nowhere), index);
+        let mut import = SnapshotImport::new(Box::new(DiscardingLoader), index);
         for chunk in stream {
             import.chunk(chunk)?;
         }
@@ -195,12 +195,12 @@ fn a_stream_that_is_cut_or_changed_is_refused() {
 }
 
 #[test]
-fn a_damaged_chunk_is_refused_and_the_right_one_taken_after_it() {
+fn a_corrupt_chunk_is_rejected_and_the_import_continues_with_the_correct_one() {
     let host = filled();
     let export = Export::new(host.snapshot()).expect("a snapshot of the applied index");
     let index = export.applied().index;
     let stream = chunks(export);
-    let mut import = SnapshotImport::new(Box::new(Nowhere), index);
+    let mut import = SnapshotImport::new(Box::new(DiscardingLoader), index);
     for chunk in &stream {
         let bytes = chunk.len();
         for bit in [8, 40, 8 * bytes / 2, 8 * bytes - 1] {
@@ -216,7 +216,7 @@ fn a_damaged_chunk_is_refused_and_the_right_one_taken_after_it() {
         import.chunk(chunk).expect("sound");
     }
     import.finish().expect("whole");
-    let mut other = SnapshotImport::new(Box::new(Nowhere), index + 1);
+    let mut other = SnapshotImport::new(Box::new(DiscardingLoader), index + 1);
     let error = other.chunk(&stream[0]).expect_err("another snapshot's");
     assert!(
         matches!(error, ImportError::Chunk(ChunkError::Index { .. })),
@@ -226,7 +226,7 @@ fn a_damaged_chunk_is_refused_and_the_right_one_taken_after_it() {
 
 /// Resumes the export after every chunk, while the state keeps changing.
 #[test]
-fn a_stream_goes_on_from_any_chunk() {
+fn an_export_resumes_after_any_chunk() {
     let mut host = filled();
     let export = Export::new(host.snapshot()).expect("a snapshot of the applied index");
     let applied = export.applied().clone();
@@ -245,7 +245,7 @@ fn a_stream_goes_on_from_any_chunk() {
         host.machine.apply(index, 3, &late.encode()).expect("sound");
     }
     for come_to in 0..whole.len() {
-        let mut import = SnapshotImport::new(Box::new(Nowhere), applied.index);
+        let mut import = SnapshotImport::new(Box::new(DiscardingLoader), applied.index);
         for chunk in &whole[..come_to] {
             import.chunk(chunk).expect("sound");
         }
@@ -261,7 +261,7 @@ fn a_stream_goes_on_from_any_chunk() {
     }
     assert!(matches!(
         Progress::decode(applied.index + 1, &{
-            let mut import = SnapshotImport::new(Box::new(Nowhere), applied.index);
+            let mut import = SnapshotImport::new(Box::new(DiscardingLoader), applied.index);
             import.chunk(&whole[0]).expect("sound");
             import.progress().encode()
         }),

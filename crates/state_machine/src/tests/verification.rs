@@ -45,7 +45,7 @@ fn entry_of_index_a(host: &Host, number: usize) -> (Vec<u8>, Vec<u8>) {
 }
 
 #[test]
-fn a_sound_state_has_nothing_to_name() {
+fn a_consistent_state_reports_no_inconsistencies() {
     let host = host();
     let found = verify(&host);
     assert!(found.is_sound() && found.places.is_empty(), "{found:?}");
@@ -60,7 +60,7 @@ fn a_sound_state_has_nothing_to_name() {
 
 /// A field name with an embedded NUL byte: the name ends there, and the rest is not a valid value.
 #[test]
-fn a_document_that_is_no_valid_bson_is_named() {
+fn an_invalid_bson_document_is_reported() {
     let host = host();
     let (collection, _) = collection(&host);
     let mut bytes = rawdoc! { "_id": 7, "a": 1, "u": 107, "b*c": 1 }.into_bytes();
@@ -81,7 +81,7 @@ fn a_document_that_is_no_valid_bson_is_named() {
 }
 
 #[test]
-fn a_missing_entry_is_named_with_its_document() {
+fn a_missing_index_entry_is_reported_with_its_document() {
     let host = host();
     // The entries are ordered by `a`, then `_id`: entry 0 belongs to document 0, and entry 1 to
     // document 3.
@@ -97,7 +97,7 @@ fn a_missing_entry_is_named_with_its_document() {
 }
 
 #[test]
-fn a_superfluous_entry_is_named() {
+fn an_extra_index_entry_is_reported() {
     let host = host();
     let (id, index) = collection(&host);
     let part = keyspace::id_part(&keyspace::document_key(
@@ -126,7 +126,7 @@ fn a_superfluous_entry_is_named() {
 }
 
 #[test]
-fn entries_of_a_lost_document_are_named() {
+fn index_entries_of_a_missing_document_are_reported() {
     let host = host();
     let (id, _) = collection(&host);
     let seven = rawdoc! { "_id": 7 };
@@ -145,7 +145,7 @@ fn entries_of_a_lost_document_are_named() {
 }
 
 #[test]
-fn a_document_under_a_foreign_key_and_stray_data_are_named() {
+fn a_document_under_the_wrong_key_and_orphaned_data_are_reported() {
     let host = host();
     let (id, _) = collection(&host);
     let other = rawdoc! { "_id": 700 };
@@ -196,7 +196,7 @@ fn an_array_in_an_index_that_is_not_multikey_is_found_although_the_entries_are_r
 }
 
 #[test]
-fn several_threads_give_the_hash_and_the_findings_of_one() {
+fn parallel_inspection_gives_the_same_hash_and_findings_as_serial() {
     let mut host = host();
     // Enough data for many batches, some of which are too large to be processed in parallel.
     let document = |id: i32| {

@@ -45,7 +45,7 @@ fn a_snapshot_keeps_one_version_and_a_strict_transaction_all_later_ones() {
 }
 
 #[test]
-fn the_window_passes_a_drop_in_time_and_leases_last_longer() {
+fn versions_before_a_drop_are_released_after_a_delay_unless_leased() {
     let mut host = Host::new();
     let reader = host.machine.reader();
     fill(&mut host, 0..2);

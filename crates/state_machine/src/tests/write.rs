@@ -62,7 +62,7 @@ fn an_equal_id_is_a_duplicate_whatever_its_type() {
 }
 
 #[test]
-fn ordered_stops_and_unordered_goes_on() {
+fn an_error_stops_an_ordered_write_but_not_an_unordered_one() {
     let mut host = with_three();
     let command = write(vec![
         insert(doc! { "_id": 4 }),
@@ -125,7 +125,7 @@ fn a_candidate_that_no_longer_matches_is_stale() {
 }
 
 #[test]
-fn a_filter_that_names_its_ids_is_never_stale() {
+fn a_statement_that_filters_on_exact_ids_is_never_stale() {
     let mut host = with_three();
     let change = doc! { "$inc": { "n": 1 } };
     let absent = doc! { "_id": 9 };
@@ -358,7 +358,7 @@ fn sparse_indexes_skip_documents_without_the_field() {
 }
 
 #[test]
-fn commands_that_make_no_sense_are_refused_everywhere_alike() {
+fn invalid_commands_are_rejected_without_changing_the_state() {
     let mut host = with_three();
     let before = host.contents();
     let index = host.machine.applied().index;

@@ -1,7 +1,7 @@
-//! Ways for a write outside a transaction to make progress although a transaction has locked one of
-//! the documents that it lists.
+//! Ways for a write outside a transaction to make progress although a transaction has locked a
+//! document in its write set.
 //!
-//! A command enters the log only when all documents that it lists are unlocked. With many
+//! A command enters the log only when all documents in its write set are unlocked. With many
 //! concurrent transactions that may never happen for a large command, so it can be split, down to
 //! single documents. A write that provably changes nothing need not wait at all.
 
@@ -32,8 +32,7 @@ pub enum Split {
 }
 
 impl WriteCommand {
-    /// Reduces the documents that this command lists, and returns the remainder; `None` if it
-    /// cannot be split.
+    /// Shrinks this command's write set, and returns the remainder; `None` if it cannot be split.
     pub fn split(&mut self) -> Option<Split> {
         if self.statements.len() > 1 {
             let later = self.split_off(self.statements.len() / 2);
@@ -128,7 +127,7 @@ impl WriteCommand {
 pub struct NoOp {
     /// The log index at which the write was evaluated.
     pub read_index: u64,
-    /// The [`WriteSet`] hashes that its result depends on.
+    /// The [`WriteSet`] hashes that the write's result depends on.
     pub inputs: Vec<u64>,
 }
 

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_hold_what_was_added_and_nothing_else() {
+    fn ranges_contain_exactly_the_added_keys() {
         let mut random = 7_u64;
         for _ in 0..200 {
             let (mut ranges, mut model) = (KeyRanges::default(), [false; 64]);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_within_one_index_become_one() {
+    fn too_many_ranges_within_one_index_are_merged() {
         let mut ranges = KeyRanges::default();
         for number in 0..5_000_u32 {
             let mut key = vec![4, 0, 0, 0, 1];

@@ -65,7 +65,7 @@ pub struct Transaction {
 pub struct Executed {
     /// The answer to the client.
     pub reply: Reply,
-    /// The documents that the command changes.
+    /// The command's write set.
     pub written: WriteSet,
     effect: Effect,
     edition: Edition,
@@ -133,7 +133,7 @@ impl Transaction {
         self.event_bytes
     }
 
-    /// An estimate of the memory that it holds.
+    /// An estimate of the transaction's memory usage, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.bytes + self.event_bytes + OVERHEAD_BYTES_PER_WRITE * self.events.len()
     }
@@ -143,7 +143,7 @@ impl Transaction {
         self.documents
     }
 
-    /// Bytes of the old documents that its commit will record in the change history.
+    /// Bytes of the pre-images that the commit will record in the change history.
     pub fn pre_image_bytes(&self) -> usize {
         self.pre_image_bytes
     }
@@ -314,7 +314,7 @@ impl Transaction {
         }))
     }
 
-    /// The keys and new values of the documents that it has written in a collection.
+    /// The keys and new values of the documents that the transaction has written in a collection.
     fn writes_to(
         &self,
         collection: &CollectionEntry,

@@ -44,7 +44,7 @@ pub(super) struct ViewUndo {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionReads {
     /// The hashes of the documents and collection names that were looked up, and the `WriteSet`
-    /// wildcards for commands that may change them without listing them.
+    /// wildcards for commands that may change them without declaring them in a write set.
     pub documents: Vec<u64>,
     /// The hashes of the collections that were scanned, in whole or in part.
     pub places: Vec<u64>,

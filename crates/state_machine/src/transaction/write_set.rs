@@ -18,8 +18,9 @@ use crate::namespace::Hashes;
 /// Hashes of what a command may write ([`WriteSet::of`]) or has written
 /// ([`crate::StateMachine::take_written`]). A hash collision causes a needless wait or conflict.
 ///
-/// A TTL deletion lists no documents in advance, so locks do not stop it. A transaction that has
-/// written to an expired document finds it missing when its commit is applied.
+/// The declared write set of a TTL deletion contains no documents, so locks do not block the
+/// deletion. A transaction that has written to an expired document finds it missing when its commit
+/// is applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteSet {
     /// Documents, by collection and `_id`.
@@ -28,8 +29,8 @@ pub struct WriteSet {
     /// collections that it writes to.
     pub collections: Vec<u64>,
     /// Coarse scopes of the changes: whole collections, or the wildcards [`WriteSet::EXPIRY`] and
-    /// [`WriteSet::CATALOG`] for changes whose targets are not listed. They are checked against
-    /// transactions that have scanned, and not only looked up documents by `_id`.
+    /// [`WriteSet::CATALOG`] for changes whose targets are not in the write set. They are checked
+    /// against transactions that have scanned, and not only looked up documents by `_id`.
     pub places: Vec<u64>,
 }
 

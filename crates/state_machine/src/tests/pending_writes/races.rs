@@ -150,7 +150,7 @@ fn claim_beside_increments(other: i32, reads_before: usize) -> bool {
 }
 
 #[test]
-fn a_claim_takes_the_first_match_wherever_another_write_overtakes_it() {
+fn a_claim_picks_the_first_match_in_every_interleaving_with_another_write() {
     for other in 0..3 {
         let interrupted = (0..).take_while(|reads| claim_beside_increments(other, *reads));
         assert!(interrupted.count() >= 2);
@@ -158,7 +158,7 @@ fn a_claim_takes_the_first_match_wherever_another_write_overtakes_it() {
 }
 
 #[test]
-fn a_natural_claim_is_stale_beside_a_reinsertion_that_is_applied_but_not_settled() {
+fn a_natural_order_claim_is_stale_if_a_reinsertion_is_applied_but_not_settled() {
     let mut leader = Leader::with([doc! {"_id": 1, "n": 0}]);
     let watch = leader
         .pending

@@ -18,10 +18,10 @@ use state_machine::{Namespace, ReadableState};
 use crate::count::count_matches;
 use crate::cursor::{FindCursor, SharedRows};
 use crate::error::QueryError;
-use crate::find::{ParsedFind, in_collation_of, in_text_of};
+use crate::find::{ParsedFind, with_default_collation, with_text_index_rules};
 use crate::interrupt::Interrupt;
 use crate::pipeline_input::{Demand, PipelineInput};
-use crate::pipeline_rows::{InputFailure, PipelineRows, stand_in};
+use crate::pipeline_rows::{InputFailure, PipelineRows, to_stage_error};
 use crate::planner::near_search;
 use crate::read_source::ReadSource;
 use crate::request::AggregateRequest;
@@ -35,7 +35,7 @@ pub fn aggregate(
     request: AggregateRequest,
 ) -> Result<FindCursor, QueryError> {
     let input_failure = InputFailure::default();
-    let request = with_collections(state, behind_view(state, request)?, &input_failure);
+    let request = with_collections(state, expand_view(state, request)?, &input_failure);
     let per_document = per_document_stages(&request.pipeline);
     let ParsedPipeline {
         mut find,
@@ -107,7 +107,7 @@ pub fn aggregate_of(
     let failure = Arc::clone(&input_failure);
     let stream = pipeline.run(Box::new(input.map(move |row| match row {
         Ok(row) => Ok(row.into_document()),
-        Err(error) => Err(stand_in(&failure, error)),
+        Err(error) => Err(to_stage_error(&failure, error)),
     })));
     let rows = PipelineRows::new(stream, interrupt, input_failure);
     Ok(FindCursor::of_pipeline(rows))
@@ -203,7 +203,7 @@ impl ParsedPipeline {
 /// Rewrites a request on a view to read the underlying collection, with the view's stages
 /// prepended. A `$rankFusion` request is not rewritten, because each of its input pipelines reads
 /// the view itself.
-pub(crate) fn behind_view(
+pub(crate) fn expand_view(
     state: &dyn ReadableState,
     mut request: AggregateRequest,
 ) -> Result<AggregateRequest, QueryError> {
@@ -213,7 +213,7 @@ pub(crate) fn behind_view(
             pipeline.push(stage.map_err(DocumentError::from)?);
         }
         // A view uses its own collation, not that of the underlying collection.
-        request.context = in_collation_of(state, &request.namespace, request.context);
+        request.context = with_default_collation(state, &request.namespace, request.context);
         let view = state.catalog().collection(&request.namespace);
         // Another collation would change which documents the view's own stages select.
         if request.context.collation() != view.and_then(|view| view.collation.as_ref()) {
@@ -244,8 +244,8 @@ pub(crate) fn with_collections(
         input_failure: Arc::clone(input_failure),
     };
     let interrupt = request.interrupt.clone();
-    let context = in_collation_of(state, &request.namespace, request.context);
-    let mut context = in_text_of(state, &request.namespace, context);
+    let context = with_default_collation(state, &request.namespace, request.context);
+    let mut context = with_text_index_rules(state, &request.namespace, context);
     if has_geo_near(&request.pipeline) {
         let key = near_search::default_key(state, &request.namespace);
         context = context.with_default_near_key(key);
@@ -347,10 +347,10 @@ impl Collections for OtherCollections {
         let request = self.request(collection.unwrap_or("$cmd.aggregate"), pipeline, context);
         let input_failure = Arc::clone(&self.input_failure);
         let rows = aggregate(&*self.state, request);
-        let rows = rows.map_err(|error| stand_in(&input_failure, error))?;
+        let rows = rows.map_err(|error| to_stage_error(&input_failure, error))?;
         Ok(Box::new(rows.map(move |row| match row {
             Ok(row) => Ok(row.into_document()),
-            Err(error) => Err(stand_in(&input_failure, error)),
+            Err(error) => Err(to_stage_error(&input_failure, error)),
         })))
     }
 
@@ -360,7 +360,7 @@ impl Collections for OtherCollections {
         query: &JoinQuery<'_>,
     ) -> Result<Option<Arc<dyn EqualityIndex>>, DocumentError> {
         let index = self.join_index(collection, query);
-        index.map_err(|error| stand_in(&self.input_failure, error))
+        index.map_err(|error| to_stage_error(&self.input_failure, error))
     }
 
     fn aggregate_own(

@@ -15,7 +15,7 @@ use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
 use crate::error::QueryError;
-use crate::find::{PlannedFind, in_collation_of, parse_find};
+use crate::find::{PlannedFind, with_default_collation, parse_find};
 use crate::find_entry::find;
 use crate::interrupt::Interrupt;
 use crate::plan::bounds::{self, KeyRange};
@@ -35,7 +35,7 @@ pub fn distinct(
 ) -> Result<RawArrayBuf, QueryError> {
     let path = Path::parse(request.key.as_str());
     if state.catalog().is_view(&request.namespace) {
-        let context = in_collation_of(state, &request.namespace, request.context.clone());
+        let context = with_default_collation(state, &request.namespace, request.context.clone());
         let key = request.key.clone();
         return distinct_of(find(state, request.into_find())?, &key, &context);
     }
@@ -165,7 +165,7 @@ fn position_of(index: &IndexEntry, path: &Path) -> Option<usize> {
 }
 
 /// Duplicate entries that the scan steps over before it seeks past their value.
-const PASSED_OVER_MAX: u32 = 16;
+const STEPS_BEFORE_SEEK: u32 = 16;
 
 struct SkippingScan<'a> {
     state: &'a dyn ReadableState,
@@ -233,14 +233,14 @@ impl SkippingScan<'_> {
             });
             if let Some((_, end)) = field.filter(|(field, _)| values.has(field, direction)) {
                 passed_over += 1;
-                if passed_over > PASSED_OVER_MAX {
+                if passed_over > STEPS_BEFORE_SEEK {
                     return Ok(bounds::end_of(&key[..keyspace::PREFIX_BYTES + end]));
                 }
                 continue;
             }
             passed_over = 0;
             if let Some(value) =
-                field.and_then(|(field, _)| whole_value(&scan.index, path, field, direction))
+                field.and_then(|(field, _)| decode_exact_value(&scan.index, path, field, direction))
             {
                 values.add(value.as_raw_bson_ref())?;
                 continue;
@@ -266,7 +266,7 @@ impl SkippingScan<'_> {
 }
 
 /// Decodes an index field, if its encoding determines the value exactly.
-fn whole_value(
+fn decode_exact_value(
     index: &IndexEntry,
     path: &Path,
     field: &[u8],

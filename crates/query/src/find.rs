@@ -70,7 +70,7 @@ pub(crate) struct ParsedFind {
     pub interrupt: Interrupt,
 }
 
-/// A find with its plan; `collection` is `None` when there is nothing to read.
+/// A find with its plan; `collection` is `None` if the collection does not exist.
 pub(crate) struct PlannedFind {
     pub collection: Option<Arc<CollectionEntry>>,
     pub plan: Plan,
@@ -273,7 +273,7 @@ impl PlannedFind {
         )
         .without_filter(is_exact)
         .covered_by(self.plan.covering)
-        .naming_measurements(names_measurements)
+        .returning_measurement_keys(names_measurements)
     }
 
     /// Replaces a collection scan of a time series with a scan that decodes column blocks, if the
@@ -344,7 +344,7 @@ impl PlannedFind {
 }
 
 /// Applies the collection's default collation unless the request specifies one.
-pub(crate) fn in_collation_of(
+pub(crate) fn with_default_collation(
     state: &dyn ReadableState,
     namespace: &Namespace,
     context: Context,
@@ -357,7 +357,7 @@ pub(crate) fn in_collation_of(
 }
 
 /// Adds the rules of the collection's text index to the context.
-pub(crate) fn in_text_of(
+pub(crate) fn with_text_index_rules(
     state: &dyn ReadableState,
     namespace: &Namespace,
     context: Context,
@@ -374,7 +374,7 @@ pub(crate) fn parse_find(
     if state.catalog().time_series(&request.namespace).is_some() {
         request.check_on_view()?;
     }
-    request.context = in_collation_of(state, &request.namespace, request.context);
-    request.context = in_text_of(state, &request.namespace, request.context);
+    request.context = with_default_collation(state, &request.namespace, request.context);
+    request.context = with_text_index_rules(state, &request.namespace, request.context);
     ParsedFind::parse(request)
 }

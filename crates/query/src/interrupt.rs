@@ -52,7 +52,7 @@ pub trait Owner: Send + Sync {
     /// opens one for each read of another collection.
     fn opened(&self, _scan: Weak<dyn Suspend>) {}
 
-    /// The threads that the operation's collection scan may borrow.
+    /// The threads that the operation's scan may borrow.
     fn workers(&self) -> Option<Arc<dyn Workers>> {
         None
     }

@@ -2,9 +2,9 @@
 //! of writes into commands that identify their documents ([`mod@write`]).
 //!
 //! All reads go through a [`ReadableState`] and see exactly that state, regardless of its origin.
-//! Rows come from pull iterators: only long collection scans read ahead, on idle cores
-//! ([`Workers`]), and otherwise only sorting and grouping stages hold more than one row. A missing
-//! collection reads as an empty one.
+//! Rows come from pull iterators: only long scans read ahead, on idle cores ([`Workers`]), and
+//! otherwise only sorting and grouping stages hold more than one row. A missing collection reads as
+//! an empty one.
 //!
 //! - `planner` chooses the access path of a find: `_id` lookup, index scans or collection scan.
 //! - `scan` executes the plan, one key or document at a time.
@@ -22,7 +22,7 @@
 //! ([`state_machine::catalog::Attachment`]). They are in memory, bounded and not replicated.
 //!
 //! This crate reads no clock: time limits and kills arrive through an [`Interrupt`] that is polled
-//! before every step. The same handle reports the plan and the scan statistics to the caller.
+//! between scan steps. The same handle reports the plan and the scan statistics to the caller.
 #![forbid(unsafe_code)]
 
 mod aggregate;

@@ -1,4 +1,4 @@
-//! Runs a pipeline's leading per-document stages in the workers of its collection scan.
+//! Runs a pipeline's leading per-document stages in the workers of its parallel scan.
 //!
 //! The blocking stage that follows receives the same documents in the same order as without
 //! workers. Rows from workers have already been through the stages. Rows that were scanned serially

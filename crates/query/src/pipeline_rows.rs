@@ -15,7 +15,7 @@ pub(crate) type InputFailure = Arc<Mutex<Option<QueryError>>>;
 
 /// Converts an error to a `DocumentError`, the only kind that stages can propagate. Any other kind
 /// is stored in `input_failure` and replaced by a placeholder.
-pub(crate) fn stand_in(input_failure: &InputFailure, error: QueryError) -> DocumentError {
+pub(crate) fn to_stage_error(input_failure: &InputFailure, error: QueryError) -> DocumentError {
     match error {
         QueryError::Command(state_machine::CommandError::Document(error)) => error,
         other => {

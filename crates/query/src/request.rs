@@ -88,7 +88,7 @@ pub struct FindRequest {
     pub is_of_write: bool,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// The interrupt handle, polled before every step.
+    /// The interrupt handle, polled periodically during the read.
     pub interrupt: Interrupt,
 }
 
@@ -126,7 +126,7 @@ pub struct AggregateRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// The interrupt handle, polled before every step.
+    /// The interrupt handle, polled periodically during the read.
     pub interrupt: Interrupt,
 }
 
@@ -204,7 +204,7 @@ pub struct CountRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// The interrupt handle, polled before every step.
+    /// The interrupt handle, polled periodically during the read.
     pub interrupt: Interrupt,
 }
 
@@ -235,14 +235,14 @@ pub struct DistinctRequest {
     pub hint: Option<Hint>,
     /// The evaluation context for expressions.
     pub context: Context,
-    /// The interrupt handle, polled before every step.
+    /// The interrupt handle, polled periodically during the read.
     pub interrupt: Interrupt,
 }
 
 /// The verbosity of `explain`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
-    /// The chosen plan only; nothing is read.
+    /// Reports the winning and rejected plans without executing the query.
     QueryPlanner,
     /// Runs the plan and reports the keys and documents examined.
     ExecutionStats,

@@ -10,7 +10,7 @@ use query_language::search::{SearchKind, SearchRequest, SearchResults};
 use state_machine::{Namespace, ReadableState};
 
 use crate::interrupt::{Interrupt, SearchOutput, SearchProvider};
-use crate::pipeline_rows::{InputFailure, stand_in};
+use crate::pipeline_rows::{InputFailure, to_stage_error};
 use crate::plan_summary::PlanSummary;
 
 /// Runs `request` for a stage.
@@ -24,9 +24,9 @@ pub(crate) fn run(
     let provider = provider(interrupt, request.kind)?;
     interrupt.planned(&|| PlanSummary::Search(request.kind));
     let output = provider.search(state, namespace, request, interrupt);
-    let SearchOutput { rows, meta } = output.map_err(|error| stand_in(input_failure, error))?;
+    let SearchOutput { rows, meta } = output.map_err(|error| to_stage_error(input_failure, error))?;
     let input_failure = Arc::clone(input_failure);
-    let rows = Box::new(rows.map(move |row| row.map_err(|error| stand_in(&input_failure, error))));
+    let rows = Box::new(rows.map(move |row| row.map_err(|error| to_stage_error(&input_failure, error))));
     Ok(SearchResults { rows, meta })
 }
 

@@ -27,7 +27,7 @@ fn key(values: &[i32], directions: &[Direction]) -> Vec<u8> {
 }
 
 #[test]
-fn intersections_keep_what_both_allow() {
+fn intersecting_intervals_keeps_only_their_common_values() {
     let left = [
         interval(Unbounded, Excluded(3)),
         interval(Excluded(3), Included(10)),
@@ -97,7 +97,7 @@ fn too_many_combinations_leave_later_fields_out() {
 }
 
 #[test]
-fn intervals_without_ends_are_not_worth_seeking() {
+fn intervals_unbounded_at_both_ends_are_not_selective() {
     assert!(!bounds::is_selective(&bounds::everything()));
     assert!(!bounds::is_selective(&[
         interval(Unbounded, Excluded(3)),
@@ -126,7 +126,7 @@ fn hints_are_names_patterns_or_the_natural_order() {
 }
 
 #[test]
-fn an_interrupt_asks_its_owner() {
+fn an_interrupt_returns_the_reason_from_its_callback() {
     assert_eq!(Interrupt::never().reason(), None);
     let killed = Interrupt::new(|| Some(InterruptReason::Killed));
     assert_eq!(killed.reason(), Some(InterruptReason::Killed));

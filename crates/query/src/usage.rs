@@ -79,7 +79,7 @@ pub(crate) fn count_tailable_scan(collection: &CollectionEntry) {
     }
 }
 
-/// The usage of `_id_`, which every collection has.
+/// The usage statistics of `_id_`; `None` if the collection has no primary key index.
 pub(crate) fn of_id(collection: &CollectionEntry) -> Option<&IndexUsage> {
     let mut indexes = collection.indexes.iter();
     let id = indexes.find(|index| index.is_primary_key())?;

@@ -2,8 +2,8 @@
 
 use parking_lot::{Condvar, MutexGuard};
 
-/// Provides threads for large collection scans. The return values of its methods affect only speed,
-/// never query results.
+/// Provides threads for large collection, time series and index scans. The return values of its
+/// methods affect only speed, never query results.
 pub trait Workers: Send + Sync {
     /// Whether another worker would have a core to itself now. Called about once per range.
     fn has_idle_core(&self) -> bool;

@@ -272,7 +272,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 60, max_shrink_iters: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_access_gives_the_rows_of_a_collection_scan(
+    fn every_access_path_returns_the_same_rows_as_a_collection_scan(
         documents in select(vec!["", "a", "b", "m", "m[]", "m.x"])
             .prop_flat_map(|arrays| prop::collection::vec(document(arrays), 0..200)),
         indexes in prop::collection::vec(prop_oneof![

@@ -52,7 +52,7 @@ fn find(filter: Document) -> FindRequest {
 }
 
 #[test]
-fn a_page_of_a_feed_reads_only_its_rows_once_the_index_knows_its_arrays() {
+fn a_sorted_page_examines_only_its_rows_once_multikey_paths_are_known() {
     let page = || FindRequest {
         sort: Some(raw(&doc! { "at": -1 })),
         limit: Some(20),
@@ -68,7 +68,7 @@ fn a_page_of_a_feed_reads_only_its_rows_once_the_index_knows_its_arrays() {
 }
 
 #[test]
-fn the_rarest_member_is_looked_up_in_whatever_order_they_are_named() {
+fn all_scans_its_rarest_value_regardless_of_operand_order() {
     let database = with_index(doc! { "tags": 1 }, 9);
     for tags in [["common", "rare"], ["rare", "common"]] {
         for hint in [None, Some(Hint::Name("i".to_owned()))] {
@@ -82,7 +82,7 @@ fn the_rarest_member_is_looked_up_in_whatever_order_they_are_named() {
 }
 
 #[test]
-fn fields_without_arrays_are_covered_and_one_member_takes_both_bounds() {
+fn a_multikey_index_covers_scalar_fields_and_intersects_elem_match_bounds() {
     let database = with_index(doc! { "items.qty": 1, "name": 1 }, 9);
     let within = doc! { "items": { "$elemMatch": { "qty": { "$gte": 900, "$lt": 910 } } } };
     assert_eq!(work(&database, find(within)), [10, 10, 10]);
@@ -94,7 +94,7 @@ fn fields_without_arrays_are_covered_and_one_member_takes_both_bounds() {
 }
 
 #[test]
-fn a_wildcard_index_tells_odd_field_names_from_paths() {
+fn a_wildcard_index_distinguishes_dotted_and_empty_names_from_paths() {
     let mut database = with_index(doc! { "$**": 1 }, 9);
     let odd =
         doc! { "_id": -1, "": { "a": 1, "b": 1 }, "b": 2, "extra.x": 7, "c.x": 1, "c": { "x": 2 } };
@@ -122,7 +122,7 @@ fn a_wildcard_index_tells_odd_field_names_from_paths() {
 }
 
 #[test]
-fn an_ordered_scan_skips_on_keys_that_it_tests_for_members() {
+fn an_ordered_multikey_scan_applies_skip_without_fetching_documents() {
     let database = with_index(doc! { "at": 1, "tags": 1 }, 9);
     let page = FindRequest {
         sort: Some(raw(&doc! { "at": -1 })),
@@ -135,7 +135,7 @@ fn an_ordered_scan_skips_on_keys_that_it_tests_for_members() {
 }
 
 #[test]
-fn a_union_sorts_its_keys_and_reads_only_the_page() {
+fn a_union_sorts_index_keys_and_fetches_only_the_returned_documents() {
     let database = with_index(doc! { "tags": 1, "name": 1, "at": 1 }, 9);
     let page = FindRequest {
         sort: Some(raw(&doc! { "at": -1 })),

@@ -346,7 +346,7 @@ fn a_search_sees_a_document_that_the_bulk_deleted_and_inserted_again() {
 }
 
 #[test]
-fn a_search_sees_what_an_upsert_inserted_after_another_client_deleted_its_match() {
+fn a_search_sees_a_document_upserted_after_a_concurrent_delete() {
     for case in variants(&[upsert_three(), delete_one(doc! {"k": null})]) {
         let mut database = case.database();
         let outcome = database.write_with(case.together(), |database, proposed| {
@@ -388,7 +388,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_bulk_does_what_its_statements_do_one_by_one(case in case()) {
+    fn a_bulk_write_equals_running_its_statements_one_by_one(case in case()) {
         let (mut apart, mut whole) = (case.database(), case.database());
         let expected = case.one_by_one(&mut apart);
         let outcome = whole.write(case.together()).unwrap();

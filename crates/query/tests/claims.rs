@@ -87,7 +87,7 @@ fn plan(database: &mut Database, planner: &mut WritePlanner) -> Option<WriteComm
 
 /// Runs a write, and calls `between` after its first command is planned but before it is applied.
 /// Returns the outcome and the number of commands that the write proposed.
-fn overtaken(
+fn write_with_competitor(
     database: &mut Database,
     planner: WritePlanner,
     mut between: impl FnMut(&mut Database),
@@ -114,7 +114,7 @@ fn queue(feature_level: u32, jobs: i32) -> Database {
     database.feature_level = feature_level;
     insert(&mut database, (-1..jobs).map(|n| doc! { "_id": n, "n": n }));
     let first = claim(remove_first(doc! { "n": 1 }));
-    overtaken(&mut database, first, |it| {
+    write_with_competitor(&mut database, first, |it| {
         drop(it.apply(Command::time_mark(0)))
     });
     database
@@ -135,7 +135,7 @@ fn concurrent_increments_of_the_lowest_counter_spread_evenly_without_retries() {
 }
 
 #[test]
-fn a_document_inserted_ahead_is_taken_without_a_retry() {
+fn a_concurrent_insert_that_sorts_first_is_claimed_without_a_retry() {
     for level in LEVELS {
         for sort in [
             doc! { "n": -1 },
@@ -143,7 +143,7 @@ fn a_document_inserted_ahead_is_taken_without_a_retry() {
             doc! { "$natural": -1 },
         ] {
             let (outcome, commands) =
-                overtaken(&mut queue(level, 30), claim(remove_first(sort)), |it| {
+                write_with_competitor(&mut queue(level, 30), claim(remove_first(sort)), |it| {
                     insert(it, [doc! { "_id": 99, "n": 99 }]);
                 });
             assert_eq!((taken(outcome), commands), (Some(99), 1));
@@ -152,7 +152,7 @@ fn a_document_inserted_ahead_is_taken_without_a_retry() {
 }
 
 #[test]
-fn later_documents_are_ranked_by_the_collation() {
+fn concurrently_inserted_documents_are_ranked_by_the_collation() {
     for level in LEVELS {
         let mut database = queue(level, 0);
         insert(&mut database, [doc! { "_id": 1, "n": "B" }]);
@@ -160,7 +160,7 @@ fn later_documents_are_ranked_by_the_collation() {
             collation: Some(raw(&doc! { "locale": "en" })),
             ..remove_first(doc! { "n": 1 })
         };
-        let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+        let (outcome, _) = write_with_competitor(&mut database, claim(request), |it| {
             insert(it, [doc! { "_id": 2, "n": "a" }]);
         });
         assert_eq!(taken(outcome), Some(2));
@@ -177,7 +177,7 @@ fn a_document_outside_the_hinted_index_is_not_taken() {
             hint: Some(Hint::Name("n".to_owned())),
             ..remove_first(doc! { "n": 1 })
         };
-        let (outcome, _) = overtaken(&mut database, claim(request), |it| {
+        let (outcome, _) = write_with_competitor(&mut database, claim(request), |it| {
             insert(it, [doc! { "_id": 99 }]);
         });
         assert_eq!(taken(outcome), Some(0));
@@ -195,9 +195,9 @@ fn a_sorted_upsert_inserts_exactly_when_nothing_matches_at_apply() {
             ))
         };
         let mut database = queue(level, 0);
-        overtaken(&mut database, upsert(), |it| insert(it, [doc! { "n": 5 }]));
+        write_with_competitor(&mut database, upsert(), |it| insert(it, [doc! { "n": 5 }]));
         assert_eq!(column(&database, "n", doc! {}), [6]);
-        overtaken(&mut database, upsert(), |it| {
+        write_with_competitor(&mut database, upsert(), |it| {
             it.write(claim(remove_first(doc! { "n": 1 }))).unwrap();
         });
         assert_eq!(column(&database, "n", doc! {}), [1]);
@@ -207,7 +207,7 @@ fn a_sorted_upsert_inserts_exactly_when_nothing_matches_at_apply() {
 #[test]
 fn a_claim_on_a_recreated_collection_is_planned_again() {
     for level in LEVELS {
-        let (outcome, _) = overtaken(
+        let (outcome, _) = write_with_competitor(
             &mut queue(level, 3),
             claim(remove_first(doc! { "n": 1 })),
             |it| {
@@ -233,7 +233,7 @@ fn sorted_updates_in_a_bulk_see_later_documents_and_each_other() {
             options(),
             vec![BulkStatement::Update(finish, raw(&doc! {})); 3],
         );
-        overtaken(&mut database, bulk, |it| {
+        write_with_competitor(&mut database, bulk, |it| {
             insert(it, [doc! { "_id": 9, "n": -9 }])
         });
         assert_eq!(column(&database, "_id", doc! { "n": 1 }), [2, 3]);
@@ -254,7 +254,7 @@ impl Owner for Examined {
 }
 
 #[test]
-fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone() {
+fn a_claim_rescans_after_many_writes_only_if_its_candidates_are_gone() {
     const JOBS: i32 = CLAIM_WRITES_MAX as i32 + 100;
     for (moved_from, distance, first, scans) in
         [(50, -JOBS, 50, 1), (50, 1, 0, 1), (0, JOBS, JOBS - 10, 2)]
@@ -265,7 +265,7 @@ fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone()
             ..options()
         };
         let planner = WritePlanner::find_and_modify(counted, remove_first(doc! { "n": 1 }));
-        let (outcome, commands) = overtaken(&mut queue(8, JOBS), planner, |it| {
+        let (outcome, commands) = write_with_competitor(&mut queue(8, JOBS), planner, |it| {
             let moved = doc! { "n": { "$gte": moved_from, "$lt": JOBS - 10 } };
             let statement = UpdateStatement {
                 multi: true,
@@ -283,7 +283,7 @@ fn a_scan_overtaken_by_many_writes_is_repeated_only_if_its_candidates_are_gone()
 fn the_leader_ranks_later_writes_without_a_second_search() {
     const JOBS: i32 = CLAIM_WRITES_MAX as i32 + 100;
     let planner = claim(remove_first(doc! { "n": 1 }));
-    let (outcome, commands) = overtaken(&mut queue(9, JOBS), planner, |it| {
+    let (outcome, commands) = write_with_competitor(&mut queue(9, JOBS), planner, |it| {
         let statement = UpdateStatement {
             multi: true,
             ..update(
@@ -298,12 +298,12 @@ fn the_leader_ranks_later_writes_without_a_second_search() {
 }
 
 #[test]
-fn natural_order_is_insertion_order_beside_updates() {
+fn natural_order_is_insertion_order_despite_concurrent_updates() {
     let mut database = Database::new();
     insert(&mut database, (0..40).rev().map(|id| doc! { "_id": id }));
     for oldest in (1..40).rev() {
         let planner = claim(remove_first(doc! { "$natural": 1 }));
-        let (outcome, _) = overtaken(&mut database, planner, |it| {
+        let (outcome, _) = write_with_competitor(&mut database, planner, |it| {
             let touch = update(doc! { "_id": 0 }, doc! { "$inc": { "n": 1 } });
             it.write(WritePlanner::update(options(), vec![touch]))
                 .unwrap();
@@ -313,7 +313,7 @@ fn natural_order_is_insertion_order_beside_updates() {
 }
 
 #[test]
-fn a_restarted_strict_transaction_reads_all_that_its_claim_depends_on() {
+fn a_restarted_strict_transaction_rebuilds_the_read_set_of_its_claim() {
     // The queue is long enough for the planner to keep its search result between commands.
     let mut database = queue(8, 600);
     let mut transaction = Transaction::strict(database.reader().snapshot());

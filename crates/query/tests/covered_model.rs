@@ -24,7 +24,7 @@ fn exact() -> impl Strategy<Value = Bson> {
 }
 
 /// Also includes values that an index entry does not identify exactly, such as numbers and null.
-fn doubtful() -> impl Strategy<Value = Bson> {
+fn exact_or_ambiguous() -> impl Strategy<Value = Bson> {
     prop_oneof![
         4 => exact(),
         1 => (0..3i32).prop_map(Bson::Int32),
@@ -74,9 +74,9 @@ fn condition() -> impl Strategy<Value = Bson> {
         Just("$ne")
     ];
     prop_oneof![
-        2 => doubtful(),
+        2 => exact_or_ambiguous(),
         3 => (comparison, exact()).prop_map(|(operator, value)| bson!({ operator: value })),
-        1 => prop::collection::vec(doubtful().boxed(), 1..4).prop_map(|list| bson!({ "$in": list })),
+        1 => prop::collection::vec(exact_or_ambiguous().boxed(), 1..4).prop_map(|list| bson!({ "$in": list })),
         1 => any::<bool>().prop_map(|exists| bson!({ "$exists": exists })),
     ]
 }
@@ -326,7 +326,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn covered_rows_are_those_of_the_documents(case in case(doubtful())) {
+    fn covered_queries_return_the_same_rows_as_a_collection_scan(case in case(exact_or_ambiguous())) {
         let database = database(&case, case.documents.len() % 2 == 0);
         let snapshot = database.reader().snapshot();
         for query in &case.queries {
@@ -336,7 +336,7 @@ proptest! {
 }
 
 #[test]
-fn exact_values_are_read_off_the_entries() {
+fn a_covered_query_fetches_documents_only_for_ambiguous_index_entries() {
     let documents = (0..20).map(|number| {
         let text = format!("{}", number % 4);
         doc! { "b": DateTime::from_millis(number), "a": text }

@@ -24,7 +24,7 @@ fn all() -> FindRequest {
 }
 
 #[test]
-fn a_cursor_shows_the_state_it_was_opened_on() {
+fn a_cursor_reads_the_snapshot_it_was_opened_on() {
     let mut database = filled(300);
     let mut cursor = query::find(&database.reader().snapshot(), all()).unwrap();
     assert_eq!(cursor.by_ref().take(10).count(), 10);
@@ -59,7 +59,7 @@ fn a_missing_collection_is_empty() {
 }
 
 #[test]
-fn errors_of_the_request_come_at_once() {
+fn an_invalid_request_fails_before_a_cursor_is_returned() {
     let database = Database::new();
     let snapshot = database.reader().snapshot();
     for request in [
@@ -81,7 +81,7 @@ fn errors_of_the_request_come_at_once() {
 }
 
 /// An interrupt that reports an expired time limit once it has been checked `questions` times.
-fn after(questions: u32) -> Interrupt {
+fn time_limit_after(questions: u32) -> Interrupt {
     let asked = AtomicU32::new(0);
     Interrupt::new(move || {
         (asked.fetch_add(1, Ordering::Relaxed) >= questions).then_some(InterruptReason::TimeLimit)
@@ -101,12 +101,12 @@ fn an_interrupt_stops_scans_sorts_counts_and_pipelines() {
     let snapshot = database.reader().snapshot();
     let nothing = raw(&doc! {"missing": 1});
     let scan = FindRequest {
-        interrupt: after(3),
+        interrupt: time_limit_after(3),
         ..FindRequest::new(namespace(), nothing.clone())
     };
     assert!(is_interrupted(&rows(query::find(&snapshot, scan))));
     let sort = FindRequest {
-        interrupt: after(3),
+        interrupt: time_limit_after(3),
         sort: Some(raw(&doc! {"a": 1})),
         ..all()
     };
@@ -118,7 +118,7 @@ fn an_interrupt_stops_scans_sorts_counts_and_pipelines() {
         limit: None,
         hint: None,
         context: query_language::Context::at(0, 1),
-        interrupt: after(3),
+        interrupt: time_limit_after(3),
     };
     assert!(is_interrupted(&query::count(&snapshot, count)));
     let group = doc! {"$group": {"_id": "$a"}};
@@ -130,13 +130,13 @@ fn an_interrupt_stops_scans_sorts_counts_and_pipelines() {
             .collect(),
         hint: None,
         context: query_language::Context::at(0, 1),
-        interrupt: after(3),
+        interrupt: time_limit_after(3),
     };
     assert!(is_interrupted(&rows(query::aggregate(&snapshot, pipeline))));
 }
 
 #[test]
-fn a_killed_cursor_gives_its_error_once_and_then_nothing() {
+fn a_killed_cursor_returns_one_error_and_then_ends() {
     let database = filled(1_000);
     let killed = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&killed);
@@ -160,7 +160,7 @@ fn a_killed_cursor_gives_its_error_once_and_then_nothing() {
 }
 
 #[test]
-fn cursors_and_planners_may_change_threads() {
+fn cursors_and_planners_are_send() {
     fn is_send<T: Send>() {}
     is_send::<query::FindCursor>();
     is_send::<WritePlanner>();

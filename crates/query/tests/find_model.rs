@@ -548,7 +548,7 @@ fn check_case(case: &Case) -> Result<(), TestCaseError> {
         let request = find_request(find, case.collated);
         let found = match rows(query::find(&snapshot, request.clone())) {
             Ok(found) => found,
-            // MongoDB also rejects this filter or sort, before it reads anything.
+            // Skip an invalid filter or sort, and a sort that fails on parallel arrays.
             Err(QueryError::Command(_)) => continue,
             Err(other) => panic!("{other}"),
         };

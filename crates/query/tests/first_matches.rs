@@ -108,7 +108,7 @@ fn a_kill_during_the_search_for_spares_is_reported() {
 }
 
 #[test]
-fn competition_gets_distant_spares() {
+fn a_contended_write_scans_further_for_spare_candidates() {
     let (mut database, filter) = (numbered(), doc! { "sparse": 0 });
     let deletes = |count| {
         let statements = vec![delete(&filter, false); count];
@@ -146,7 +146,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn the_first_match_of_a_find_is_the_one_that_changes(
+    fn update_one_changes_the_first_document_that_find_returns(
         matches in prop::collection::btree_set(0..400, 0..4),
         is_indexed in any::<bool>(),
     ) {

@@ -76,7 +76,7 @@ fn ids(rows: &[Document], field: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn lookup_joins_equal_values_and_members() {
+fn lookup_joins_equal_values_and_array_elements() {
     let lookup =
         doc! {"$lookup": {"from": "other", "localField": "k", "foreignField": "k", "as": "o"}};
     let rows = run(&database(), &[lookup]).unwrap();
@@ -102,7 +102,7 @@ fn lookup_runs_a_pipeline_with_variables() {
 }
 
 #[test]
-fn lookup_reads_local_values_by_position_and_joins_none_as_null() {
+fn lookup_supports_positional_local_paths_and_joins_an_empty_array_as_null() {
     let joined = |value: bson::Bson, path: &str| {
         let lookup = doc! {"from": "other", "localField": path, "foreignField": "k", "as": "l.o"};
         let stages = [
@@ -135,7 +135,7 @@ fn lookup_keeps_a_missing_variable_missing_and_joins_literal_documents() {
 }
 
 #[test]
-fn a_join_fused_with_unwind_gives_what_the_separate_stages_give() {
+fn a_join_fused_with_unwind_equals_the_separate_stages() {
     let unwind = doc! {"$unwind": {
         "path": "$k.o", "preserveNullAndEmptyArrays": true, "includeArrayIndex": "i",
     }};
@@ -207,7 +207,7 @@ fn union_with_adds_another_collection() {
 }
 
 #[test]
-fn errors_in_the_other_collection_are_the_pipelines_own() {
+fn sub_pipeline_errors_propagate_to_the_outer_pipeline() {
     let lookup = doc! {"$lookup": {
         "from": "other", "pipeline": [{"$project": {"v": {"$divide": ["$n", 0]}}}], "as": "o",
     }};

@@ -169,7 +169,7 @@ fn grid(side: i32) -> Database {
 }
 
 #[test]
-fn a_limit_bounds_what_near_reads() {
+fn a_limit_bounds_the_keys_and_documents_that_near_examines() {
     let filter = raw(&doc! { "p": { "$nearSphere": [0.2013, 0.1527] } });
     let explained = ExplainedCommand::Find(FindRequest {
         limit: Some(10),
@@ -189,7 +189,7 @@ fn a_limit_bounds_what_near_reads() {
 }
 
 #[test]
-fn a_strict_transaction_has_read_its_region() {
+fn the_read_set_of_a_strict_transaction_includes_the_searched_region() {
     let database = grid(2);
     let transaction = Transaction::strict(database.reader().snapshot());
     let filter = raw(&doc! { "p": { "$nearSphere": [10, 10], "$maxDistance": 0.001 } });

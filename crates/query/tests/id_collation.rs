@@ -78,7 +78,7 @@ fn statements_find_an_id_in_any_spelling() {
 
 /// This matters because the leader locks documents by the `_id`s that a command names.
 #[test]
-fn the_command_that_writes_names_the_stored_id() {
+fn the_proposed_command_uses_the_stored_spelling_of_the_id() {
     let mut database = database();
     update(
         &mut database,

@@ -77,7 +77,7 @@ fn every_read_counts_once_for_each_index_of_its_plan() {
 }
 
 #[test]
-fn pipelines_count_and_so_does_every_collection_they_join() {
+fn pipelines_and_their_joins_count_as_index_uses() {
     let database = indexed();
     let snapshot = database.reader().snapshot();
     let matching = doc! {"$match": {"a": 3}};
@@ -98,7 +98,7 @@ fn pipelines_count_and_so_does_every_collection_they_join() {
 }
 
 #[test]
-fn searches_of_writes_count() {
+fn searches_by_writes_count_as_index_uses() {
     let mut database = indexed();
     let update = UpdateStatement {
         multi: true,
@@ -116,7 +116,7 @@ fn searches_of_writes_count() {
 }
 
 #[test]
-fn explaining_is_no_use() {
+fn explain_does_not_count_as_an_index_use() {
     let database = indexed();
     for explained in [
         ExplainedCommand::Find(find(doc! {"a": 3})),
@@ -133,7 +133,7 @@ fn explaining_is_no_use() {
 }
 
 #[test]
-fn a_change_of_the_catalog_keeps_the_count_and_the_date() {
+fn a_catalog_change_keeps_the_usage_count_and_start_time() {
     let mut database = indexed();
     query::date_indexes(database.reader().snapshot().catalog(), 7);
     rows(query::find(
@@ -161,7 +161,7 @@ fn a_change_of_the_catalog_keeps_the_count_and_the_date() {
 /// A member's count of collection scans survives changes to the collection's indexes, and is reset
 /// when the collection is dropped.
 #[test]
-fn scans_of_the_collection_are_counted_apart() {
+fn collection_scans_are_counted_separately() {
     let mut database = indexed();
     let scans = |database: &Database| {
         let snapshot = database.reader().snapshot();

@@ -68,11 +68,11 @@ fn database(blocks: &[Block]) -> Database {
 }
 
 #[derive(Default)]
-struct Heard {
+struct RecordingOwner {
     intersections: AtomicU64,
 }
 
-impl Owner for Heard {
+impl Owner for RecordingOwner {
     fn reason(&self) -> Option<InterruptReason> {
         None
     }
@@ -93,8 +93,8 @@ fn find(filter: &Document, sort: Option<&Document>, limit: Option<u64>) -> FindR
 }
 
 #[test]
-fn rows_of_an_intersection_are_those_of_a_scan() {
-    let heard = Arc::new(Heard::default());
+fn an_index_intersection_returns_the_same_rows_as_a_collection_scan() {
+    let heard = Arc::new(RecordingOwner::default());
     let config = ProptestConfig {
         cases: 60,
         failure_persistence: None,

@@ -90,7 +90,7 @@ fn min_and_max_are_exact() {
 }
 
 #[test]
-fn a_strict_transaction_has_read_the_long_keys_in_its_range() {
+fn the_read_set_of_a_strict_transaction_includes_long_keys_in_its_range() {
     let database = database(20, &["a"]);
     for field in ["_id", "a"] {
         let transaction = Transaction::strict(database.reader().snapshot());

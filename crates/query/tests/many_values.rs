@@ -27,7 +27,7 @@ fn database() -> Database {
 }
 
 #[test]
-fn twenty_thousand_values_are_found_in_one_go() {
+fn filters_with_twenty_thousand_values_or_branches_complete() {
     let mut database = database();
     let snapshot = database.reader().snapshot();
     // Half of these values exist in the collection.
@@ -91,7 +91,7 @@ fn twenty_thousand_values_are_found_in_one_go() {
 }
 
 #[test]
-fn a_lookup_takes_as_many_values_as_an_array_has() {
+fn lookup_joins_on_an_array_of_twenty_thousand_values() {
     let mut database = database();
     let list = raw(&doc! {"_id": -1, "l": (0..SIZE).collect::<Vec<i32>>()});
     let insert = InsertRequest {

@@ -235,7 +235,7 @@ fn answers(state: &dyn ReadableState) -> Vec<Bson> {
 }
 
 #[test]
-fn every_read_of_a_map_is_answered_like_one_of_a_snapshot() {
+fn reads_return_the_same_results_on_a_map_and_on_a_snapshot() {
     let database = Database::with_forty(&[("a", doc! {"a": 1})]);
     let map = MapState::new(&catalog(), &forty());
     let found = answers(&map);
@@ -247,7 +247,7 @@ fn every_read_of_a_map_is_answered_like_one_of_a_snapshot() {
 }
 
 #[test]
-fn a_cursor_keeps_the_state_that_it_reads() {
+fn a_cursor_pins_the_state_that_it_reads() {
     let map = MapState::new(&catalog(), &forty());
     let mut cursor = query::find(&map, FindRequest::new(namespace(), raw(&doc! {"a": 3}))).unwrap();
     assert!(cursor.next().unwrap().is_ok());
@@ -286,7 +286,7 @@ fn writes_are_planned_over_a_map() {
 /// A storage fault is local to one member and stops its process. It must never be reported as an
 /// error of the request, whichever stage it passes through.
 #[test]
-fn a_key_that_cannot_be_read_is_a_fault() {
+fn an_unreadable_key_is_reported_as_a_storage_fault() {
     let mut database = Database::new();
     let others = Namespace::new("test", "others");
     database.apply(Command::CreateCollection {
@@ -323,7 +323,7 @@ fn a_key_that_cannot_be_read_is_a_fault() {
 }
 
 #[test]
-fn distinct_values_that_outgrow_a_document_are_refused() {
+fn distinct_fails_if_its_values_exceed_the_document_size_limit() {
     let long = |id: i32| doc! {"_id": id, "b": format!("{id}{}", "x".repeat(1 << 20))};
     let documents: Vec<Document> = (0..17).map(long).collect();
     let refused = |count: usize| {

@@ -59,7 +59,7 @@ fn find_and_modify_projects_with_its_collation() {
 }
 
 #[test]
-fn a_partial_filter_keeps_its_patterns() {
+fn a_partial_filter_keeps_its_regexes_when_memory_is_exhausted() {
     let stage = rawdoc! { "$match": { "ns.coll": { "$regex": LARGE_PATTERN } } };
     let pipeline = Pipeline::parse(&RawArrayBuf::from_iter([stage]), &Context::none()).unwrap();
     let filter = without_memory(|| pipeline.partial_filter());

@@ -15,14 +15,14 @@ use query::{
 use state_machine::{Command, IndexSelection, Namespace};
 
 #[derive(Default)]
-struct Heard {
+struct RecordingOwner {
     plans: Mutex<Vec<String>>,
     source: Mutex<Option<ReadSource>>,
     keys: AtomicU64,
     documents: AtomicU64,
 }
 
-impl Owner for Heard {
+impl Owner for RecordingOwner {
     fn reason(&self) -> Option<InterruptReason> {
         None
     }
@@ -41,7 +41,7 @@ impl Owner for Heard {
     }
 }
 
-impl Heard {
+impl RecordingOwner {
     fn all(&self) -> (String, u64, u64) {
         (
             self.plans.lock().join("; "),
@@ -57,7 +57,7 @@ fn indexed() -> Database {
 
 /// Runs a find to completion. Returns the reported plan, keys examined and documents examined.
 fn of_find(database: &Database, filter: Document) -> (String, u64, u64) {
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(RecordingOwner::default());
     let request = FindRequest {
         interrupt: Interrupt::of(heard.clone()),
         ..FindRequest::new(namespace(), raw(&filter))
@@ -67,7 +67,7 @@ fn of_find(database: &Database, filter: Document) -> (String, u64, u64) {
 }
 
 #[test]
-fn finds_say_their_plan_and_what_they_looked_at() {
+fn finds_report_their_plan_and_the_keys_and_documents_examined() {
     let database = indexed();
     for (filter, plan, keys, documents) in [
         (doc! {"a": 3}, "IXSCAN { a: 1 }", 4, 4),
@@ -90,9 +90,9 @@ fn finds_say_their_plan_and_what_they_looked_at() {
 }
 
 #[test]
-fn rows_that_were_given_are_told_before_the_next_is_asked_for() {
+fn examined_counts_are_reported_after_each_row() {
     let database = indexed();
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(RecordingOwner::default());
     let request = FindRequest {
         interrupt: Interrupt::of(heard.clone()),
         ..FindRequest::new(namespace(), raw(&doc! {}))
@@ -106,10 +106,10 @@ fn rows_that_were_given_are_told_before_the_next_is_asked_for() {
 }
 
 #[test]
-fn counts_and_distinct_values_are_told_too() {
+fn count_and_distinct_report_their_plan_and_examined_counts() {
     let database = indexed();
     let snapshot = database.reader().snapshot();
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(RecordingOwner::default());
     let count = CountRequest {
         namespace: namespace(),
         filter: raw(&doc! {"a": 3}),
@@ -121,7 +121,7 @@ fn counts_and_distinct_values_are_told_too() {
     };
     query::count(&snapshot, count).unwrap();
     assert_eq!(heard.all(), ("COUNT_SCAN { a: 1 }".to_owned(), 4, 0));
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(RecordingOwner::default());
     let distinct = DistinctRequest {
         namespace: namespace(),
         key: "a".to_owned(),
@@ -139,7 +139,7 @@ fn counts_and_distinct_values_are_told_too() {
 /// A cursor is invalidated when it loses the collection or an index that it reads, and by no other
 /// catalog change.
 #[test]
-fn a_read_loses_its_collection_or_an_index_that_it_scans() {
+fn a_read_is_invalidated_by_a_rename_or_a_drop_of_its_collection_or_index() {
     let drop_index = |name: &str| Command::DropIndexes {
         namespace: namespace(),
         indexes: IndexSelection::Names(vec![name.to_owned()]),
@@ -166,7 +166,7 @@ fn a_read_loses_its_collection_or_an_index_that_it_scans() {
         (either, drop_index("b"), Some("index 'b' dropped")),
     ] {
         let mut database = indexed();
-        let heard = Arc::new(Heard::default());
+        let heard = Arc::new(RecordingOwner::default());
         let request = FindRequest {
             interrupt: Interrupt::of(heard.clone()),
             ..FindRequest::new(namespace(), raw(&filter))

@@ -413,7 +413,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn workers_change_no_result(
+    fn a_parallel_scan_returns_the_same_results_as_a_serial_scan(
         keys in prop::sample::select(vec![Keys::RecordIds, Keys::Integers, Keys::ObjectIds, Keys::MixedTypes]),
         documents in prop::collection::vec(document(), 100..300),
         gap in (0..300i32, 0..80i32),

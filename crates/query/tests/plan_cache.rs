@@ -15,12 +15,12 @@ use query::{
 use state_machine::{Command, IndexSelection};
 
 #[derive(Default)]
-struct Heard {
+struct RecordingOwner {
     plan: Mutex<String>,
     keys: AtomicU64,
 }
 
-impl Owner for Heard {
+impl Owner for RecordingOwner {
     fn reason(&self) -> Option<InterruptReason> {
         None
     }
@@ -37,8 +37,8 @@ impl Owner for Heard {
 const BY_A: &str = "IXSCAN { a: 1 }";
 const BY_B: &str = "IXSCAN { b: 1 }";
 
-/// A collection with skewed values: each value `n` (up to 90) occurs `n` times in `a`, and `n`
-/// times in `b`.
+/// A collection with skewed values: each of seven values `n` (from 1 to 90) occurs `n` times in
+/// `a`, and `n` times in `b`.
 fn skewed() -> Database {
     let mut database = Database::new();
     let mut documents = Vec::new();
@@ -63,7 +63,7 @@ fn skewed() -> Database {
 
 /// Runs a find, and returns its plan summary and the number of keys examined.
 fn find(database: &Database, filter: &Document) -> (String, u64) {
-    let heard = Arc::new(Heard::default());
+    let heard = Arc::new(RecordingOwner::default());
     let request = FindRequest {
         interrupt: Interrupt::of(heard.clone()),
         ..FindRequest::new(namespace(), raw(filter))
@@ -95,7 +95,7 @@ fn remembered(database: &Database) -> Vec<(String, i64)> {
 }
 
 #[test]
-fn what_was_best_is_taken_until_it_does_ten_times_the_work() {
+fn a_cached_plan_is_used_until_it_examines_over_ten_times_as_many_keys() {
     let database = skewed();
     assert_eq!(find(&database, &both(2, 40)), (BY_A.to_owned(), 2));
     assert_eq!(
@@ -133,7 +133,7 @@ fn what_was_best_is_taken_until_it_does_ten_times_the_work() {
 }
 
 #[test]
-fn explain_and_hints_leave_it_alone() {
+fn explain_neither_reads_nor_updates_the_plan_cache() {
     let database = skewed();
     let explain = |filter: &Document| {
         let request = ExplainRequest {
@@ -155,7 +155,7 @@ fn explain_and_hints_leave_it_alone() {
 }
 
 #[test]
-fn shapes_are_remembered_apart_and_forgotten_by_shape() {
+fn plans_are_cached_and_cleared_per_query_shape() {
     let database = skewed();
     let snapshot = database.reader().snapshot();
     find(&database, &both(2, 40));
@@ -170,7 +170,7 @@ fn shapes_are_remembered_apart_and_forgotten_by_shape() {
 }
 
 #[test]
-fn a_change_of_the_indexes_begins_anew() {
+fn an_index_change_resets_the_plan_cache() {
     let mut database = skewed();
     find(&database, &both(2, 40));
     let before = database.reader().snapshot();
@@ -205,7 +205,7 @@ fn a_change_of_the_indexes_begins_anew() {
 }
 
 #[test]
-fn many_shapes_do_not_grow_it_without_end() {
+fn the_plan_cache_stays_bounded_with_many_shapes() {
     let database = skewed();
     for number in 0..PLAN_CACHE_ENTRIES_MAX + 100 {
         let mut filter = both(2, 40);

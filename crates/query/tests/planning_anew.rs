@@ -49,7 +49,7 @@ fn updated(matched: u64, modified: u64) -> StatementOutcome {
 
 /// Runs a write. The commands at the positions in `undone` are not applied: `meanwhile` runs
 /// instead, as a competing write, and the planner gets an empty reply.
-fn write_after(
+fn write_with_restarts(
     database: &mut Database,
     planner: WritePlanner,
     undone: &[usize],
@@ -68,7 +68,7 @@ fn write_after(
 }
 
 #[test]
-fn every_statement_is_searched_for_again() {
+fn every_statement_is_planned_again_after_an_empty_reply() {
     let mut database = with_documents((1..=3).map(|id| doc! { "_id": id, "a": id }));
     let statements = vec![
         BulkStatement::Insert(raw(&doc! { "_id": 9 })),
@@ -79,7 +79,7 @@ fn every_statement_is_searched_for_again() {
         BulkStatement::Delete(delete(&doc! { "a": 3 }, false)),
     ];
     let planner = WritePlanner::bulk(options(), statements);
-    let outcomes = write_after(&mut database, planner, &[0, 1], |database| {
+    let outcomes = write_with_restarts(&mut database, planner, &[0, 1], |database| {
         // Shift the values of `a`, so that the filters now match different documents.
         let rotate = update(doc! { "_id": { "$gt": 0 } }, doc! { "$inc": { "a": 1 } });
         let rotate = UpdateStatement {
@@ -111,14 +111,14 @@ fn every_statement_is_searched_for_again() {
 
 /// A multi-document statement keeps its scan open between commands, so it has to start a new scan.
 #[test]
-fn a_statement_that_goes_through_many_documents_begins_again() {
+fn a_multi_document_statement_restarts_its_scan_after_an_empty_reply() {
     let mut database = with_documents((0..2_500).map(|id| doc! { "_id": id, "a": 0 }));
     let statement = UpdateStatement {
         multi: true,
         ..update(doc! { "a": 0 }, doc! { "$set": { "b": 1 } })
     };
     let planner = WritePlanner::update(options(), vec![statement]);
-    let outcomes = write_after(&mut database, planner, &[0], |database| {
+    let outcomes = write_with_restarts(&mut database, planner, &[0], |database| {
         insert(
             database,
             (2_500..2_600).map(|id| doc! { "_id": id, "a": 0 }),
@@ -130,14 +130,14 @@ fn a_statement_that_goes_through_many_documents_begins_again() {
 /// Documents that earlier commands matched without changing are matched again after the restart,
 /// but must not be counted twice.
 #[test]
-fn it_may_begin_again_in_the_middle() {
+fn a_restart_after_the_first_chunk_does_not_count_matches_twice() {
     let mut database = with_documents((0..2_500).map(|id| doc! { "_id": id, "a": id / 1_000 }));
     let statement = UpdateStatement {
         multi: true,
         ..update(doc! { "_id": { "$gte": 0 } }, doc! { "$set": { "a": 0 } })
     };
     let planner = WritePlanner::update(options(), vec![statement]);
-    let outcomes = write_after(&mut database, planner, &[1], |database| {
+    let outcomes = write_with_restarts(&mut database, planner, &[1], |database| {
         insert(database, [doc! { "_id": 2_500, "a": 9 }].into_iter());
     });
     assert_eq!(outcomes, [updated(2_501, 1_501)]);
@@ -175,7 +175,7 @@ impl ReadableState for Watched {
 /// If the planner kept the snapshot, a transaction would have to copy its writes for every
 /// statement.
 #[test]
-fn a_planner_that_has_proposed_reads_its_snapshot_no_more() {
+fn a_planner_releases_its_snapshot_when_it_proposes() {
     let mut database = with_documents((0..3).map(|id| doc! { "_id": id, "a": id }));
     let statement = update(doc! { "a": 1 }, doc! { "$set": { "b": 1 } });
     let mut planner = WritePlanner::update(options(), vec![statement]);

@@ -24,7 +24,7 @@ fn database() -> Database {
 }
 
 #[test]
-fn point_reads_are_told_apart() {
+fn only_finds_by_id_or_unique_key_are_point_reads() {
     let snapshot = database().reader().snapshot();
     let examined = |find: FindRequest| {
         let request = ExplainRequest {

@@ -135,7 +135,7 @@ fn create(database: &mut Database, name: &str, options: Document) {
 }
 
 #[test]
-fn the_provider_is_asked_once_and_only_for_what_the_pipeline_uses() {
+fn the_provider_is_called_once_and_only_for_outputs_that_the_pipeline_uses() {
     let database = Database::with_forty(&[]);
     let (limit, skip) = (doc! { "$limit": 2 }, doc! { "$skip": 1 });
     let set = |value: bson::Bson| doc! { "$set": { "v": value } };
@@ -234,7 +234,7 @@ fn views_and_time_series_are_not_searched() {
 }
 
 #[test]
-fn errors_of_the_provider_and_its_absence_reach_the_caller() {
+fn a_failing_or_missing_search_provider_fails_the_pipeline() {
     let database = Database::with_forty(&[]);
     let state = database.reader().snapshot();
     assert_eq!(
@@ -266,7 +266,7 @@ fn explain_validates_and_lists_the_stages() {
 
 /// The pipeline that LangChain's and LlamaIndex's hybrid retrievers build.
 #[test]
-fn fusion_by_hand_agrees_with_rank_fusion() {
+fn a_manual_fusion_pipeline_agrees_with_rank_fusion() {
     let database = Database::with_forty(&[]);
     let ranked = |search: &Document, keyword: &str, field: &str| {
         let share = doc! { "$divide": [1.0, { "$add": ["$rank", 60, 1] }] };
@@ -304,7 +304,7 @@ fn fusion_by_hand_agrees_with_rank_fusion() {
 /// Each pair of stages runs with and without a later stage that reads the row metadata. The input
 /// documents have a first field that imitates the encoding of that metadata.
 #[test]
-fn carrying_metadata_changes_no_document_and_no_field_imitates_it() {
+fn row_metadata_does_not_change_documents_and_cannot_be_forged() {
     let mut database = Database::with_forty(&[]);
     let bytes = rawdoc! { "searchScore": -1.0 }.into_bytes();
     let subtype = bson::spec::BinarySubtype::Generic;

@@ -258,7 +258,7 @@ fn check(snapshot: &Snapshot, random: &mut Random) {
 }
 
 #[test]
-fn every_access_gives_what_the_stages_give_on_all_measurements() {
+fn optimized_plans_equal_running_the_stages_on_all_measurements() {
     let first = std::env::var("PROPTEST_RNG_SEED").map_or(1, |it| it.parse().unwrap());
     let (random, mut series) = (&mut Random::new(first), Series::new());
     for steps in [0..250, 250..500, 500..560] {
@@ -364,7 +364,7 @@ fn expiry_deletes_the_start_of_each_series_with_its_index_entries() {
 }
 
 #[test]
-fn the_last_readings_the_devices_and_rare_values_cost_little() {
+fn last_point_distinct_meta_and_rare_value_queries_examine_few_documents() {
     let mut series = Series::new();
     let reading = |n: i32| doc! { "t": at((n / 4).into()), "m": { "s": n % 4 }, "v": if n == 5_000 { 99 } else { n % 50 } };
     series.insert((0..8_000).map(reading));

@@ -166,7 +166,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_search_finds_what_looking_at_all_documents_finds(
+    fn a_text_search_finds_the_same_documents_as_a_collection_scan(
         key in key(),
         before in prop::collection::vec(document(), 0..8),
         after in prop::collection::vec(document(), 0..8),

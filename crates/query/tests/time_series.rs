@@ -73,7 +73,7 @@ fn assert_sound(database: &Database) {
 }
 
 #[test]
-fn scans_return_what_the_filter_matches() {
+fn scans_return_exactly_the_measurements_that_match_the_filter() {
     let long = |end: &str| Bson::String("x".repeat(300) + end);
     let metas = [
         bson!(1),
@@ -188,7 +188,7 @@ fn concurrent_updates_of_a_series_reach_every_measurement_once() {
 }
 
 #[test]
-fn deletes_name_measurements_by_key_and_follow_them() {
+fn deletes_find_measurements_that_a_concurrent_update_moved() {
     let mut database = with_series(&[bson!(1), bson!(2)], 3);
     database
         .create_index(rawdoc! { "key": { "v": 1 }, "name": "v" })
@@ -218,6 +218,6 @@ fn deletes_name_measurements_by_key_and_follow_them() {
 }
 
 #[test]
-fn a_cluster_below_level_7_cannot_create_one() {
+fn creating_a_time_series_requires_feature_level_7() {
     assert_eq!(create().encode_for(6).unwrap_err().needed, 7);
 }

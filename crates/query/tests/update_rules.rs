@@ -51,7 +51,7 @@ fn a_pattern_that_backtracks_is_proposed_from_feature_level_7_on() {
 }
 
 #[test]
-fn what_cannot_be_applied_is_never_proposed() {
+fn an_invalid_update_is_rejected_without_being_proposed() {
     let expression = doc! { "$expr": { "$eq": ["$a", 1] } };
     let set = doc! { "$set": { "a": 1 } };
     let deep = vec!["a"; 100_000].join(".");
@@ -91,7 +91,7 @@ fn what_cannot_be_applied_is_never_proposed() {
 }
 
 #[test]
-fn find_and_modify_and_its_projection_mean_the_same_member() {
+fn positional_update_and_projection_select_the_same_array_element() {
     let mut database = Database::new();
     let documents = vec![raw(&doc! { "_id": 1, "a": [5, 6], "b": [9] })];
     let insert = WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });

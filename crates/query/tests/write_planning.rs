@@ -59,7 +59,7 @@ fn updated(matched: u64, modified: u64) -> StatementOutcome {
 }
 
 #[test]
-fn a_stale_plan_is_made_again() {
+fn a_stale_statement_is_planned_again() {
     let mut database = with_documents(&[doc! {"_id": 1, "a": 1}, doc! {"_id": 2, "a": 1}]);
     let planner = WritePlanner::update(
         options(),
@@ -101,7 +101,7 @@ fn a_lost_candidate_is_replaced_by_the_next_one() {
 }
 
 #[test]
-fn nothing_left_after_a_stale_plan_is_no_match() {
+fn a_stale_statement_reports_no_match_if_its_new_search_finds_nothing() {
     let mut database = with_documents(&[doc! {"_id": 1, "a": 1}]);
     let planner = WritePlanner::update(
         options(),
@@ -118,7 +118,7 @@ fn nothing_left_after_a_stale_plan_is_no_match() {
 }
 
 #[test]
-fn many_documents_go_in_chunks() {
+fn a_multi_document_write_is_split_into_chunks() {
     let documents: Vec<Document> = (0..2_500).map(|id| doc! {"_id": id, "a": id % 2}).collect();
     let mut database = with_documents(&documents);
     let statement = UpdateStatement {
@@ -257,7 +257,7 @@ fn a_statement_sees_where_an_earlier_one_moved_a_document_in_the_index() {
 }
 
 #[test]
-fn an_ordered_write_stops_at_a_failure_and_an_unordered_one_goes_on() {
+fn an_ordered_write_stops_at_a_failure_and_an_unordered_one_continues() {
     let documents = [doc! {"_id": 1}, doc! {"_id": 1}, doc! {"_id": 2}];
     for (ordered, n, statements) in [(true, 1, 2), (false, 2, 3)] {
         let mut database = Database::new();
@@ -280,7 +280,7 @@ fn an_ordered_write_stops_at_a_failure_and_an_unordered_one_goes_on() {
 }
 
 #[test]
-fn what_cannot_run_is_refused_in_its_place() {
+fn an_invalid_statement_fails_at_its_position_and_is_not_proposed() {
     let statements = || {
         vec![
             update(doc! {"_id": 1}, doc! {"$set": {"a": 1}}),
@@ -346,7 +346,7 @@ fn large_inserts_are_split_by_size() {
 }
 
 #[test]
-fn a_retried_write_is_answered_not_repeated() {
+fn a_retried_write_returns_its_recorded_result_without_running_again() {
     let mut database = with_documents(&[doc! {"_id": 1, "a": 1}]);
     let statements = || {
         vec![
@@ -399,7 +399,7 @@ fn retryable_writes_of_many_documents_are_refused() {
 }
 
 #[test]
-fn an_old_transaction_number_ends_the_write() {
+fn an_old_transaction_number_fails_the_write() {
     let mut database = Database::new();
     let write = |txn_number| {
         let statement = update(doc! {"_id": 1}, doc! {"$inc": {"n": 1}});
@@ -414,7 +414,7 @@ fn an_old_transaction_number_ends_the_write() {
 }
 
 #[test]
-fn statements_that_are_searched_for_share_a_command() {
+fn independent_statements_that_need_a_search_share_a_command() {
     let documents: Vec<Document> = (0..500).map(|id| doc! {"_id": id, "k": id}).collect();
     let upsert = |k: i32| UpdateStatement {
         upsert: true,
@@ -448,7 +448,7 @@ fn statements_that_are_searched_for_share_a_command() {
 }
 
 #[test]
-fn what_stands_behind_a_stale_statement_is_planned_again() {
+fn statements_after_a_stale_one_are_planned_again() {
     for ordered in [true, false] {
         let mut database = with_documents(&[doc! {"_id": 1, "a": 1}, doc! {"_id": 2, "a": 2}]);
         let statements = vec![
@@ -492,7 +492,7 @@ fn what_stands_behind_a_stale_statement_is_planned_again() {
 }
 
 #[test]
-fn a_write_that_is_given_up_tells_what_was_not_reached() {
+fn an_abandoned_write_reports_its_unfinished_statements_as_failed() {
     let error = || CommandError::IndexNotFound {
         message: "no time left".to_owned(),
     };

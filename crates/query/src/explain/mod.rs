@@ -13,7 +13,7 @@ use document::path::Path;
 use query_language::aggregation::ranked_source;
 use state_machine::ReadableState;
 
-use crate::aggregate::{ParsedPipeline, behind_view, with_collections};
+use crate::aggregate::{ParsedPipeline, expand_view, with_collections};
 use crate::count::count_matches;
 use crate::distinct::{DistinctScan, distinct_values};
 use crate::error::QueryError;
@@ -32,7 +32,7 @@ use write::explain_write;
 /// The plan of a read and, if requested, its execution statistics.
 pub fn explain(state: &dyn ReadableState, request: ExplainRequest) -> Result<Document, QueryError> {
     let verbosity = request.verbosity;
-    match over_views(state, request.explained)? {
+    match view_read_to_aggregate(state, request.explained)? {
         ExplainedCommand::Find(find) => explain_find(
             state,
             parse_find(state, find)?,
@@ -69,7 +69,7 @@ fn explain_aggregate(
     writing: Option<RawDocumentBuf>,
     verbosity: Verbosity,
 ) -> Result<Document, QueryError> {
-    let aggregate = behind_view(state, aggregate)?;
+    let aggregate = expand_view(state, aggregate)?;
     let written = aggregate.pipeline.clone();
     let ParsedPipeline {
         find,
@@ -124,7 +124,7 @@ fn explain_stages(
 }
 
 /// Converts a find, count or distinct on a view to the aggregation that executes it.
-fn over_views(
+fn view_read_to_aggregate(
     state: &dyn ReadableState,
     explained: ExplainedCommand,
 ) -> Result<ExplainedCommand, QueryError> {

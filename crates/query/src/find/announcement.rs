@@ -90,7 +90,7 @@ impl PlannedFind {
             }
             Access::Union(union) => {
                 let mut counted = BTreeSet::new();
-                for index in each_once(&union.branches) {
+                for index in distinct_indexes(&union.branches) {
                     if counted.insert(index.id) {
                         IndexUsage::of(index).count();
                     }
@@ -127,7 +127,7 @@ impl PlannedFind {
                 PlanSummary::Indexes(sides.map(|side| Arc::clone(&side.index)).collect())
             }
             Access::Union(union) => {
-                let indexes = each_once(&union.branches).into_iter();
+                let indexes = distinct_indexes(&union.branches).into_iter();
                 PlanSummary::Indexes(indexes.map(Arc::clone).collect())
             }
         }
@@ -135,7 +135,7 @@ impl PlannedFind {
 }
 
 /// The distinct indexes of a union; several branches may scan the same one.
-fn each_once(branches: &[IndexScan]) -> Vec<&Arc<IndexEntry>> {
+fn distinct_indexes(branches: &[IndexScan]) -> Vec<&Arc<IndexEntry>> {
     let mut indexes: Vec<&Arc<IndexEntry>> = Vec::new();
     for branch in branches {
         // Compare key patterns too: the per-path views of a wildcard index share one id.

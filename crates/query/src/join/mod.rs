@@ -18,7 +18,7 @@ use state_machine::{ReadableState, keyspace};
 use crate::error::QueryError;
 use crate::find::PlannedFind;
 use crate::interrupt::Interrupt;
-use crate::pipeline_rows::{InputFailure, stand_in};
+use crate::pipeline_rows::{InputFailure, to_stage_error};
 use crate::plan::Access;
 use crate::request::ScanDirection;
 use crate::row::Row;
@@ -103,14 +103,14 @@ impl Foreign {
                     let document =
                         reason.map_or_else(|| read(found), |it| Err(QueryError::Interrupted(it)));
                     document
-                        .map_err(|error| stand_in(&input_failure, error))
+                        .map_err(|error| to_stage_error(&input_failure, error))
                         .transpose()
                 }),
         )
     }
 
     fn failed(&self, error: QueryError) -> DocumentError {
-        stand_in(&self.input_failure, error)
+        to_stage_error(&self.input_failure, error)
     }
 }
 

@@ -101,14 +101,14 @@ pub(crate) fn intersect(left: &[Interval], right: &[Interval]) -> Vec<Interval> 
         } else {
             rights.next();
         }
-        if !is_void(&both) {
+        if !is_unsatisfiable(&both) {
             common.push(both);
         }
     }
     common
 }
 
-fn is_void(interval: &Interval) -> bool {
+fn is_unsatisfiable(interval: &Interval) -> bool {
     match (&interval.lower, &interval.upper) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(lower), Bound::Included(upper)) => {

@@ -63,7 +63,7 @@ impl<'a> Conjunction<'a> {
     }
 
     /// Whether any condition is unsatisfiable.
-    pub fn is_void(&self) -> bool {
+    pub fn is_unsatisfiable(&self) -> bool {
         self.bounds.iter().any(|bounds| bounds.intervals.is_empty())
     }
 
@@ -108,7 +108,7 @@ impl<'a> Conjunction<'a> {
             }
     }
 
-    pub fn lies_in(&self, partial: &PartialFilter) -> bool {
+    pub fn implies_partial_filter(&self, partial: &PartialFilter) -> bool {
         match &self.source {
             Source::Filter(filter) => partial.is_implied_by(filter),
             Source::Disjunct(disjunct) => partial.is_implied_by_disjunct(disjunct),

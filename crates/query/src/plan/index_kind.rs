@@ -94,7 +94,7 @@ pub(crate) fn no_plan() -> QueryError {
 }
 
 /// Whether `bounds` can be used on `index`, which may be a form of a wildcard index.
-pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
+pub(crate) fn supports_bounds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
     match &index.kind {
         IndexKind::WildcardPath {
             path,
@@ -115,7 +115,7 @@ pub(crate) fn holds(index: &IndexEntry, bounds: &PathBounds<'_>) -> bool {
 
 /// For a wildcard form, the constant path name that every entry stores at position `field`; `None`
 /// for other fields and indexes.
-pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
+pub(crate) fn constant_path(index: &IndexEntry, field: usize) -> Option<&str> {
     match &index.kind {
         IndexKind::WildcardPath { path, position, .. } if *position == field => Some(path),
         _ => None,
@@ -123,7 +123,7 @@ pub(crate) fn given_path(index: &IndexEntry, field: usize) -> Option<&str> {
 }
 
 /// How many of the first `fields` fields have the same value in every entry of this form.
-pub(crate) fn given_fields(index: &IndexEntry, fields: usize) -> usize {
+pub(crate) fn constant_fields(index: &IndexEntry, fields: usize) -> usize {
     usize::from(matches!(index.kind, IndexKind::WildcardPath { position, .. } if position < fields))
 }
 

@@ -87,7 +87,7 @@ impl KeyCheck {
             let (before, rest) = key.split_at_checked(start)?;
             let field = &rest[..key_encoding::skip(rest, *direction)?];
             start += field.len();
-            let Some(ranges) = ranges.as_ref().filter(|ranges| !hold(ranges, field)) else {
+            let Some(ranges) = ranges.as_ref().filter(|ranges| !any_contains(ranges, field)) else {
                 continue;
             };
             let (lower, higher) = ranges.split_at(count_before(ranges, field));
@@ -118,7 +118,7 @@ impl KeyCheck {
                 return true; // undecodable; the filter will test the document
             };
             let (field, rest) = key.split_at(length);
-            if !ranges.as_ref().is_none_or(|ranges| hold(ranges, field)) {
+            if !ranges.as_ref().is_none_or(|ranges| any_contains(ranges, field)) {
                 return false;
             }
             key = rest;
@@ -166,7 +166,7 @@ fn count_before(ranges: &[Range], field: &[u8]) -> usize {
 
 /// Whether any range contains the field. The ranges are sorted and disjoint, so only the first
 /// range that does not end before the field is tested.
-fn hold(ranges: &[Range], field: &[u8]) -> bool {
+fn any_contains(ranges: &[Range], field: &[u8]) -> bool {
     let first = count_before(ranges, field);
     ranges.get(first).is_some_and(|(from, _)| match from {
         Bound::Unbounded => true,

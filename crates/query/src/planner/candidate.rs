@@ -148,7 +148,7 @@ impl Candidate {
                 || scan.check.is_none() && !scan.ranges.iter().any(KeyRange::has_long_end)
         };
         // A field that is constant in all entries does not narrow the search.
-        let searched = |fields| fields - index_kind::given_fields(index, fields);
+        let searched = |fields| fields - index_kind::constant_fields(index, fields);
         Candidate {
             unique_key: index.unique && point_fields == index.fields.len(),
             leaves_out: index.sparse && conjunction.needs(index.fields[0].0.as_str())
@@ -277,7 +277,7 @@ pub(crate) fn may_be_eligible(
 /// the documents that it omits cannot match.
 pub(crate) fn is_sound(index: &IndexEntry, conjunction: &Conjunction<'_>) -> bool {
     if let Some(partial) = &index.partial {
-        return conjunction.lies_in(partial);
+        return conjunction.implies_partial_filter(partial);
     }
     let mut fields = index.fields.iter();
     !index.sparse || fields.any(|(path, _)| conjunction.needs(path.as_str()))

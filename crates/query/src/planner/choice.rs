@@ -40,7 +40,7 @@ pub(super) fn best_plan(
         return Ok(first_of(candidates, wanted));
     }
     mark_dominated(&mut candidates);
-    let is_probed = probe::is_a_choice(&candidates);
+    let is_probed = probe::can_change_choice(&candidates);
     if is_probed && cached_choice::prefer_best(state, collection, wanted, &mut candidates)? {
         return Ok(first_of(candidates, wanted));
     }

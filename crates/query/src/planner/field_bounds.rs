@@ -117,7 +117,7 @@ fn usable<'c, 'a>(
     let path = index.fields[position].0.as_str();
     let on_field = conjunction.bounds.iter().filter(|it| it.path == path);
     let mut usable: Vec<_> = on_field
-        .filter(|it| conjunction.suits(it, index) && index_kind::holds(index, it))
+        .filter(|it| conjunction.suits(it, index) && index_kind::supports_bounds(index, it))
         .collect();
     if index_kind::is_multikey(index, position) {
         if index.sparse && path.contains('.') {

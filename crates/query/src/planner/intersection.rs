@@ -47,7 +47,7 @@ pub(crate) fn worthwhile(
     let scan = IntersectionScan {
         sides: [best.scan.clone(), other.scan.clone()],
     };
-    Ok(pays(state, &scan)?.then_some(scan))
+    Ok(is_cheaper_than_first_scan(state, &scan)?.then_some(scan))
 }
 
 /// Whether all entries of the scan have the same key, apart from the document id suffix.
@@ -61,7 +61,7 @@ fn is_in_id_order(scan: &IndexScan) -> bool {
         && matches!(scan.ranges[..], [KeyRange::Span(..)])
 }
 
-fn pays(state: &dyn ReadableState, scan: &IntersectionScan) -> Result<bool, QueryError> {
+fn is_cheaper_than_first_scan(state: &dyn ReadableState, scan: &IntersectionScan) -> Result<bool, QueryError> {
     let mut trial = Intersection::new(scan.clone());
     let mut found = 0;
     while trial.keys < TRIED_KEYS_MAX {

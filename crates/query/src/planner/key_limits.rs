@@ -22,7 +22,7 @@ pub(crate) struct KeyLimits<'a> {
 }
 
 /// MongoDB's error for `min` or `max` without a hint.
-pub(crate) fn without_hint() -> CommandError {
+pub(crate) fn missing_hint_error() -> CommandError {
     DocumentError::location(
         51173,
         "When using min()/max() a hint of which index to use must be provided",
@@ -31,7 +31,7 @@ pub(crate) fn without_hint() -> CommandError {
 }
 
 /// MongoDB's error for `min` or `max` with a `$natural` hint.
-pub(crate) fn of_no_index() -> CommandError {
+pub(crate) fn natural_hint_error() -> CommandError {
     DocumentError::new(
         ErrorKind::NoQueryExecutionPlans,
         "error processing query: planner returned error :: caused by :: min() and max() need an index, and the hint is \

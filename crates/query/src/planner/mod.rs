@@ -73,12 +73,12 @@ pub(crate) fn choose(
             let forms = index_kind::forms(hinted_index(collection, hint)?, &conjunction);
             let index = forms.first().ok_or_else(index_kind::no_plan)?;
             let mut scans: Vec<_> = scans_of(collection, index, &conjunction, wanted).collect();
-            if probe::is_a_choice(&scans) {
+            if probe::can_change_choice(&scans) {
                 probe::prefer_shortest(state, &mut scans)?;
             }
             return Ok(scans.swap_remove(0).into_plan(wanted));
         }
-        _ if conjunction.is_void() => return Ok(Plan::nothing()),
+        _ if conjunction.is_unsatisfiable() => return Ok(Plan::nothing()),
         _ => {}
     }
     if let Some(direction) = wanted.sort.and_then(SortSpec::natural) {
@@ -97,9 +97,9 @@ fn plan_between(
     limits: &KeyLimits<'_>,
     wanted: &Requirements<'_>,
 ) -> Result<Plan, QueryError> {
-    let hint = wanted.hint.ok_or_else(key_limits::without_hint)?;
+    let hint = wanted.hint.ok_or_else(key_limits::missing_hint_error)?;
     if let Hint::Natural(_) = hint {
-        return Err(key_limits::of_no_index().into());
+        return Err(key_limits::natural_hint_error().into());
     }
     limits.check_fields()?;
     let index = hinted_index(collection, hint)?;

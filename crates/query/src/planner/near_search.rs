@@ -35,7 +35,7 @@ pub(super) fn plan(
     let hinted = hint.map(|hint| super::hinted_index(collection, hint));
     let hinted = hinted.transpose()?;
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
-    if conjunction.is_void() {
+    if conjunction.is_unsatisfiable() {
         return Ok(Plan::nothing());
     }
     let scans = collection

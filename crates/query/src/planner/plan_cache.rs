@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_not_used_for_longest_goes_first() {
+    fn the_least_recently_used_entry_is_evicted_first() {
         let cache = PlanCache::default();
         for number in 0..PLAN_CACHE_ENTRIES_MAX {
             cache.remember(key(number), 5, plan(number as u32, ""));
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_bounded_and_given_back() {
+    fn the_cache_size_is_bounded_and_removal_frees_bytes() {
         let cache = PlanCache::default();
         let long = "x".repeat(ENTRY_BYTES_MAX / 2);
         for number in 0..PLAN_CACHE_ENTRIES_MAX {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shape_is_forgotten_with_whatever_indexes_there_were() {
+    fn clearing_a_shape_removes_its_entries_for_every_index_set() {
         let cache = PlanCache::default();
         for suffix in [&b""[..], b"\0\0\0\x01", b"\0\0\0\x02"] {
             cache.remember([&b"shape"[..], suffix].concat(), 5, plan(1, ""));

@@ -1,5 +1,5 @@
 //! Detects point reads: finds of one `_id` or one key of a unique index. They take microseconds, so
-//! the caller need not move its other tasks to another thread first.
+//! an async caller can run them inline instead of treating them as blocking work.
 //!
 //! The check is conservative and does not plan. It relies on the planner preferring a unique key to
 //! any other access.

@@ -47,7 +47,7 @@ pub(crate) fn ends_within(
 }
 
 /// Whether probing can change the choice, which needs a bounded candidate other than the first.
-pub(crate) fn is_a_choice(candidates: &[Candidate]) -> bool {
+pub(crate) fn can_change_choice(candidates: &[Candidate]) -> bool {
     candidates.iter().skip(1).any(is_probed)
 }
 

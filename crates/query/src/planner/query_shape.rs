@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn values_order_and_and_make_no_difference() {
+    fn values_condition_order_and_explicit_and_do_not_affect_the_shape() {
         let filter = rawdoc! { "a": 1, "b": { "$gt": 2, "$lt": 5 } };
         assert!(same(
             &filter,
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_operators_and_nesting_do() {
+    fn paths_operators_and_nesting_affect_the_shape() {
         let different = [
             rawdoc! {},
             rawdoc! { "a": 1 },
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn sort_projection_and_collation_are_part_of_it() {
+    fn sort_projection_and_collation_are_part_of_the_shape() {
         let filter = rawdoc! { "a": 1 };
         let sorts = [
             rawdoc! {},

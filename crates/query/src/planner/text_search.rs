@@ -30,7 +30,7 @@ pub(crate) fn plan(
         return Err(DocumentError::bad_value("text and hint not allowed in same query").into());
     }
     if wanted.limits.is_some() {
-        return Err(key_limits::without_hint().into());
+        return Err(key_limits::missing_hint_error().into());
     }
     if wanted.sort.and_then(SortSpec::natural).is_some() {
         return Err(DocumentError::bad_value(
@@ -39,7 +39,7 @@ pub(crate) fn plan(
         .into());
     }
     let conjunction = Conjunction::of_filter(wanted.filter, wanted.collation);
-    let access = if conjunction.is_void() {
+    let access = if conjunction.is_unsatisfiable() {
         Access::Nothing
     } else if wanted.filter.needs_text() {
         match scan(collection, search, &conjunction)? {
@@ -81,7 +81,7 @@ fn scan(
     let mut all = Vec::with_capacity(index.fields.len());
     for (position, (field, _)) in index.fields.iter().enumerate() {
         all.push(match position.cmp(&text.terms_at()) {
-            Ordering::Less => given(index, conjunction, field.as_str()).ok_or_else(no_plan)?,
+            Ordering::Less => prefix_field_bounds(index, conjunction, field.as_str()).ok_or_else(no_plan)?,
             Ordering::Equal => terms.iter().cloned().map(Interval::point).collect(),
             Ordering::Greater => bounds::everything(),
         });
@@ -90,7 +90,7 @@ fn scan(
 }
 
 /// The equality bounds of a prefix field of the text index.
-fn given(index: &IndexEntry, conjunction: &Conjunction<'_>, field: &str) -> Option<Vec<Interval>> {
+fn prefix_field_bounds(index: &IndexEntry, conjunction: &Conjunction<'_>, field: &str) -> Option<Vec<Interval>> {
     let is_given = |bounds: &&PathBounds<'_>| {
         bounds.path == field
             && bounds::are_points(&bounds.intervals)
@@ -120,7 +120,7 @@ fn union(
     for disjunct in disjuncts {
         let needs_text = disjunct.needs_text();
         let conjunction = Conjunction::of_disjunct(disjunct, wanted.collation);
-        if conjunction.is_void() {
+        if conjunction.is_unsatisfiable() {
             continue;
         }
         match needs_text {

@@ -60,7 +60,7 @@ fn plans_of<'a>(
     for disjunct in disjuncts {
         interruption::count(STEPS_PER_BRANCH)?;
         let conjunction = Conjunction::of_disjunct(disjunct, wanted.collation);
-        if conjunction.is_void() {
+        if conjunction.is_unsatisfiable() {
             continue;
         }
         let mut candidates = super::candidates(collection, &conjunction, wanted);
@@ -74,7 +74,7 @@ fn plans_of<'a>(
         candidates.retain(|candidate| !candidate.is_widened);
         if is_probed {
             mark_dominated(&mut candidates);
-            if probe::is_a_choice(&candidates) {
+            if probe::can_change_choice(&candidates) {
                 prefer_cheapest(state, collection, wanted, &mut candidates)?;
             }
         }

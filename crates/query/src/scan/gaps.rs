@@ -10,10 +10,10 @@ use crate::plan::key_check::KeyCheck;
 use crate::request::ScanDirection;
 
 /// The end of a gap is computed after this many consecutive failed keys.
-const MEASURED_AT: u32 = 2;
+const FAILURES_BEFORE_GAP_LOOKUP: u32 = 2;
 /// The scan seeks to the end of the gap if it is still inside it after this many consecutive failed
 /// keys.
-const SOUGHT_AT: u32 = 8;
+const FAILURES_BEFORE_SEEK: u32 = 8;
 
 /// Tracks the consecutive keys that have failed the key check.
 #[derive(Default)]
@@ -33,12 +33,12 @@ impl Gap {
         direction: ScanDirection,
     ) -> Option<Span> {
         self.keys += 1;
-        if self.keys == MEASURED_AT {
+        if self.keys == FAILURES_BEFORE_GAP_LOOKUP {
             // Stored keys are in order only up to this length.
             let end = check.end_of_gap(key, direction);
             self.end = end.filter(|end| end.len() <= RUN_PREFIX_BYTES);
         }
-        if self.keys < SOUGHT_AT {
+        if self.keys < FAILURES_BEFORE_SEEK {
             return None;
         }
         let end = std::mem::take(self).end?;

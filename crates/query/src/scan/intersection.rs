@@ -14,7 +14,7 @@ use crate::plan::{IndexScan, IntersectionScan};
 use crate::request::ScanDirection;
 
 /// Entries that one side steps over before it seeks.
-const PASSED_OVER_MAX: u32 = 16;
+const STEPS_BEFORE_SEEK: u32 = 16;
 /// A running intersection.
 pub(crate) struct Intersection {
     sides: [Side; 2],
@@ -127,7 +127,7 @@ impl Side {
     fn pass_over(&mut self, state: &dyn ReadableState, ahead: &Side) -> bool {
         self.passed_over += 1;
         self.head = None;
-        let seeks = self.passed_over > PASSED_OVER_MAX;
+        let seeks = self.passed_over > STEPS_BEFORE_SEEK;
         if seeks {
             let from = [self.prefix.as_slice(), ahead.id()].concat();
             self.entries = Some(RangeScan::new(

@@ -42,7 +42,7 @@ use range::RangeScan;
 use step::{ScanCounts, ScanStep};
 use union::Union;
 
-/// Keys examined between two interrupt checks.
+/// Keys or documents examined between two interrupt checks.
 const STEPS_PER_CHECK: u32 = 64;
 
 /// A running scan of one access path.
@@ -175,7 +175,7 @@ impl Scan {
     }
 
     /// Makes rows contain only the keys of measurements, for the search of a write.
-    pub fn naming_measurements(mut self, is_wanted: bool) -> Scan {
+    pub fn returning_measurement_keys(mut self, is_wanted: bool) -> Scan {
         self.measurement_key = is_wanted.then(Vec::new);
         self
     }

@@ -72,7 +72,7 @@ impl ReturnedKey {
                     {
                         continue; // no single term or cell represents the document
                     }
-                    if let Some(path) = index_kind::given_path(index, position) {
+                    if let Some(path) = index_kind::constant_path(index, position) {
                         append(&mut key, "$_path", RawBsonRef::String(path));
                         continue;
                     }
@@ -113,10 +113,10 @@ impl RowTransform {
             None if self.record_id.is_some() => (*document).to_owned(),
             None => return Ok(document),
         };
-        self.identified(projected, &document).map(Row::from)
+        self.with_record_id(projected, &document).map(Row::from)
     }
 
-    fn identified(
+    fn with_record_id(
         &self,
         mut row: RawDocumentBuf,
         document: &RawDocument,

@@ -20,10 +20,10 @@
 //!
 //! # Which statements share a command
 //!
-//! A command costs a replication round, and a search costs a ReadIndex round, so as many statements
-//! as possible are searched on one snapshot and proposed together. They are still applied
-//! sequentially. The only hazard is that a statement would have found other documents if it had
-//! been searched after its predecessors were applied:
+//! A command costs a replication round, and a snapshot may cost a ReadIndex round, so as many
+//! statements as possible are searched on one snapshot and proposed together. They are still
+//! applied sequentially. The only hazard is that a statement would have found other documents if it
+//! had been searched after its predecessors were applied:
 //!
 //! - An earlier statement makes *more* documents match: it inserts or upserts one (the same upsert
 //!   twice), or changes a field that the filter tests. A statement without candidates would then

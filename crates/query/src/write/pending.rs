@@ -116,14 +116,14 @@ impl PendingChanges {
     /// The documents that the statement will write in the absence of concurrent writes. `None` if
     /// the snapshot is inconclusive, because an earlier statement may have added matches, reordered
     /// them or removed them all.
-    pub(super) fn foresee(&self, question: &Question<'_>) -> Option<Vec<Id>> {
+    pub(super) fn predict_targets(&self, question: &Question<'_>) -> Option<Vec<Id>> {
         let (points, are_all) = self.points(question.filter);
-        let is_apart = self.is_apart(question);
+        let is_independent = self.is_independent(question);
         // A document that is deleted and inserted again changes its position among the matches.
         let is_in_place = |id: &Id| {
             question.found.contains(id) && !(question.has_several && self.inserted.contains(id))
         };
-        let may_match_more = !is_apart
+        let may_match_more = !is_independent
             && !points.iter().any(|point| {
                 let mut hits = self.hits(point);
                 match question.is_sorted {
@@ -136,7 +136,7 @@ impl PendingChanges {
         }
         let still_matches = |id: &&Id| match self.changed.get(*id) {
             _ if self.deleted.contains(*id) => false,
-            Some(keys) if !is_apart => are_all && points.iter().all(|point| holds(keys, point)),
+            Some(keys) if !is_independent => are_all && points.iter().all(|point| holds(keys, point)),
             _ => true,
         };
         let mut matching = question.found.iter().filter(still_matches).cloned();
@@ -162,13 +162,13 @@ impl PendingChanges {
         let is_written = |name| self.fields.as_ref().is_none_or(|it| it.contains(name));
         !index.is_primary_key()
             && names.any(is_written)
-            && (is_hinted || looks_at(filter, &leading.collect()))
+            && (is_hinted || may_read_any(filter, &leading.collect()))
     }
 
     /// Records an insert.
     pub(super) fn insert(&mut self, document: &RawDocument) -> Result<(), DocumentError> {
         if let Some(id) = id_of(document)? {
-            let keys = self.hold_inserted(&id, document);
+            let keys = self.record_inserted_keys(&id, document);
             self.deleted.remove(&id);
             self.changed.insert(id, keys);
         }
@@ -179,20 +179,20 @@ impl PendingChanges {
     /// another client has deleted its match. `None` means that the document is not known.
     pub(super) fn may_insert(&mut self, document: Option<&RawDocument>) {
         match document.and_then(|it| Some((id_of(it).ok()??, it))) {
-            Some((id, document)) => drop(self.hold_inserted(&id, document)),
+            Some((id, document)) => drop(self.record_inserted_keys(&id, document)),
             // The empty id is a safe placeholder, because no stored document has it.
-            None => self.hold_unknown(&Id::default()),
+            None => self.record_unknown_keys(&Id::default()),
         }
     }
 
-    fn hold_unknown(&mut self, id: &Id) {
+    fn record_unknown_keys(&mut self, id: &Id) {
         self.inserted.insert(id.clone());
         for held in &mut self.paths {
             held.hold(&None, id);
         }
     }
 
-    fn hold_inserted(&mut self, id: &Id, document: &RawDocument) -> Vec<Keys> {
+    fn record_inserted_keys(&mut self, id: &Id, document: &RawDocument) -> Vec<Keys> {
         self.inserted.insert(id.clone());
         let hold = |held: &mut PathValues| {
             let name = top_level(held.path[0].0.as_str());
@@ -228,7 +228,7 @@ impl PendingChanges {
                 let own = match value {
                     Value::Unchanged => keys_of(document, path, collation),
                     Value::In(new) => keys_of(new, path, collation),
-                    Value::Is(value) => keys_of(&alone(value), &alone_path(), collation),
+                    Value::Is(value) => keys_of(&wrap_value(value), &wrapped_value_path(), collation),
                     Value::Any => None,
                 };
                 held.hold(&own, id);
@@ -246,7 +246,7 @@ impl PendingChanges {
     /// Records a possible update or insert of a document that is not in the snapshot.
     pub(super) fn update_unseen(&mut self, id: Id, written: &FieldChanges<'_>) {
         self.note_fields(written);
-        self.hold_unknown(&id);
+        self.record_unknown_keys(&id);
         self.changed.insert(id, vec![None; self.paths.len()]);
     }
 
@@ -267,11 +267,11 @@ impl PendingChanges {
 
     /// Whether no earlier statement can have inserted a document or changed a field that the filter
     /// reads.
-    fn is_apart(&self, question: &Question<'_>) -> bool {
+    fn is_independent(&self, question: &Question<'_>) -> bool {
         let Some(fields) = &self.fields else {
             return false;
         };
-        let looks_elsewhere = || !question.is_sorted && !looks_at(question.filter_document, fields);
+        let looks_elsewhere = || !question.is_sorted && !may_read_any(question.filter_document, fields);
         self.inserted.is_empty() && (fields.is_empty() || looks_elsewhere())
     }
 
@@ -347,17 +347,17 @@ fn keys_of(
     Some(keys)
 }
 
-/// Wraps `value` in a one-field document, whose field `alone_path` selects.
-fn alone(value: RawBsonRef<'_>) -> RawDocumentBuf {
+/// Wraps `value` in a one-field document, whose field `wrapped_value_path` selects.
+fn wrap_value(value: RawBsonRef<'_>) -> RawDocumentBuf {
     rawdoc! { "v": RawBson::from(value) }
 }
 
-fn alone_path() -> [(Path, Direction); 1] {
+fn wrapped_value_path() -> [(Path, Direction); 1] {
     [(Path::parse("v"), Direction::Ascending)]
 }
 
 /// Whether a filter may read one of these top-level fields.
-fn looks_at(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
+fn may_read_any(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
     filter.iter().any(|condition| {
         let Ok((name, value)) = condition else {
             return true;
@@ -365,7 +365,7 @@ fn looks_at(filter: &RawDocument, fields: &BTreeSet<String>) -> bool {
         match (name.as_str(), value) {
             ("$and" | "$or" | "$nor", RawBsonRef::Array(branches)) => {
                 branches.into_iter().any(|branch| match branch {
-                    Ok(RawBsonRef::Document(branch)) => looks_at(branch, fields),
+                    Ok(RawBsonRef::Document(branch)) => may_read_any(branch, fields),
                     _ => true,
                 })
             }

@@ -135,7 +135,7 @@ fn with_pre_images() -> Database {
 
 /// These results exceed 2 GiB, which no BSON length can hold.
 #[test]
-fn a_value_repeated_for_each_member_fails_early() {
+fn a_large_value_repeated_for_each_array_element_fails_early() {
     let before = || doc! { "a": array(3_000, number), "v": blob(MIB) };
     assert_fails(
         update(before(), doc! { "$set": { "a.$[]": blob(MIB) } }),
@@ -362,7 +362,7 @@ fn expiry_of_large_documents_is_split_over_entries() {
 }
 
 #[test]
-fn picking_from_a_large_value_is_not_charged_for_all_of_it() {
+fn reading_part_of_a_large_value_is_not_charged_for_its_full_size() {
     for pick in [
         doc! { "$arrayElemAt": ["$large", 2] },
         doc! { "$first": "$large" },
@@ -419,7 +419,7 @@ fn a_large_partial_filter_on_many_documents_is_split_over_entries() {
 }
 
 #[test]
-fn explanations_with_a_costly_pattern_are_complete_and_split_over_entries() {
+fn validation_errors_of_a_costly_regex_keep_details_and_span_several_entries() {
     let mut database = prepare(&Case {
         options: doc! { "validator": { "s": { "$regex": r"^\p{L}{60}$" } } },
         upsert: true,

@@ -1,4 +1,4 @@
-//! What pipeline stages allocate for each document, beyond what reading it takes.
+//! The allocations of pipeline stages per document, beyond those needed to read the document.
 
 use bson::{Document, doc};
 use query::write::{InsertRequest, WriteOptions, WritePlanner};

@@ -118,7 +118,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn the_ends_of_groups_give_what_all_documents_give(
+    fn a_group_over_a_distinct_scan_equals_a_group_over_all_documents(
         documents in documents(),
         signs in prop::collection::vec(select(vec![1, -1]), 1..4),
         options in select(vec![
@@ -184,7 +184,7 @@ fn readings() -> Database {
 }
 
 #[test]
-fn a_group_costs_one_document_for_each_end() {
+fn a_group_fetches_only_the_first_or_last_document_of_each_group() {
     let database = readings();
     let sort = doc! { "$sort": { "a": 1, "b": -1 } };
     let group = |mut fields: Document| {

@@ -92,7 +92,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn a_join_gives_what_a_query_for_each_document_gives(
+    fn an_optimized_join_equals_one_query_per_input_document(
         (locals, foreign) in (documents(), documents()),
         field in select(vec!["k", "k", "k.x", "k.0", "_id"]),
         index in prop::option::of((select(vec![1, -1]), any::<bool>(), select(vec![

@@ -81,7 +81,7 @@ fn sparse_or_skewed_keys_are_scanned() {
 }
 
 #[test]
-fn lookups_that_keep_missing_end_in_a_scan() {
+fn a_sample_falls_back_to_a_scan_when_its_lookup_budget_runs_out() {
     let database = collection(true, |number| match number {
         0 | 999 => number.into(),
         _ => (5.0 + f64::from(number) / 1_000.0).into(),

@@ -50,8 +50,9 @@ const AVERAGE_DOCUMENT_BYTES_MAX: usize = 64 << 10;
 const COLLECTION_RANGES_MIN: u64 = 5;
 /// The number of ranges after which a split has paid for starting its threads and for the
 /// read-ahead that it discards.
-const PAYING_RANGES: u64 = 8;
-/// The maximum backoff, in serially scanned ranges, after splits that ended before `PAYING_RANGES`.
+const BREAK_EVEN_RANGES: u64 = 8;
+/// The maximum backoff, in serially scanned ranges, after splits that ended before
+/// `BREAK_EVEN_RANGES`.
 const PAUSE_RANGES_MAX: u64 = 64;
 /// Consecutive nearly empty ranges after which the density of keys is measured again.
 const SPARSE_RANGES_MAX: u32 = 2;
@@ -256,7 +257,7 @@ impl Parallel {
         let (from, to) = measurements
             .rest_of_span()
             .filter(|_| self.workers.has_idle_core())?;
-        let ranges_max = PAYING_RANGES * (1 + scan.counts.documents / self.range_documents);
+        let ranges_max = BREAK_EVEN_RANGES * (1 + scan.counts.documents / self.range_documents);
         let sizes = (self.range_documents, ranges_max);
         // A read error can be ignored here: the serial scan reports it on reaching the same keys.
         let ends = measurements
@@ -341,7 +342,7 @@ impl Parallel {
                 scan.report();
                 if rest.from >= *split.listed_end.as_ref().unwrap_or(&rest.to)
                     || split.sparse_ranges >= SPARSE_RANGES_MAX
-                    || !split.read_ahead.is_staffed()
+                    || !split.read_ahead.maintain_workers()
                 {
                     break rest;
                 }
@@ -359,7 +360,7 @@ impl Parallel {
                 }
             }
         };
-        self.pause_ranges = if split.read_ahead.taken() >= PAYING_RANGES {
+        self.pause_ranges = if split.read_ahead.taken() >= BREAK_EVEN_RANGES {
             1
         } else {
             PAUSE_RANGES_MAX.min(2 * self.pause_ranges)

@@ -90,7 +90,7 @@ impl ReadAhead {
 
     /// Grows the window and adds a worker when appropriate. Returns false if no worker is left and
     /// nothing was read ahead, in which case a serial scan is faster.
-    pub fn is_staffed(&mut self) -> bool {
+    pub fn maintain_workers(&mut self) -> bool {
         let running = self.shared.running_workers.load(Ordering::Relaxed);
         let wanted = (WINDOW_RANGES_MIN + self.taken() as usize / 2)
             .min(WINDOW_RANGES_PER_THREAD * (running + 1))

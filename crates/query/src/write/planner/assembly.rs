@@ -283,7 +283,8 @@ impl WritePlanner {
         };
         let series = snapshot.catalog().time_series(&self.options.namespace);
         if let Some(series) = series {
-            // `pending` identifies documents by `_id`, so the statement gets a command of its own.
+            // `pending` identifies documents by `_id`, which is not unique in a time series, so the
+            // statement gets a command of its own.
             if !draft.is_empty() {
                 return Ok(false);
             }
@@ -330,7 +331,7 @@ impl WritePlanner {
             && self.options.session.is_none()
             && (draft.is_empty() || !self.options.ordered);
         let has_company = !(is_last && draft.is_empty());
-        if has_company && !self.is_settled(place, draft, snapshot, &found, environment)? {
+        if has_company && !self.confirm_search_result(place, draft, snapshot, &found, environment)? {
             return Ok(false);
         }
         let Work::Change(change) = &mut self.work[place] else {
@@ -369,7 +370,7 @@ impl WritePlanner {
 
     /// Whether the search result still holds after the earlier statements of the draft. If so,
     /// records the statement's changes.
-    fn is_settled(
+    fn confirm_search_result(
         &mut self,
         place: usize,
         draft: &mut Draft,
@@ -404,7 +405,7 @@ impl WritePlanner {
             is_sorted: change.sort.is_some() || is_reordered || filter.near().is_some(),
             takes_all: change.multi,
         };
-        let Some(taken) = draft.pending.foresee(&question) else {
+        let Some(taken) = draft.pending.predict_targets(&question) else {
             return Ok(false);
         };
         if change.upsert && (found.ids.is_empty() || change.upserts_by_id()) {

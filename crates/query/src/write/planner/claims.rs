@@ -20,7 +20,8 @@ use crate::{FindRequest, QueryError, Row};
 
 /// The maximum number of candidates of a claim, reached with many competing claims.
 const CANDIDATES_MAX: usize = 128;
-/// The number of spare candidates on a first attempt, in addition to one for each running claim.
+/// The number of spare candidates on a first attempt, in addition to 1.25 candidates for each
+/// running claim.
 const CANDIDATES_MARGIN: usize = 3;
 /// A claim gets extra candidates only while their total size, estimated from the average document
 /// size, stays within this limit.

@@ -350,7 +350,7 @@ fn templates(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_pipeline_returns_what_its_stages_return_one_at_a_time() {
+fn an_optimized_pipeline_equals_running_its_stages_one_at_a_time() {
     let asked = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (first, cases): (u64, u64) = (
         asked("REWRITE_SEED", 0),
@@ -425,7 +425,7 @@ fn every_alternative_of_the_grammar_returns_rows_for_some_input() {
 }
 
 #[test]
-fn a_match_sees_the_defaults_that_are_merged_below_the_document() {
+fn a_match_sees_default_fields_added_by_merge_objects() {
     let mut database = database(&doc! {}, [doc! { "_id": 1 }]);
     let merge = |defaults: Bson| doc! { "$replaceWith": { "$mergeObjects": [defaults, "$$ROOT"] } };
     let (defaults, filter) = (

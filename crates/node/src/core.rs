@@ -251,7 +251,7 @@ impl Core {
     /// under CPU contention, unless the leader can confirm its leadership without messages.
     pub fn gathers_reads(&self) -> bool {
         let leads = self.replica.role() == RoleName::Leader;
-        leads && self.rounds.are_dear() && !self.replica.confirms_alone()
+        leads && self.rounds.has_cpu_contention() && !self.replica.confirms_alone()
     }
 
     fn hold(&self, now: Duration) -> Option<Hold> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use storage_engine::StorageFault;
 use write_ahead_log::WalError;
 
-/// A fatal startup error. Every message names the object, the problem and the remedy.
+/// A fatal startup error. Its message names the object, the problem and, if known, the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory could not be used.

@@ -160,7 +160,8 @@ pub enum HoldOutcome {
     /// One of the documents was written after the transaction's snapshot, or the leader's list of
     /// recent writes no longer reaches back to that snapshot.
     Changed,
-    /// The transaction is not open: this member's leadership ended.
+    /// The transaction is not open, as after a loss of leadership, or the node is too overloaded to
+    /// take the request or is stopping.
     Ended,
 }
 

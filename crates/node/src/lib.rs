@@ -4,7 +4,7 @@
 //! applied it. A read index is returned only after a majority has confirmed the leader. After any
 //! local storage fault the node answers no more requests, and [`Node::wait`] returns the reason.
 //!
-//! There are five threads, each of which drains its inbox in batches. The core thread steps
+//! There are five main threads, each of which drains its inbox in batches. The core thread steps
 //! consensus and does no disk I/O; the log thread appends and syncs; the apply thread runs the
 //! state machine; the background thread runs slow tasks; the segments thread preallocates WAL
 //! files, so that the log thread waits only for its own syncs. While apply is reading from disk,

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_right_to_a_megabyte() {
+    fn size_estimates_are_accurate_to_about_a_megabyte() {
         let mut sizes = LogSizes::default();
         sizes.append(&entries(1, 100, 300_000));
         let bytes = |count: u64| count * (entries(1, 1, 300_000)[0].bytes() as u64 + 48);

@@ -281,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_mailbox_refuses_offers_but_takes_answers() {
+    fn a_full_mailbox_rejects_offers_but_accepts_pushes() {
         let mailbox = Mailbox::new(2);
         assert!(mailbox.offer(1).is_ok() && mailbox.offer(2).is_ok());
         assert_eq!(mailbox.offer(3), Err(3));
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patient_reader_is_woken_by_enough_of_what_has_time_or_by_anything_else() {
+    fn the_reader_is_woken_by_enough_patient_items_or_by_an_urgent_one() {
         for urgent in [false, true] {
             let mailbox = Arc::new(Mailbox::new(10));
             let reader = {
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_time_wakes_nobody_and_comes_with_the_next() {
+    fn a_patient_push_does_not_wake_the_reader_and_arrives_with_the_next_item() {
         let mailbox = Mailbox::new(10);
         let mut items = Vec::new();
         std::thread::scope(|scope| {

@@ -30,7 +30,7 @@ use crate::recovery::new_history::{first_term, is_of_new_history};
 pub mod new_history;
 
 /// How many entries startup searches for the time of the last write.
-const TIMES_LOOKED_FOR: u64 = 100;
+const TIMESTAMP_SEARCH_ENTRIES: u64 = 100;
 
 pub(crate) fn log_options(config: &NodeConfig, directory: &[u8; 16]) -> write_ahead_log::Options {
     let (first, _) = directory.split_at(8);
@@ -357,7 +357,7 @@ impl LogOnDisk<'_> {
 /// The timestamp of the newest command that has one, among the last entries up to `applied`, in
 /// milliseconds since the epoch.
 pub(crate) fn written_ms(log: &WalReader, applied: LogIndex) -> Option<i64> {
-    let first = applied.0.saturating_sub(TIMES_LOOKED_FOR).max(1);
+    let first = applied.0.saturating_sub(TIMESTAMP_SEARCH_ENTRIES).max(1);
     (first..=applied.0).rev().find_map(|index| {
         let record = log.read(GROUP.0, index, 0).ok()?.into_iter().next()?;
         match decode_entry(record.index, &record.payload).ok()?.kind {

@@ -22,7 +22,7 @@ use crate::{ExitReason, Node, NodeConfig, ProposeOutcome, RoleName, StartError};
 pub(crate) use helpers::*;
 
 #[test]
-fn a_lone_node_serves_and_finds_its_state_again() {
+fn a_lone_node_keeps_its_state_across_a_restart() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let settings = config(directory.path(), &[]);
     let node = start(settings.clone()).expect("starts");
@@ -38,7 +38,7 @@ fn a_lone_node_serves_and_finds_its_state_again() {
 }
 
 #[test]
-fn who_waits_for_an_entry_finds_what_it_has_changed() {
+fn an_entrys_change_record_is_readable_when_its_waiter_is_called() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let node = start(config(directory.path(), &[])).expect("starts");
     let mut last = write(std::slice::from_ref(&node), 0);
@@ -84,7 +84,7 @@ fn two_nodes_never_open_one_directory() {
 }
 
 #[test]
-fn a_directory_of_somebody_else_is_refused() {
+fn a_foreign_directory_is_refused() {
     let directory = tempfile::tempdir().expect("temporary directory");
     std::fs::write(directory.path().join("letters.txt"), "dear").expect("writes");
     assert!(matches!(
@@ -94,7 +94,7 @@ fn a_directory_of_somebody_else_is_refused() {
 }
 
 #[test]
-fn a_damaged_identity_is_refused() {
+fn an_identity_file_of_an_unknown_format_is_refused() {
     let directory = tempfile::tempdir().expect("temporary directory");
     std::fs::write(directory.path().join("identity"), "format_version=99\n").expect("writes");
     let Err(error) = start(config(directory.path(), &[])) else {
@@ -136,7 +136,7 @@ fn a_directory_that_lost_its_log_is_refused() {
 }
 
 #[test]
-fn generations_without_the_file_that_names_the_current_one_are_not_removed() {
+fn engine_generations_are_quarantined_if_the_current_file_is_missing() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let settings = config(directory.path(), &[]);
     let node = start(settings.clone()).expect("starts");
@@ -158,7 +158,7 @@ fn generations_without_the_file_that_names_the_current_one_are_not_removed() {
 }
 
 #[test]
-fn an_identity_survives_its_file() {
+fn an_identity_round_trips_through_its_file() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let identity = Identity {
         cluster_id: [7; 16],
@@ -271,9 +271,10 @@ fn log_and_engine_must_fit_together() {
     assert_eq!(fit(None, position(4, 2)), Fit::Gap);
 }
 
-/// Skipping the command, or applying it as a failure, would make this member diverge.
+/// Skipping a command of an unknown format, or applying it as a failure, would make this member
+/// diverge.
 #[test]
-fn a_command_that_only_a_newer_program_reads_ends_the_node_with_a_clear_message() {
+fn a_command_of_a_newer_format_stops_the_node_with_a_clear_message() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let settings = config(directory.path(), &[]);
     let node = start(settings.clone()).expect("starts");

@@ -114,7 +114,7 @@ impl<D: Disk> Archive<D> {
             });
         }
         archive.blocks.sort_by_key(|block| block.head.first);
-        archive.measure();
+        archive.compute_reach();
         Ok(archive)
     }
 
@@ -291,7 +291,7 @@ impl<D: Disk> Archive<D> {
                             block.head.last
                         ));
                         self.blocks.remove(at);
-                        self.measure();
+                        self.compute_reach();
                     }
                 }
             }
@@ -310,7 +310,7 @@ impl<D: Disk> Archive<D> {
         }
     }
 
-    fn measure(&mut self) {
+    fn compute_reach(&mut self) {
         let mut best = 0;
         let last = |at: usize| self.blocks[at].head.last;
         let furthest = (0..self.blocks.len()).map(|at| {

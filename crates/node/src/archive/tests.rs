@@ -157,7 +157,7 @@ fn replay(archive: &mut Archive<SimulatedDisk>, backup: u64, plan: Plan) {
 }
 
 #[test]
-fn what_is_archived_is_read_back_from_any_backup_on() {
+fn archived_entries_can_be_replayed_from_any_backup_index() {
     let disk = SimulatedDisk::new(1);
     let mut rig = Rig::new(disk.clone(), 1);
     for time in 1..=50 {
@@ -194,7 +194,7 @@ fn what_is_archived_is_read_back_from_any_backup_on() {
 }
 
 #[test]
-fn a_time_is_between_the_writes_it_is_between() {
+fn a_target_time_resolves_to_the_last_entry_at_or_before_it() {
     let disk = SimulatedDisk::new(1);
     let mut rig = Rig::new(disk.clone(), 1);
     rig.write(1_000);
@@ -220,7 +220,7 @@ fn a_time_is_between_the_writes_it_is_between() {
 }
 
 #[test]
-fn a_gap_is_named_and_another_members_archive_fills_it() {
+fn a_gap_is_reported_and_another_members_archive_fills_it() {
     let disk = SimulatedDisk::new(1);
     let (mut first, mut second) = (Rig::new(disk.clone(), 1), Rig::new(disk.clone(), 2));
     for time in 1..=10 {
@@ -261,7 +261,7 @@ fn a_gap_is_named_and_another_members_archive_fills_it() {
 
 /// A member that has just joined has an empty WAL, and then one that starts after a snapshot.
 #[test]
-fn what_came_before_a_member_is_not_missing_in_its_archive() {
+fn an_archiver_reports_no_gap_before_its_first_archived_entry() {
     let disk = SimulatedDisk::new(1);
     let mut rig = Rig::new(disk.clone(), 2);
     rig.archive_all();
@@ -286,7 +286,7 @@ fn what_came_before_a_member_is_not_missing_in_its_archive() {
 }
 
 #[test]
-fn damage_is_named_unless_somebody_else_has_the_entries() {
+fn corruption_is_reported_unless_another_member_archived_the_entries() {
     let disk = SimulatedDisk::new(1);
     let (mut first, mut second) = (Rig::new(disk.clone(), 1), Rig::new(disk.clone(), 2));
     for time in 1..=30 {
@@ -351,7 +351,7 @@ fn power_cuts_lose_nothing_that_counted_as_archived() {
 }
 
 #[test]
-fn a_full_disk_is_said_and_the_archive_goes_on_without_a_gap() {
+fn a_full_disk_is_logged_once_and_archiving_resumes_without_a_gap() {
     let disk = SimulatedDisk::new(1);
     let mut rig = Rig::new(disk.clone(), 1);
     rig.write(1);
@@ -382,7 +382,7 @@ fn a_full_disk_is_said_and_the_archive_goes_on_without_a_gap() {
 }
 
 #[test]
-fn another_history_is_not_appended_to_the_archive() {
+fn a_wal_that_differs_from_the_archive_is_not_archived() {
     let disk = SimulatedDisk::new(1);
     let mut rig = Rig::new(disk.clone(), 1);
     for time in 1..=5 {
@@ -399,7 +399,7 @@ fn another_history_is_not_appended_to_the_archive() {
 }
 
 #[test]
-fn a_directory_without_an_archive_of_the_cluster_is_named() {
+fn a_directory_without_an_archive_of_the_cluster_is_an_error() {
     let disk = SimulatedDisk::new(1);
     disk.create_dir_all(Path::new(DIRECTORY)).expect("writable");
     let error = open(&disk, 0).err().expect("nothing there");

@@ -2,8 +2,8 @@
 //! typically after this member has installed a snapshot.
 //!
 //! Fetched segments are always contiguous. Readers see them only once they are durable and reach
-//! the start of the local history. A marker file keeps the backfill pending across a restart, which
-//! discards the segments fetched so far.
+//! the start of the local history. A marker file keeps the backfill pending across a restart,
+//! although the restart discards the segments fetched so far.
 
 use std::collections::VecDeque;
 use std::io;

@@ -331,7 +331,7 @@ impl<D: Disk> ChangeHistory<D> {
     /// Restarts the history at `index` after a snapshot, and begins a backfill of the earlier part.
     pub(crate) fn begin_at(&self, index: u64) {
         let mut state = self.state.lock();
-        self.begin_anew(&mut state, index);
+        self.reset_to(&mut state, index);
         self.begin_backfill(&mut state);
         drop(state);
         self.applied(index);
@@ -446,10 +446,10 @@ impl<D: Disk> ChangeHistory<D> {
             ),
         );
         let until = state.until;
-        self.begin_anew(state, until);
+        self.reset_to(state, until);
     }
 
-    fn begin_anew(&self, state: &mut State<D>, index: u64) {
+    fn reset_to(&self, state: &mut State<D>, index: u64) {
         state.segments.clear();
         self.end_backfill(state);
         state.block = Block::default();

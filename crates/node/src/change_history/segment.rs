@@ -226,7 +226,7 @@ impl<D: Disk> Segment<D> {
     }
 
     /// Finds the segment's end from its block headers.
-    fn measure(&mut self) -> io::Result<()> {
+    fn scan_block_headers(&mut self) -> io::Result<()> {
         while let Some(header) = self.next_header()? {
             self.add(&header);
         }
@@ -376,7 +376,7 @@ pub(super) fn open_all<D: Disk>(
     }
     if let Some((last, before)) = segments.make_contiguous().split_last_mut() {
         last.recover(durable)?;
-        before.iter_mut().try_for_each(Segment::measure)?;
+        before.iter_mut().try_for_each(Segment::scan_block_headers)?;
     }
     // Segments before a gap are left from an unfinished backfill or a failed deletion.
     let gap = (1..segments.len()).rfind(|at| segments[at - 1].until() != segments[*at].since());

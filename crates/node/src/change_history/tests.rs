@@ -90,7 +90,7 @@ fn a_changed_retention_takes_effect_and_survives_a_restart() {
 }
 
 #[test]
-fn after_a_crash_it_tells_what_it_told_before() {
+fn the_history_returns_the_same_records_after_a_crash() {
     for seed in 0..20 {
         let mut random = seed;
         let mut draw = |below: u64| splitmix64(&mut random) % below;
@@ -125,7 +125,7 @@ fn after_a_crash_it_tells_what_it_told_before() {
 }
 
 #[test]
-fn what_is_old_or_too_much_goes_and_is_said_to_be_gone() {
+fn records_beyond_the_size_or_age_limit_are_deleted_and_reported_as_lost() {
     let history = open(&SimulatedDisk::new(1), 0);
     for end in (1..=40).map(|part| part * 50) {
         apply(&history, end - 49..=end);
@@ -160,7 +160,7 @@ fn what_is_old_or_too_much_goes_and_is_said_to_be_gone() {
 }
 
 #[test]
-fn what_cannot_be_read_is_a_new_beginning_and_no_silent_gap() {
+fn corruption_resets_the_history_instead_of_leaving_a_silent_gap() {
     let disk = SimulatedDisk::new(3);
     let history = open(&disk, 0);
     apply(&history, 1..=400);
@@ -190,7 +190,7 @@ fn what_cannot_be_read_is_a_new_beginning_and_no_silent_gap() {
 }
 
 #[test]
-fn a_full_disk_costs_the_history_and_nothing_else() {
+fn a_full_disk_resets_the_history_and_recording_continues() {
     let disk = SimulatedDisk::new(4);
     let history = open(&disk, 0);
     disk.limit_capacity(Some(100_000));
@@ -208,7 +208,7 @@ fn a_full_disk_costs_the_history_and_nothing_else() {
 }
 
 #[test]
-fn what_came_before_a_snapshot_is_had_from_another_member() {
+fn history_before_a_snapshot_is_backfilled_from_another_member() {
     let (other, disk) = (open(&SimulatedDisk::new(5), 0), SimulatedDisk::new(6));
     apply(&other, 1..=900);
     other.sync(900);

@@ -119,7 +119,8 @@ impl<D: Disk> Pins<D> {
     }
 
     /// An export of the version pinned for a member, and the flag to clear once its stream has
-    /// ended. `None` while the version has not been applied again after a restart.
+    /// ended. `None` if no version is pinned, or while the version has not been applied again after
+    /// a restart.
     pub fn export(
         &mut self,
         to: NodeId,

@@ -405,7 +405,7 @@ impl<D: Disk> Staging<D> {
     }
 
     /// Marks the stream as disconnected.
-    fn unfed(&self, stream: u64) {
+    fn mark_disconnected(&self, stream: u64) {
         if let State::Receiving(receiving) = &mut *self.state.lock()
             && receiving.stream == stream
         {
@@ -521,7 +521,7 @@ impl<D: Disk> SnapshotSink for Sink<D> {
 
 impl<D: Disk> Drop for Sink<D> {
     fn drop(&mut self) {
-        self.staging.unfed(self.stream);
+        self.staging.mark_disconnected(self.stream);
     }
 }
 

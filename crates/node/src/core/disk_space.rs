@@ -13,10 +13,10 @@ use crate::core::{Core, Outputs};
 use crate::events::{LogWork, ProposeOutcome, StoragePart};
 
 /// Ticks between checks for free space: the initial and the maximum interval.
-const LOOK_TICKS_MIN: u32 = 10;
-const LOOK_TICKS_MAX: u32 = 200;
+const SPACE_CHECK_TICKS_MIN: u32 = 10;
+const SPACE_CHECK_TICKS_MAX: u32 = 200;
 /// A follower with a full disk accepts commands up to the WAL segment size divided by this.
-const TAKEN_SHARE: u64 = 4;
+const FULL_DISK_SEGMENT_DIVISOR: u64 = 4;
 
 /// The disk-full conditions that the WAL and the storage engine have reported.
 #[derive(Default)]
@@ -37,7 +37,7 @@ pub(crate) struct DiskSpace {
 impl DiskSpace {
     /// Starts with no disk-full condition.
     pub fn new(directory: String, log_segment_bytes: u64) -> Self {
-        let takes_bytes_max = usize::try_from(log_segment_bytes / TAKEN_SHARE);
+        let takes_bytes_max = usize::try_from(log_segment_bytes / FULL_DISK_SEGMENT_DIVISOR);
         DiskSpace {
             directory,
             takes_bytes_max: takes_bytes_max.unwrap_or(usize::MAX),
@@ -60,8 +60,8 @@ impl DiskSpace {
         }
         if !was_full {
             self.taken_bytes = 0;
-            self.look_ticks = LOOK_TICKS_MIN;
-            self.ticks_to_look = LOOK_TICKS_MIN;
+            self.look_ticks = SPACE_CHECK_TICKS_MIN;
+            self.ticks_to_look = SPACE_CHECK_TICKS_MIN;
         }
     }
 
@@ -74,7 +74,7 @@ impl DiskSpace {
         if self.ticks_to_look > 0 {
             return false;
         }
-        self.look_ticks = (self.look_ticks * 2).min(LOOK_TICKS_MAX);
+        self.look_ticks = (self.look_ticks * 2).min(SPACE_CHECK_TICKS_MAX);
         self.ticks_to_look = self.look_ticks;
         true
     }

@@ -14,10 +14,10 @@ use crate::events::waiter::Waiter;
 
 /// How long waiters are kept after leadership is lost; drivers block meanwhile. If a majority is
 /// available, a successor is elected and makes contact within an election timeout.
-pub(super) const SUSPENSE_TICKS_MAX: u32 = 50;
-/// The network round trips that are added to `SUSPENSE_TICKS_MAX`: one each for the successor's
+pub(super) const DEPOSED_WAIT_TICKS_MAX: u32 = 50;
+/// The network round trips that are added to `DEPOSED_WAIT_TICKS_MAX`: one each for the successor's
 /// pre-vote, vote, first commit, and announcement of that commit.
-const SUSPENSE_ROUND_TRIPS: u32 = 4;
+const DEPOSED_WAIT_ROUND_TRIPS: u32 = 4;
 
 /// Waiters in the order of their entries: by term, then by index.
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl EntryWaiters {
             self.suspense_ticks = self.suspense_ticks.saturating_add(ticks);
         }
         self.led = leads;
-        if self.suspense_ticks < SUSPENSE_TICKS_MAX + SUSPENSE_ROUND_TRIPS * round_trip_ticks {
+        if self.suspense_ticks < DEPOSED_WAIT_TICKS_MAX + DEPOSED_WAIT_ROUND_TRIPS * round_trip_ticks {
             return Vec::new();
         }
         self.give_up()

@@ -1,9 +1,9 @@
 //! WAL retention: decides where the log is truncated.
 //!
 //! Unflushed entries are always kept, and so is a short *tail* of the most recently flushed ones.
-//! Beyond that, the log is *held* only for something that needs it: a member that is behind, a
-//! snapshot transfer, the archive or continuous backup. A hold that exceeds its limits is released
-//! entirely, because a partial hold is useless.
+//! Beyond that, the log is *held* only for a member that is behind, a snapshot transfer, the
+//! archive or continuous backup. A hold that exceeds its limits is released entirely, because a
+//! partial hold is useless.
 //!
 //! Only the leader knows each member's replication progress. Its heartbeats carry the *retention
 //! index*, after which some member still needs entries. Followers hold their logs from the same

@@ -224,7 +224,7 @@ impl Core {
             }
         }
         if self.replica.role() != RoleName::Leader || self.stopping {
-            return Err(self.elsewhere());
+            return Err(self.redirect_to_leader());
         }
         let members = &self.replica.membership().members;
         let known = members
@@ -237,7 +237,7 @@ impl Core {
         }
     }
 
-    fn elsewhere(&self) -> JoinReply {
+    fn redirect_to_leader(&self) -> JoinReply {
         let leader = self.replica.leader();
         let known = leader.and_then(|id| self.peer_addresses().remove(&id));
         match known {
@@ -387,7 +387,7 @@ impl Core {
             let leader = self.replica.leader();
             Some(MembershipOutcome::NotLeader { leader })
         } else {
-            self.too_new(&change)
+            self.feature_level_refusal(&change)
         };
         if let Some(outcome) = refused {
             out.answer(done, outcome);
@@ -397,7 +397,7 @@ impl Core {
     }
 
     /// Rejects a change that needs a higher feature level than some member supports.
-    fn too_new(&self, change: &MembershipChange) -> Option<MembershipOutcome> {
+    fn feature_level_refusal(&self, change: &MembershipChange) -> Option<MembershipOutcome> {
         let needed = match change {
             MembershipChange::AddLearner { priority, .. }
             | MembershipChange::UpdateContext { priority, .. } => {
@@ -444,7 +444,7 @@ impl Core {
     }
 
     /// Passes the waiter of a joint consensus change on to the final membership entry.
-    pub(super) fn hand_on(&mut self, entry: &Entry, waiter: Waiter, out: &mut Outputs) -> Waiter {
+    pub(super) fn forward_joint_waiter(&mut self, entry: &Entry, waiter: Waiter, out: &mut Outputs) -> Waiter {
         let EntryKind::Membership(membership) = &entry.kind else {
             return waiter;
         };

@@ -185,7 +185,7 @@ impl Core {
     /// Pairs a committed entry with its waiter.
     fn apply(&mut self, entry: Entry, out: &mut Outputs) -> ApplyWork {
         let waiter = self.waiter_of(&entry, out);
-        let waiter = self.hand_on(&entry, waiter, out);
+        let waiter = self.forward_joint_waiter(&entry, waiter, out);
         self.backlog.applying(entry.index, entry.bytes());
         ApplyWork::Entry { entry, waiter }
     }

@@ -17,7 +17,7 @@ use crate::membership::member_context::is_non_voting;
 const PENDING_CHANGES_MAX: usize = 16;
 /// A message that arrives within this time plus a round trip after the request may have been sent
 /// before the request, so it does not prove that its sender is alive.
-const ON_ITS_WAY_TICKS: u32 = 2;
+const IN_FLIGHT_TICKS: u32 = 2;
 
 /// A change, and for how long it has waited.
 pub(super) struct PendingChange {
@@ -98,7 +98,7 @@ impl Core {
         let own = self.replica.id();
         let proven = |id: &NodeId| {
             let ago = progress.get(id).and_then(|peer| peer.heard_ticks_ago);
-            let on_its_way = ON_ITS_WAY_TICKS + self.replica.round_trip_ticks(*id);
+            let on_its_way = IN_FLIGHT_TICKS + self.replica.round_trip_ticks(*id);
             *id == own || ago.is_some_and(|ago| ago.saturating_add(on_its_way) < pending.ticks)
         };
         let open =

@@ -118,7 +118,7 @@ pub(super) fn from_other(core: &Core, message: Message) -> Event {
 }
 
 #[test]
-fn proposals_wait_for_the_round_under_way_and_are_turned_away_where_it_is_the_last() {
+fn proposals_are_held_while_a_batch_is_in_flight_and_rejected_at_shutdown() {
     let mut core = core(0, &[OWN]);
     lead(&mut core);
     let now = Duration::from_secs(1);
@@ -145,12 +145,12 @@ fn proposals_wait_for_the_round_under_way_and_are_turned_away_where_it_is_the_la
         Some(ProposeOutcome::Stopping)
     ));
     assert_eq!(core.replica.last(), before);
-    // The first waiter has already been passed to the apply thread.
+    // Only the second batch's two waiters remain: the first proposal's went to the apply thread.
     assert_eq!(core.abandon().len(), 2);
 }
 
 #[test]
-fn a_lone_proposal_after_a_crowd_wakes_the_core() {
+fn a_single_proposal_wakes_the_core_once_the_batch_interval_has_passed() {
     let mut core = core(0, &[OWN]);
     lead(&mut core);
     let proposals = || {
@@ -222,7 +222,7 @@ fn step_with_other(core: &mut Core, mut events: Vec<Event>, ticks: u32, now: Dur
 }
 
 #[test]
-fn reads_ask_with_the_next_round_only_while_processors_are_short() {
+fn read_index_rounds_wait_for_the_next_batch_only_under_cpu_contention() {
     let mut core = core(0, &[OWN, OTHER]);
     let now = Duration::from_secs(1);
     for _ in 0..100 {
@@ -283,7 +283,7 @@ fn a_leader_whose_apply_thread_falls_behind_refuses_proposals() {
 }
 
 #[test]
-fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
+fn a_follower_with_a_full_apply_queue_drops_entries_but_answers_heartbeats() {
     let mut core = core(0, &[OWN, OTHER]);
     let append = |core: &Core, at: u64| {
         let index = LogIndex(at);
@@ -342,7 +342,7 @@ fn a_follower_that_falls_behind_takes_no_entries_but_hears_its_leader() {
 /// The log is retained from the snapshot's position on. Otherwise a transfer that outlasts the
 /// retained entries would be repeated forever.
 #[test]
-fn the_log_goes_on_where_a_snapshot_under_way_will_end() {
+fn the_log_after_a_snapshot_is_retained_during_its_transfer() {
     let start = 5 * LOG_HELD_ENTRIES_MAX;
     let mut core = core(start, &[OWN]);
     lead(&mut core);
@@ -395,7 +395,7 @@ fn the_log_goes_on_where_a_snapshot_under_way_will_end() {
 }
 
 #[test]
-fn the_log_waits_for_the_archive_within_bounds() {
+fn the_log_is_retained_for_the_archive_up_to_a_limit() {
     let mut core = core(0, &[OWN]);
     core.hold_log_for_archive();
     lead(&mut core);
@@ -430,7 +430,7 @@ fn the_log_waits_for_the_archive_within_bounds() {
 }
 
 #[test]
-fn requests_that_come_with_the_end_are_answered() {
+fn requests_that_arrive_at_shutdown_are_answered() {
     let mut core = core(0, &[OWN]);
     let answered = Arc::new(Mutex::new(Vec::new()));
     let (one, two) = (answered.clone(), answered.clone());
@@ -541,7 +541,7 @@ fn deposed(successor_keeps_it: bool) -> (Outputs, Arc<Mutex<Option<ProposeOutcom
 
 /// Drivers retry only once, so a deposed leader must report the outcome of a proposal.
 #[test]
-fn a_deposed_leader_answers_what_its_successor_kept() {
+fn a_deposed_leader_answers_a_proposal_that_its_successor_commits() {
     let (out, outcome) = deposed(true);
     assert!(outcome.lock().expect("one thread").is_none());
     let waiters = out.apply.iter().filter(|work| {
@@ -557,7 +557,7 @@ fn a_deposed_leader_answers_what_its_successor_kept() {
 }
 
 #[test]
-fn a_deposed_leader_knows_what_its_successor_ruled_out() {
+fn a_deposed_leader_fails_a_proposal_that_its_successor_overwrites() {
     let (_out, outcome) = deposed(false);
     let outcome = outcome.lock().expect("one thread").take();
     assert!(

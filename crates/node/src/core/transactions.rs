@@ -37,7 +37,7 @@ use pending_writes::PendingWrites;
 /// generation is dropped, and transactions whose snapshot predates its last index get a conflict.
 const WRITES_NOTED_MAX: usize = 1 << 20;
 /// The placeholder for a write that has no log index yet: later than any read index.
-const ON_ITS_WAY: LogIndex = LogIndex(u64::MAX);
+const UNASSIGNED_INDEX: LogIndex = LogIndex(u64::MAX);
 
 /// The transactions that are open on the leader in one term.
 #[derive(Default)]
@@ -183,7 +183,7 @@ impl Transactions {
             // The locks block new writes to these documents, so the wait for the pending writes is
             // finite.
             let all = written.documents.iter().chain(&written.collections);
-            if self.pending.name_any(all) {
+            if self.pending.contains_any(all) {
                 return HoldOutcome::Pending { log_end: log_end.0 };
             }
             transaction.documents.extend(&written.documents);
@@ -210,7 +210,7 @@ impl Transactions {
     fn commit_proposed(&mut self, id: ProposalId, written: WriteSet) {
         let all = written.into_hashes();
         for hash in &all {
-            self.written.note(*hash, ON_ITS_WAY);
+            self.written.note(*hash, UNASSIGNED_INDEX);
         }
         self.on_their_way.insert(id, all);
     }
@@ -384,10 +384,10 @@ impl Core {
         done: ProposeDone,
         out: &mut Outputs,
     ) {
-        let hindrance = self
+        let commit_rejection = self
             .refusal()
-            .or_else(|| self.hindrance(transaction, condition.as_ref()));
-        match hindrance {
+            .or_else(|| self.commit_rejection(transaction, condition.as_ref()));
+        match commit_rejection {
             Some(ProposeOutcome::CheckAgain { .. }) => {
                 return self.await_log_end(LogEndWaiter::CheckAgain(done), out);
             }
@@ -419,7 +419,7 @@ impl Core {
     }
 
     /// The reason why an open transaction cannot commit now, if any.
-    fn hindrance(
+    fn commit_rejection(
         &mut self,
         id: TransactionId,
         condition: Option<&ReadCondition>,
@@ -446,19 +446,19 @@ impl Core {
             return Some(ProposeOutcome::TransactionOvertaken);
         }
         let reads = &condition.reads;
-        let is_pending = transactions.pending.name_any(reads.documents.iter());
+        let is_pending = transactions.pending.contains_any(reads.documents.iter());
         if is_pending {
             let documents = reads.documents.iter().copied().collect();
             transactions.validating.insert(id, documents);
         }
         let is_unchecked = is_pending
-            || transactions.pending.name_any(reads.places.iter())
+            || transactions.pending.contains_any(reads.places.iter())
             || transactions.is_newer(reads.places.iter(), LogIndex(condition.checked));
         is_unchecked.then_some(ProposeOutcome::CheckAgain { log_end: log_end.0 })
     }
 
     fn wait_for_round(&mut self, mut payload: Payload, done: ProposeDone) -> ProposalId {
-        // Locks and conflicts cover only the documents that a command names.
+        // Locks and conflicts cover only the documents in a command's write set.
         if self.transactions.are_open() {
             Command::restrict_to_named(&mut payload);
         }

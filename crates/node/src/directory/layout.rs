@@ -142,7 +142,7 @@ mod tests {
     use crate::tests::{config, start};
 
     #[test]
-    fn the_program_knows_its_own_names_and_no_others() {
+    fn only_the_servers_own_file_names_are_recognized() {
         for name in [
             SPILL,
             "peers.new",
@@ -172,7 +172,7 @@ mod tests {
 
     /// An operator who empties a data directory may leave the run-time files in it.
     #[test]
-    fn a_directory_with_nothing_but_what_a_member_leaves_is_begun_anew() {
+    fn a_directory_with_only_leftover_runtime_files_is_initialized() {
         let directory = tempfile::tempdir().expect("temporary directory");
         std::fs::create_dir(directory.path().join(SPILL)).expect("writable");
         std::fs::write(directory.path().join(LOCK), "").expect("writable");

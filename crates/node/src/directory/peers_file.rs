@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_known_is_read_back_and_a_damaged_file_is_none() {
+    fn the_peers_file_round_trips_and_corruption_is_detected() {
         let known = KnownPeers {
             cluster_id: [7; 16],
             me: NodeId(3),

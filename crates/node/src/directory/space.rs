@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_counted_by_what_they_are_for() {
+    fn disk_usage_is_broken_down_by_purpose() {
         let disk = SimulatedDisk::new(1);
         let dir = Path::new("/data");
         let create = OpenOptions {

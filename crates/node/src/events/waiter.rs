@@ -35,7 +35,7 @@ impl Waiter {
     pub fn membership_applied(self, index: u64, membership: &Membership, cluster_id: [u8; 16]) {
         match self {
             Waiter::Join { directory, reply } => {
-                say(&reply, admission(directory, membership, cluster_id));
+                send_reply(&reply, admission(directory, membership, cluster_id));
             }
             Waiter::Change(done) => done(MembershipOutcome::Applied { index }),
             Waiter::Client(_) | Waiter::Nobody => {}
@@ -48,7 +48,7 @@ impl Waiter {
         match self {
             Waiter::Client(done) => done(outcome),
             Waiter::Join { reply, .. } => {
-                say(
+                send_reply(
                     &reply,
                     not_now("the leader changed while joining".to_owned()),
                 );
@@ -76,7 +76,7 @@ impl Waiter {
         match self {
             Waiter::Join { reply, .. } => {
                 let reason = format!("the membership cannot be changed now: {refusal}");
-                say(&reply, not_now(reason));
+                send_reply(&reply, not_now(reason));
             }
             Waiter::Change(done) => done(MembershipOutcome::Refused(refusal)),
             Waiter::Client(_) | Waiter::Nobody => {}
@@ -85,7 +85,7 @@ impl Waiter {
 }
 
 /// Sends a join reply. A failure is ignored, because the requester may have stopped waiting.
-fn say(reply: &Sender<JoinReply>, answer: JoinReply) {
+fn send_reply(reply: &Sender<JoinReply>, answer: JoinReply) {
     reply.try_send(answer).ok();
 }
 

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_done_no_longer_counts() {
+    fn completed_work_leaves_the_backlog() {
         let mut backlog = Backlog::default();
         let limits = QueueLimits::default();
         backlog.applying(LogIndex(1), limits.unapplied_bytes - 1);

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_no_more_than_the_whole_and_each_holds_what_it_must() {
+    fn the_shares_fit_the_budget_and_each_meets_its_minimum() {
         for mib in [0, 128, 200, 512, 700, 1024, 4096, 1 << 20] {
             let budget = MemoryBudget::new(mib * MIB);
             let parts: u64 = budget.parts().iter().map(|(_, bytes)| bytes).sum();
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_with_a_size_of_its_own_leaves_the_others_as_they_are() {
+    fn overriding_one_share_leaves_the_others_unchanged() {
         let budget = MemoryBudget::new(1000 * MIB);
         let own = budget.with_cache(2048 * MIB).with_memtables(MIB);
         assert_eq!(own.cache_bytes(), 2048 * MIB);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_follows_the_machine() {
+    fn the_default_budget_scales_with_the_machines_memory() {
         for (limit, default) in [
             (100, 128),
             (600, 300),

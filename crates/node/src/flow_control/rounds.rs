@@ -11,8 +11,8 @@
 use std::time::Duration;
 
 /// After a round with more proposals than this, the next one waits to gather a similar number.
-const FEW: usize = 4;
-/// The interval between rounds with more than `FEW` proposals.
+const SMALL_ROUND_MAX: usize = 4;
+/// The interval between rounds with more than `SMALL_ROUND_MAX` proposals.
 const INTERVAL: Duration = Duration::from_millis(2);
 /// The longest interval under CPU contention.
 const INTERVAL_MAX: Duration = Duration::from_millis(5);
@@ -20,11 +20,11 @@ const INTERVAL_MAX: Duration = Duration::from_millis(5);
 const INTERVAL_STEP: Duration = Duration::from_micros(250);
 /// A mean scheduling delay of the proposing thread above this indicates CPU contention. The delay
 /// is a few microseconds when a CPU is idle.
-const SHORT_WAIT: Duration = Duration::from_micros(50);
+const CONTENTION_DELAY: Duration = Duration::from_micros(50);
 /// The next round starts after this many intervals even if the previous one is not committed.
 const INTERVALS_HELD_MAX: u32 = 2;
-/// The decay of `crowd`: it shrinks by `1 / FORGETTING` with each smaller round.
-const FORGETTING: usize = 8;
+/// The decay of `crowd`: it shrinks by `1 / CROWD_DECAY_DIVISOR` with each smaller round.
+const CROWD_DECAY_DIVISOR: usize = 8;
 
 /// The state of recent rounds.
 #[derive(Debug)]
@@ -62,20 +62,20 @@ impl Rounds {
     pub fn begin(&mut self, size: usize, now: Duration) {
         self.begun = now;
         self.size = size;
-        self.crowd = size.max(self.crowd - self.crowd / FORGETTING);
+        self.crowd = size.max(self.crowd - self.crowd / CROWD_DECAY_DIVISOR);
     }
 
     /// Adjusts the interval to the proposing thread's recent mean scheduling delay. Must be called
     /// regularly.
     pub fn waited_for_processor(&mut self, mean: Duration) {
-        self.interval = match mean > SHORT_WAIT {
+        self.interval = match mean > CONTENTION_DELAY {
             true => (self.interval + INTERVAL_STEP).min(INTERVAL_MAX),
             false => (self.interval - INTERVAL_STEP).max(INTERVAL),
         };
     }
 
     /// Whether there is CPU contention, so that other messages should be batched with a round.
-    pub fn are_dear(&self) -> bool {
+    pub fn has_cpu_contention(&self) -> bool {
         self.interval > INTERVAL
     }
 
@@ -84,7 +84,7 @@ impl Rounds {
     pub fn hold(&self, held: usize, under_way: bool, now: Duration) -> Option<Hold> {
         let (apart, until_more) = if under_way {
             (self.interval * INTERVALS_HELD_MAX, usize::MAX)
-        } else if self.size > FEW {
+        } else if self.size > SMALL_ROUND_MAX {
             (self.interval, self.crowd.saturating_sub(held))
         } else {
             return None;
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_writer_waits_for_nobody() {
+    fn a_single_writer_is_never_delayed() {
         let mut rounds = Rounds::default();
         for now in 1..20 {
             assert_eq!(rounds.hold(0, false, ms(now)), None);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_while_a_round_is_under_way_waits_for_its_commit_but_not_for_ever() {
+    fn proposals_wait_a_bounded_time_for_the_round_in_flight() {
         let mut rounds = Rounds::default();
         rounds.begin(1, ms(100));
         let hold = rounds.hold(3, true, ms(101)).expect("it is under way");
@@ -127,16 +127,16 @@ mod tests {
     }
 
     #[test]
-    fn where_many_write_rounds_are_apart_unless_all_of_them_wait() {
+    fn large_rounds_are_an_interval_apart_unless_all_writers_are_waiting() {
         let mut rounds = Rounds::default();
-        rounds.begin(FEW + 8, ms(10));
-        let hold = rounds.hold(FEW, false, ms(11)).expect("others may come");
+        rounds.begin(SMALL_ROUND_MAX + 8, ms(10));
+        let hold = rounds.hold(SMALL_ROUND_MAX, false, ms(11)).expect("others may come");
         assert_eq!((hold.time, hold.until_more), (INTERVAL - ms(1), 8));
-        assert_eq!(rounds.hold(FEW + 8, false, ms(11)), None);
+        assert_eq!(rounds.hold(SMALL_ROUND_MAX + 8, false, ms(11)), None);
     }
 
     #[test]
-    fn nobody_waits_for_a_crowd_or_a_commit_once_the_time_is_over() {
+    fn proposals_are_not_held_past_the_deadline() {
         let mut rounds = Rounds::default();
         rounds.begin(64, ms(10));
         assert_eq!(rounds.hold(0, false, ms(10) + INTERVAL), None);
@@ -144,23 +144,23 @@ mod tests {
     }
 
     #[test]
-    fn rounds_are_further_apart_while_processors_are_short() {
+    fn the_interval_between_rounds_grows_under_cpu_contention() {
         let mut rounds = Rounds::default();
         rounds.begin(64, ms(10));
         let time = |rounds: &Rounds| rounds.hold(0, false, ms(10)).expect("others may come").time;
         for _ in 0..100 {
-            rounds.waited_for_processor(SHORT_WAIT * 2);
-            assert!(rounds.are_dear());
+            rounds.waited_for_processor(CONTENTION_DELAY * 2);
+            assert!(rounds.has_cpu_contention());
         }
         assert_eq!(time(&rounds), INTERVAL_MAX);
         for _ in 0..100 {
-            rounds.waited_for_processor(SHORT_WAIT / 10);
+            rounds.waited_for_processor(CONTENTION_DELAY / 10);
         }
-        assert_eq!((time(&rounds), rounds.are_dear()), (INTERVAL, false));
+        assert_eq!((time(&rounds), rounds.has_cpu_contention()), (INTERVAL, false));
     }
 
     #[test]
-    fn writers_that_have_left_are_forgotten() {
+    fn the_estimated_number_of_writers_decays() {
         let mut rounds = Rounds::default();
         rounds.begin(256, ms(0));
         let mut now = 0;

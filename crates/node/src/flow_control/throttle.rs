@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_more_waits_the_longer_writers_wait_but_never_for_ever() {
+    fn the_write_delay_grows_with_the_backlog_up_to_a_maximum() {
         let now = Instant::now();
         let second_of = |runs| {
             let throttle = Throttle::default();

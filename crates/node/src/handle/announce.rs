@@ -23,7 +23,7 @@ use crate::monitoring::status::NodeStatus;
 const ANNOUNCE_PERIOD: Duration = Duration::from_millis(100);
 /// Consecutive status checks without a leader, [`ANNOUNCE_PERIOD`] apart, before the others are
 /// contacted. Most elections finish by then.
-const LEADERLESS_LOOKS: u32 = 10;
+const LEADERLESS_CHECKS: u32 = 10;
 /// How long one attempt may take.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between checks while there is nothing to announce and the status is unchanged.
@@ -62,7 +62,7 @@ impl Node {
         let to: Vec<PeerAddress> = match leader.and_then(|id| status.member(id)) {
             _ if leads => Vec::new(),
             Some(leader) => vec![PeerAddress(leader.addresses.peer)],
-            None => everybody(&status, &parts.seeds),
+            None => all_peer_addresses(&status, &parts.seeds),
         };
         let to: Vec<PeerAddress> = to
             .into_iter()
@@ -157,7 +157,7 @@ impl Node {
                 true => leaderless_looks + 1,
                 false => 0,
             };
-            if !announcement.leaderless || leaderless_looks > LEADERLESS_LOOKS {
+            if !announcement.leaderless || leaderless_looks > LEADERLESS_CHECKS {
                 leaderless_looks = 0;
                 pause = match self.announce_once(&announcement) {
                     // Back off: a refusal is unlikely to change soon.
@@ -202,7 +202,7 @@ fn is_recorded(status: &NodeStatus, context: &MemberContext) -> bool {
 }
 
 /// The addresses of all other members, and the seeds.
-fn everybody(status: &NodeStatus, seeds: &[PeerAddress]) -> Vec<PeerAddress> {
+fn all_peer_addresses(status: &NodeStatus, seeds: &[PeerAddress]) -> Vec<PeerAddress> {
     let members = status.membership.members.keys();
     let addresses = members
         .filter(|id| **id != status.id)

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_encoding_and_the_leaders_mark() {
+    fn a_record_round_trips_with_and_without_the_non_voting_flag() {
         let marked = MemberContext {
             non_voting: true,
             ..tagged()

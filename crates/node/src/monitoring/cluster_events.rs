@@ -65,14 +65,14 @@ impl ClusterEvents {
         now: Duration,
     ) {
         if let Some(end) = lead_ended {
-            self.tell_lead_ended(old, end, now);
+            self.log_step_down(old, end, now);
         }
-        self.tell_lost_vote(old, new);
+        self.log_failed_election(old, new);
         self.note_leader(old, new, now);
-        self.tell_members(old, new);
+        self.log_membership_changes(old, new);
     }
 
-    fn tell_lead_ended(&mut self, old: &NodeStatus, end: LeadEnd, now: Duration) {
+    fn log_step_down(&mut self, old: &NodeStatus, end: LeadEnd, now: Duration) {
         let (severity, cause) = match end {
             LeadEnd::HandedOver(to) => (
                 Severity::Info,
@@ -106,7 +106,7 @@ impl ClusterEvents {
     }
 
     /// Logs an election that this member started and that produced no leader.
-    fn tell_lost_vote(&self, old: &NodeStatus, new: &NodeStatus) {
+    fn log_failed_election(&self, old: &NodeStatus, new: &NodeStatus) {
         let gave_up = old.role == RoleName::Candidate
             && new.role != RoleName::Leader
             && (new.role != RoleName::Candidate || new.term > old.term);
@@ -178,7 +178,7 @@ impl ClusterEvents {
         self.notices.tell(&notice);
     }
 
-    fn tell_members(&self, old: &NodeStatus, new: &NodeStatus) {
+    fn log_membership_changes(&self, old: &NodeStatus, new: &NodeStatus) {
         let (before, after) = (&old.membership, &new.membership);
         // The membership that is loaded at startup is not a change.
         if before.members.is_empty() || before == after {
@@ -221,9 +221,9 @@ impl ClusterEvents {
         self.met.retain(|id| peers.contains_key(id));
         for (id, health) in peers {
             match health.state {
-                PeerState::Connected => self.answers(status, *id, now),
+                PeerState::Connected => self.note_reachable(status, *id, now),
                 PeerState::Silent | PeerState::Unreachable => {
-                    self.is_lost(status, *id, health, now)
+                    self.note_unreachable(status, *id, health, now)
                 }
                 PeerState::Connecting => {}
             }
@@ -251,7 +251,7 @@ impl ClusterEvents {
         }
     }
 
-    fn answers(&mut self, status: &NodeStatus, id: NodeId, now: Duration) {
+    fn note_reachable(&mut self, status: &NodeStatus, id: NodeId, now: Duration) {
         self.met.insert(id);
         if let Some(since) = self.lost.remove(&id) {
             let away = now.saturating_sub(since);
@@ -268,7 +268,7 @@ impl ClusterEvents {
         }
     }
 
-    fn is_lost(&mut self, status: &NodeStatus, id: NodeId, health: &PeerHealth, now: Duration) {
+    fn note_unreachable(&mut self, status: &NodeStatus, id: NodeId, health: &PeerHealth, now: Duration) {
         if !self.met.contains(&id) || self.lost.contains_key(&id) {
             return;
         }

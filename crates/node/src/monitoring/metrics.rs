@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn syncs_are_counted_by_how_much_they_took_along() {
+    fn syncs_are_bucketed_by_their_number_of_entries() {
         let counters = LogCounters::default();
         for entries in [0, 1, 1, 2, 3, 16, 17, 2000] {
             counters.synced(entries);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_timed_from_when_the_leader_took_them_until_they_are_committed() {
+    fn commit_latency_is_measured_from_the_leaders_append() {
         let counters = ReplicationCounters::default();
         let mut clock = ReplicationClock::default();
         let us = Duration::from_micros;

@@ -28,8 +28,8 @@ pub struct NodeStatus {
     pub term: Term,
     /// The current leader, if known; this member's own id if it is the leader.
     pub leader: Option<NodeId>,
-    /// True on a leader that has committed an entry of its own term: it takes writes and answers
-    /// reads.
+    /// True on a leader that has committed an entry of its own term, and is neither transferring
+    /// leadership nor stopping. It accepts writes and answers reads.
     pub writable: bool,
     /// The latest membership in this member's log, which may not be committed yet.
     pub membership: Membership,
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_that_alone_has_a_vote_decides_alone() {
+    fn only_a_leader_that_is_the_sole_voter_decides_alone() {
         let decides = |writable, voters: &[u64], outgoing: Option<&[u64]>| {
             let set = |ids: &[u64]| ids.iter().map(|id| NodeId(*id)).collect();
             let mut status = status(1);
@@ -270,7 +270,7 @@ mod tests {
     /// If an observer could miss a status, a node that becomes leader just as its server subscribes
     /// would never be reported to drivers as the primary.
     #[test]
-    fn a_status_published_while_an_observer_comes_is_not_missed() {
+    fn a_status_published_while_an_observer_subscribes_is_not_missed() {
         let board = Arc::new(StatusBoard::new(status(1)));
         let (seen, told) = crossbeam_channel::unbounded();
         let publisher = board.clone();

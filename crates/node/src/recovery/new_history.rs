@@ -10,12 +10,12 @@
 use consensus::Term;
 
 /// At least this many terms are skipped, in case the clock is wrong.
-const TERMS_PASSED_OVER_MIN: u64 = 1_000_000;
+const TERMS_SKIPPED_MIN: u64 = 1_000_000;
 
 /// The first term of a new history. `known` is the last known term of the old cluster.
 pub fn first_term(known: Term, now_ms: i64) -> Term {
     let micros = u64::try_from(now_ms).unwrap_or(0).saturating_mul(1_000);
-    Term(micros.max(known.0 + TERMS_PASSED_OVER_MIN))
+    Term(micros.max(known.0 + TERMS_SKIPPED_MIN))
 }
 
 /// The time at which the new history that contains `term` began, in seconds since the epoch; 0 for
@@ -29,7 +29,7 @@ pub fn terms_begin_at_s(term: Term) -> u64 {
 
 /// Whether `term` is so high that the cluster must have started with [`first_term`].
 pub(crate) fn is_of_new_history(term: Term) -> bool {
-    term.0 >= TERMS_PASSED_OVER_MIN
+    term.0 >= TERMS_SKIPPED_MIN
 }
 
 #[cfg(test)]
@@ -37,11 +37,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_history_begins_above_all_before_it() {
+    fn the_first_term_of_a_new_history_exceeds_all_earlier_terms() {
         let first = first_term(Term(7), 1_790_000_000_000);
         assert_eq!(first, Term(1_790_000_000_000_000));
         // A second restore of the same backup, a millisecond later, still starts above the first
-        // one's terms, even after 900 elections.
+        // restore's terms, even after 900 elections.
         assert!(first_term(Term(7), 1_790_000_000_001).0 > first.0 + 900);
         let clock_is_wrong = first_term(first, 0);
         assert!(clock_is_wrong > first);

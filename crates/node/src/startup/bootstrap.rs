@@ -118,7 +118,7 @@ mod tests {
     use crate::tests::{PATIENCE, config, start};
 
     #[test]
-    fn a_founded_directory_leads_although_it_is_told_to_join() {
+    fn a_bootstrapped_node_becomes_leader_despite_its_join_addresses() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let nobody = [loopback_ports::reserve_address()];
         let config = config(directory.path(), &nobody);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_are_about_to_repair_founds_nothing() {
+    fn a_directory_with_a_pending_repair_cannot_be_bootstrapped() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         std::fs::write(directory.path().join(layout::REPAIRING), "").expect("written");
         let refused = bootstrap(&OsDisk, &OsEntropy, &config(directory.path(), &[]));

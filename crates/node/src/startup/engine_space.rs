@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_current_engine_says_whether_the_disk_is_full() {
+    fn only_the_current_engines_full_disk_reports_are_forwarded() {
         let reported = Arc::new(Mutex::new(None));
         let state = reported.clone();
         let space = EngineSpace::new(Box::new(move |what| {

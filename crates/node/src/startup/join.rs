@@ -21,7 +21,7 @@ use crate::startup::new_log::{begin_log, refuse_used_log};
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of the first attempt, after which a warning is logged.
-const JOIN_FIRST_LOOK: Duration = Duration::from_secs(2);
+const JOIN_FIRST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Loads the directory's identity; a fresh directory gets one by bootstrapping or joining.
 pub(crate) fn identity_of<D: Disk>(
@@ -67,7 +67,7 @@ fn ask_to_join(
     addresses: &[PeerAddress],
     request: &JoinRequest,
 ) -> Result<([u8; 16], NodeId), StartError> {
-    let reply = match joiner(addresses, request, JOIN_FIRST_LOOK) {
+    let reply = match joiner(addresses, request, JOIN_FIRST_TIMEOUT) {
         Err(TransportError::JoinTimedOut { last, .. }) => {
             let seconds = JOIN_TIMEOUT.as_secs();
             config.notices.warn(

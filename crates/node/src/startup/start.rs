@@ -73,7 +73,7 @@ impl Node {
             clock: platform.clock.clone(),
             entropy: entropy.clone(),
             engines: Arc::new(LsmEngines {
-                memtable_bytes: own_size(config.memtable_bytes, entropy.next_u64()),
+                memtable_bytes: jittered_memtable_bytes(config.memtable_bytes, entropy.next_u64()),
                 cache_bytes: config.cache_bytes,
             }),
             joiner: Box::new(move |addresses, request, timeout| {
@@ -94,7 +94,7 @@ impl Node {
             Ok(transport)
         })?;
         follow_configuration(&node, connected.clone());
-        demand_proof_once_all_can(&node, connected, config);
+        enforce_key_file_once_all_have_one(&node, connected, config);
         let threads = threads::spawn(workers, prefetch::HELPERS)
             .map_err(|source| StartError::io("start threads for", &config.data_dir, source))?;
         node.run_by(threads);
@@ -140,7 +140,7 @@ fn warn_if_voter_despite_flag(node: &Node, config: &NodeConfig) {
 /// This member's memtable size: the limit, reduced by a random amount of up to a quarter. Members
 /// write the same entries, so with equal sizes all of them would flush and compact at once, slowing
 /// a majority.
-fn own_size(memtable_bytes: u64, drawn: u64) -> u64 {
+fn jittered_memtable_bytes(memtable_bytes: u64, drawn: u64) -> u64 {
     let spared = (u128::from(memtable_bytes / 4) * u128::from(drawn)) >> u64::BITS;
     memtable_bytes - spared as u64
 }
@@ -169,7 +169,7 @@ fn start_transport<D: Disk>(
 
 /// Makes the transport enforce keyfile authentication while the membership shows that every other
 /// member has a key file, and logs when that changes.
-fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
+fn enforce_key_file_once_all_have_one(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
     if !config.security.has_key_file() {
         return;
     }
@@ -205,12 +205,12 @@ fn demand_proof_once_all_can(node: &Node, transport: Weak<Transport>, config: &N
 
 #[cfg(test)]
 mod tests {
-    use super::own_size;
+    use super::jittered_memtable_bytes;
 
     #[test]
-    fn members_have_memtables_of_their_own_sizes_within_a_quarter() {
-        assert_eq!(own_size(1000, 0), 1000);
-        assert_eq!(own_size(1000, u64::MAX / 2), 876);
-        assert_eq!(own_size(1000, u64::MAX), 751);
+    fn the_memtable_size_is_randomly_reduced_by_up_to_a_quarter() {
+        assert_eq!(jittered_memtable_bytes(1000, 0), 1000);
+        assert_eq!(jittered_memtable_bytes(1000, u64::MAX / 2), 876);
+        assert_eq!(jittered_memtable_bytes(1000, u64::MAX), 751);
     }
 }

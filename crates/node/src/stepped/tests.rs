@@ -40,9 +40,9 @@ impl Peers for Alone {
 }
 
 #[derive(Clone, Default)]
-struct Hand(Arc<AtomicU64>);
+struct ManualClock(Arc<AtomicU64>);
 
-impl Clock for Hand {
+impl Clock for ManualClock {
     fn monotonic(&self) -> Duration {
         Duration::from_millis(self.0.load(Ordering::Relaxed))
     }
@@ -52,7 +52,7 @@ impl Clock for Hand {
     }
 }
 
-fn start(directory: &Path, clock: &Hand) -> SteppedNode<OsDisk, Hand> {
+fn start(directory: &Path, clock: &ManualClock) -> SteppedNode<OsDisk, ManualClock> {
     let config = config(directory);
     let engines = LsmEngines {
         memtable_bytes: config.memtable_bytes,
@@ -73,8 +73,8 @@ fn start_on<D: Disk>(
     disk: D,
     engines: impl Engines,
     config: &NodeConfig,
-    clock: &Hand,
-) -> Result<SteppedNode<D, Hand>, StartError> {
+    clock: &ManualClock,
+) -> Result<SteppedNode<D, ManualClock>, StartError> {
     let platform = SteppedPlatform {
         disk,
         clock: clock.clone(),
@@ -93,9 +93,9 @@ fn start_on<D: Disk>(
 
 /// Steps all workers until they are idle, tick after tick, until `over` holds.
 fn run<D: Disk>(
-    node: &mut SteppedNode<D, Hand>,
-    clock: &Hand,
-    over: impl Fn(&SteppedNode<D, Hand>) -> bool,
+    node: &mut SteppedNode<D, ManualClock>,
+    clock: &ManualClock,
+    over: impl Fn(&SteppedNode<D, ManualClock>) -> bool,
 ) {
     for _ in 0..1_000 {
         while node.step_core() | node.step_log() | node.step_apply() | node.step_background() {}
@@ -132,9 +132,9 @@ fn insert_document(document: bson::RawDocumentBuf) -> Vec<u8> {
 }
 
 #[test]
-fn a_lone_node_founds_announces_writes_stops_and_comes_back() {
+fn a_lone_node_bootstraps_announces_writes_stops_and_restarts() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let clock = Hand::default();
+    let clock = ManualClock::default();
     let mut node = start(directory.path(), &clock);
     assert!(!node.status().writable);
     run(&mut node, &clock, |node| node.status().writable);
@@ -167,9 +167,9 @@ fn a_lone_node_founds_announces_writes_stops_and_comes_back() {
 /// The status must change before any write is rejected. Otherwise a rejected driver would still see
 /// a writable leader, retry on the same member at once, and then give up.
 #[test]
-fn an_ending_leader_says_that_it_takes_no_writes_before_it_turns_any_away() {
+fn a_stopping_leader_publishes_its_status_before_it_rejects_writes() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let clock = Hand::default();
+    let clock = ManualClock::default();
     let mut node = start(directory.path(), &clock);
     run(&mut node, &clock, |node| node.status().writable);
     let said = Arc::new(Mutex::new(Vec::new()));

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn joined_nodes_become_voters_and_hold_the_same() {
+fn joined_nodes_become_voters_and_hold_the_same_data() {
     let directories: Vec<_> = (0..3)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -25,7 +25,7 @@ fn joined_nodes_become_voters_and_hold_the_same() {
 }
 
 #[test]
-fn the_lead_moves_when_the_leader_stops_and_it_catches_up_afterwards() {
+fn a_stopped_leader_is_replaced_and_catches_up_after_its_restart() {
     let directories: Vec<_> = (0..3)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -115,7 +115,7 @@ fn fill_empty_follower(leader_holds_files: bool) {
 /// An unreachable member must not fill the others' disks: WAL retention is also limited in bytes,
 /// and the member gets a snapshot instead.
 #[test]
-fn the_log_stays_within_its_bound_while_a_member_is_away() {
+fn the_log_stays_within_its_bound_while_a_member_is_down() {
     const RETAINED: u64 = 256 << 10;
     const SEGMENT: u64 = 64 << 10;
     const MEMTABLE: u64 = 64 << 10;
@@ -174,7 +174,7 @@ fn the_log_stays_within_its_bound_while_a_member_is_away() {
 /// A snapshot is installed durably before the WAL is reset to it. The next start recovers from a
 /// crash in between.
 #[test]
-fn a_crash_between_the_swap_of_a_snapshot_and_the_reset_of_the_log_is_mended() {
+fn a_member_recovers_from_a_crash_between_snapshot_install_and_wal_reset() {
     let directories: Vec<_> = (0..3)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -272,7 +272,7 @@ fn members_that_all_restart_on_new_addresses_find_each_other() {
 }
 
 #[test]
-fn a_member_is_removed_while_it_is_away_and_learns_of_it_when_it_comes_back() {
+fn a_member_removed_while_it_is_down_learns_of_the_removal_after_a_restart() {
     let directories: Vec<tempfile::TempDir> = (0..3)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -309,7 +309,7 @@ fn a_member_is_removed_while_it_is_away_and_learns_of_it_when_it_comes_back() {
 
 /// Also enables leases, which must change nothing but the cost of a read.
 #[test]
-fn the_member_of_the_highest_priority_is_handed_the_lead() {
+fn leadership_moves_to_the_member_with_the_highest_priority() {
     let directories: Vec<tempfile::TempDir> = (0..3)
         .map(|_| tempfile::tempdir().expect("temporary directory"))
         .collect();
@@ -343,7 +343,7 @@ fn the_member_of_the_highest_priority_is_handed_the_lead() {
 /// The node was admitted but stopped before it received the membership, and then changed its
 /// address.
 #[test]
-fn a_joiner_that_never_heard_of_its_cluster_finds_it_from_another_address() {
+fn an_admitted_node_without_a_membership_finds_its_cluster_from_a_new_address() {
     let directories = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
     let first = config(directories[0].path(), &[]);
     let join = [first.peer_listen.clone()];

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_for_a_leaders_entry_hears_that_the_lead_is_lost() {
+    fn waiters_for_a_leaders_entry_fail_when_leadership_is_lost() {
         let waiters = AppliedWaiters::new(Arc::default());
         let told = Arc::new(Mutex::new(Vec::new()));
         let done = |name: &'static str| -> ReadDone {

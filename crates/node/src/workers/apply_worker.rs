@@ -257,7 +257,7 @@ impl<D: Disk> ApplyWorker<D> {
                 }
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
                 let reply =
-                    applying.unwrap_or_else(|panic| half_applied(position, &payload, &panic))?;
+                    applying.unwrap_or_else(|panic| panic_with_entry(position, &payload, &panic))?;
                 if let Some(changed) = self.machine.take_written() {
                     let changes_collections = !changed.collections.is_empty();
                     written.push((position.index, changed));
@@ -310,7 +310,7 @@ impl<D: Disk> ApplyWorker<D> {
 
 /// A panic during apply stops the member, because this thread owns the state and a partly applied
 /// entry must not be served. The message identifies the entry, but contains no user data.
-fn half_applied(position: LogPosition, command: &[u8], panic: &panics::Panic) -> ! {
+fn panic_with_entry(position: LogPosition, command: &[u8], panic: &panics::Panic) -> ! {
     let summary = panics::catch(|| Command::decode(command).map(|command| command.summary()));
     let summary = match summary {
         Ok(Ok(summary)) => summary,
@@ -328,7 +328,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_that_panics_is_named_without_its_documents() {
+    fn a_panic_during_apply_identifies_the_entry() {
         let namespace = state_machine::Namespace::new("shop", "orders");
         let command = Command::DropCollection { namespace }.encode();
         let position = LogPosition {
@@ -336,7 +336,7 @@ mod tests {
             term: consensus::Term(3),
         };
         let panic = panics::catch(|| panic!("a rule is broken")).expect_err("it panics");
-        let caught = std::panic::catch_unwind(|| half_applied(position, &command, &panic));
+        let caught = std::panic::catch_unwind(|| panic_with_entry(position, &command, &panic));
         let payload = caught
             .map(|never: std::convert::Infallible| never)
             .expect_err("it panics");

@@ -35,9 +35,9 @@ const TICKS_PER_WAKE_MAX: u32 = 2;
 const HOUSEKEEPING_TICKS: u32 = 10;
 /// The minimum number of times that the thread must have been scheduled before its mean scheduling
 /// delay is sampled.
-const TURNS: u64 = 8;
+const SCHEDULINGS_PER_SAMPLE_MIN: u64 = 8;
 /// Housekeeping passes without a new command after which a node counts as idle: half a minute.
-const IDLE_LOOKS: u32 = 300;
+const IDLE_PASSES: u32 = 300;
 
 type RecordDamage = Box<dyn Fn(Marker, &str) + Send>;
 
@@ -91,7 +91,7 @@ impl<C: Clock> CoreWorker<C> {
         }
         if let Some(first) = self.first.take() {
             let out = self.core.begin(first);
-            self.hand_out(out);
+            self.dispatch(out);
         }
     }
 
@@ -115,14 +115,14 @@ impl<C: Clock> CoreWorker<C> {
         if ticks >= self.ticks_to_housekeeping {
             events.extend(self.compare_checksums().map(Event::End));
         }
-        if let Some(reason) = ending(events) {
+        if let Some(reason) = exit_reason_in(events) {
             self.end(reason, events);
             return false;
         }
         if ticks > 0 {
-            self.look_at_processors();
+            self.sample_scheduling_delay();
         }
-        self.keep_house(ticks, events);
+        self.run_housekeeping(ticks, events);
         self.round(events, ticks);
         true
     }
@@ -161,9 +161,9 @@ impl<C: Clock> CoreWorker<C> {
         Some(reason)
     }
 
-    fn look_at_processors(&mut self) {
+    fn sample_scheduling_delay(&mut self) {
         let now = self.clock.processor_wait();
-        if let Some(mean) = now.mean_since(&self.processor_wait, TURNS) {
+        if let Some(mean) = now.mean_since(&self.processor_wait, SCHEDULINGS_PER_SAMPLE_MIN) {
             self.processor_wait = now;
             self.core.waited_for_processor(mean);
         }
@@ -171,7 +171,7 @@ impl<C: Clock> CoreWorker<C> {
         self.gauges.gathers_reads.store(gathers, Ordering::Relaxed);
     }
 
-    fn keep_house(&mut self, ticks: u32, events: &mut Vec<Event>) {
+    fn run_housekeeping(&mut self, ticks: u32, events: &mut Vec<Event>) {
         self.ticks_to_housekeeping = self.ticks_to_housekeeping.saturating_sub(ticks);
         if self.ticks_to_housekeeping == 0 {
             self.ticks_to_housekeeping = HOUSEKEEPING_TICKS;
@@ -222,7 +222,7 @@ impl<C: Clock> CoreWorker<C> {
             0
         };
         self.idle_at = (applied, looks);
-        if looks == IDLE_LOOKS {
+        if looks == IDLE_PASSES {
             self.inboxes
                 .background
                 .push(BackgroundWork::ReleaseVersions);
@@ -240,14 +240,14 @@ impl<C: Clock> CoreWorker<C> {
             let staged = events.pop().expect("a staged snapshot was just found");
             let now = self.clock.monotonic();
             let before = self.core.process(events, 0, now);
-            self.hand_out(before);
+            self.dispatch(before);
             let installed = self.core.process(&mut vec![staged], 0, now);
-            self.hand_out(installed);
+            self.dispatch(installed);
             *events = rest;
         }
         let now = self.clock.monotonic();
         let out = self.core.process(events, ticks, now);
-        self.hand_out(out);
+        self.dispatch(out);
         if ticks > 0 {
             self.measure_lag();
             self.measure_election_timeout();
@@ -270,7 +270,7 @@ impl<C: Clock> CoreWorker<C> {
     }
 
     /// Dispatches the core's outputs.
-    fn hand_out(&mut self, out: Outputs) {
+    fn dispatch(&mut self, out: Outputs) {
         self.housekeeping.observe(&out);
         if let Some(staged) = out.install
             && !self.install(staged)
@@ -345,7 +345,7 @@ impl<C: Clock> CoreWorker<C> {
         }
     }
 
-    fn tell_of_disk_space(&self, before: Option<&str>) {
+    fn log_disk_space_change(&self, before: Option<&str>) {
         match (before, self.core.disk_full()) {
             (None, Some(what)) => {
                 let sentence = format!(
@@ -370,7 +370,7 @@ impl<C: Clock> CoreWorker<C> {
         }
         let replica = self.core.replica();
         let old = self.board.latest();
-        self.tell_of_disk_space(old.disk_full.as_deref());
+        self.log_disk_space_change(old.disk_full.as_deref());
         let membership = replica.membership().clone();
         self.peers.set_peers(self.core.peer_addresses());
         let new = NodeStatus {
@@ -423,7 +423,7 @@ impl<C: Clock> CoreWorker<C> {
 }
 
 /// The exit reason in `events`, if any. The first fault takes precedence over a stop request.
-fn ending(events: &[Event]) -> Option<ExitReason> {
+fn exit_reason_in(events: &[Event]) -> Option<ExitReason> {
     let reasons = events.iter().filter_map(|event| match event {
         Event::End(reason) => Some(reason),
         _ => None,

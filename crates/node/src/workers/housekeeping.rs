@@ -31,8 +31,8 @@ const SESSION_EXPIRY_PERIOD: Duration = Duration::from_secs(60);
 /// The interval between time marks. Drivers rely on it (`idleWritePeriodMS` in their
 /// specifications).
 const MARK_PERIOD: Duration = Duration::from_secs(10);
-/// The maximum encoded size of an index build step. Longer commands need not be decoded to rule
-/// that out.
+/// The maximum encoded size of an index build step. A longer command cannot be a build step, so it
+/// need not be decoded.
 const BUILD_STEP_BYTES_MAX: usize = 64;
 
 /// Chooses the next background command; at most one is in flight.
@@ -229,9 +229,9 @@ mod tests {
 
     /// A monotonic clock and a wall clock that the test controls.
     #[derive(Clone, Default)]
-    struct Hands(Arc<Mutex<(Duration, i64)>>);
+    struct ManualClock(Arc<Mutex<(Duration, i64)>>);
 
-    impl Clock for Hands {
+    impl Clock for ManualClock {
         fn monotonic(&self) -> Duration {
             self.0.lock().0
         }
@@ -241,20 +241,20 @@ mod tests {
         }
     }
 
-    impl Hands {
+    impl ManualClock {
         fn pass(&self, time: Duration) {
             let mut hands = self.0.lock();
             hands.0 += time;
             hands.1 += time.as_millis() as i64;
         }
 
-        fn put(&self, by_ms: i64) {
+        fn shift_wall_clock(&self, by_ms: i64) {
             self.0.lock().1 += by_ms;
         }
     }
 
     /// Advances by `minutes`, and returns the cut-off of the last proposed expiry.
-    fn watch(house: &mut Housekeeping<Hands>, hands: &Hands, minutes: u64) -> Option<i64> {
+    fn watch(house: &mut Housekeeping<ManualClock>, hands: &ManualClock, minutes: u64) -> Option<i64> {
         let mut last = None;
         for _ in 0..minutes {
             hands.pass(Duration::from_secs(60));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_takes_long_is_followed_by_a_smaller_one() {
+    fn the_session_expiry_limit_adapts_to_the_commands_latency() {
         let ms = Duration::from_millis;
         assert_eq!(next_limit(8, ms(100)), 2);
         assert_eq!(next_limit(2, ms(100)), 1);
@@ -281,9 +281,9 @@ mod tests {
     }
 
     #[test]
-    fn time_is_marked_only_when_nobody_writes() {
-        let hands = Hands::default();
-        hands.put(1_000);
+    fn a_time_mark_is_proposed_only_while_there_are_no_writes() {
+        let hands = ManualClock::default();
+        hands.shift_wall_clock(1_000);
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
         let mut house = Housekeeping::new(hands.clone(), reader);
@@ -297,7 +297,7 @@ mod tests {
         hands.pass(Duration::from_secs(9));
         assert_eq!(house.mark(Some(5_000)), None);
         // A mark is due even if the wall clock was set back.
-        hands.put(-60_000);
+        hands.shift_wall_clock(-60_000);
         hands.pass(Duration::from_secs(1));
         assert!(house.mark(Some(5_000)).is_some());
     }
@@ -316,7 +316,7 @@ mod tests {
         for (steps, continues) in [(1, true), (2, false)] {
             let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
             let reader = Arc::new(RwLock::new(machine.reader()));
-            let mut house = Housekeeping::new(Hands::default(), reader);
+            let mut house = Housekeeping::new(ManualClock::default(), reader);
             // Any proposal will do: only its reply matters.
             let Some(Event::Propose { done, .. }) = house.next(crate::FEATURE_LEVEL, Some(None))
             else {
@@ -345,7 +345,7 @@ mod tests {
 
     #[test]
     fn without_session_expiry_an_idle_node_proposes_nothing() {
-        let hands = Hands::default();
+        let hands = ManualClock::default();
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
         let house = Housekeeping::new(hands.clone(), reader);
@@ -356,8 +356,8 @@ mod tests {
     /// A write whose reply was lost is retried a minute later, so its session must survive a jump
     /// of the wall clock.
     #[test]
-    fn a_clock_put_forward_makes_no_session_old() {
-        let hands = Hands::default();
+    fn a_wall_clock_jump_expires_no_session_early() {
+        let hands = ManualClock::default();
         let machine = StateMachine::open(Arc::new(MemoryEngine::default())).expect("no fault");
         let reader = Arc::new(RwLock::new(machine.reader()));
         let mut house = Housekeeping::new(hands.clone(), reader);
@@ -368,7 +368,7 @@ mod tests {
         );
         watch(&mut house, &hands, 60);
         let used_ms = hands.wall_ms();
-        hands.put(24 * 60 * 60 * 1000);
+        hands.shift_wall_clock(24 * 60 * 60 * 1000);
         for _ in 0..29 {
             let bound = watch(&mut house, &hands, 1).expect("it goes on every minute");
             assert!(
@@ -379,7 +379,7 @@ mod tests {
         let bound = watch(&mut house, &hands, 3).expect("it goes on every minute");
         assert!(bound > used_ms, "it is forgotten when its time has passed");
         let before = hands.wall_ms();
-        hands.put(-48 * 60 * 60 * 1000);
+        hands.shift_wall_clock(-48 * 60 * 60 * 1000);
         let bound = watch(&mut house, &hands, 1).expect("it goes on every minute");
         assert!(
             bound < before - 47 * 60 * 60 * 1000,

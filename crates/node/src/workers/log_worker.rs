@@ -186,7 +186,7 @@ impl<D: Disk> LogWorker<D> {
 
     /// [`LogWorker::process`], leaving segment maintenance to the segments thread, so that a sync
     /// is delayed only by another sync.
-    pub fn round_beside(
+    pub fn round_with_segments_thread(
         &mut self,
         work: &mut Vec<LogWork>,
         segments: &Mailbox<SegmentWork>,

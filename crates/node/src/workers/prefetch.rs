@@ -88,7 +88,7 @@ impl Prefetcher {
                 self.bytes_from_disk
                     .fetch_add(now - before, Ordering::Relaxed);
                 before = now;
-                self.call_another();
+                self.wake_another_helper();
             }
         }
     }
@@ -141,7 +141,7 @@ impl Prefetcher {
         }
     }
 
-    fn call_another(&self) {
+    fn wake_another_helper(&self) {
         if !self.queue.lock().jobs.is_empty() {
             self.filled.notify_one();
         }
@@ -180,12 +180,12 @@ impl LookAhead {
         }
         self.need.entries += work.len() as u64;
         if self.need.is_there {
-            self.tell(work);
+            self.queue_jobs(work);
         }
     }
 
     /// Queues all entries for the helpers except the first, which is applied at once.
-    fn tell(&self, work: &[ApplyWork]) {
+    fn queue_jobs(&self, work: &[ApplyWork]) {
         let jobs = work.iter().skip(1).filter_map(|item| match item {
             ApplyWork::Entry { entry, .. } => match &entry.kind {
                 EntryKind::Command(payload) => Some(Job {

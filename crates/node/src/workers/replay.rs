@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_replay_says_how_far_it_is_and_when_it_is_done() {
+    fn a_long_replay_logs_its_progress_and_completion() {
         assert_eq!(said(0), [""; 0]);
         assert_eq!(said(STEP_ENTRIES - 1), [""; 0]);
         let said = said(2 * STEP_ENTRIES + 1);

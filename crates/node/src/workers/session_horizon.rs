@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_of_a_leader_whose_clock_is_behind_is_kept_for_the_whole_timeout() {
+    fn a_session_used_under_a_leader_with_a_slow_clock_lasts_the_whole_timeout() {
         let mut horizon = SessionHorizon::new(Duration::ZERO);
         let planned_ms = 40 * MINUTE_MS;
         assert_eq!(cut_off(&mut horizon, 99), Some(69 * MINUTE_MS));

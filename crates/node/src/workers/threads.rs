@@ -78,7 +78,7 @@ impl Threads {
         apply.worker.look_ahead = Some(LookAhead::new(prefetcher.clone()));
         let reader = apply.worker.reader.clone();
         self.spawn_worker("log", inboxes.log, move |work| {
-            log.round_beside(work, &segments)
+            log.round_with_segments_thread(work, &segments)
         })?;
         self.spawn_worker("segments", inboxes.segments, move |work| {
             work.clear();

@@ -247,7 +247,7 @@ impl Receiver {
 }
 
 #[test]
-fn a_stream_that_breaks_after_any_chunk_goes_on_from_there() {
+fn a_stream_interrupted_after_any_chunk_resumes_there() {
     let mut sender = Sender::new();
     let (applied, expected) = sender.pin();
     let all = sender.chunks(&[]).len();
@@ -284,7 +284,7 @@ fn a_stream_that_breaks_after_any_chunk_goes_on_from_there() {
 }
 
 #[test]
-fn what_a_crash_tore_or_decay_changed_in_the_kept_chunks_is_asked_for_again() {
+fn torn_or_corrupt_stored_chunks_are_requested_again() {
     let mut sender = Sender::new();
     let (applied, expected) = sender.pin();
     let mut receiver = Receiver::new();
@@ -334,7 +334,7 @@ fn what_a_crash_tore_or_decay_changed_in_the_kept_chunks_is_asked_for_again() {
 }
 
 #[test]
-fn a_damaged_chunk_is_refused_and_the_stream_can_go_on() {
+fn a_corrupt_chunk_is_rejected_and_the_stream_can_continue() {
     let mut sender = Sender::new();
     let (applied, expected) = sender.pin();
     let receiver = Receiver::new();
@@ -354,7 +354,7 @@ fn a_damaged_chunk_is_refused_and_the_stream_can_go_on() {
 }
 
 #[test]
-fn of_two_senders_the_newer_leader_wins_and_goes_on_where_the_other_was() {
+fn a_newer_leader_takes_over_a_transfer_and_resumes_it() {
     let mut sender = Sender::new();
     let (applied, expected) = sender.pin();
     let receiver = Receiver::new();
@@ -404,7 +404,7 @@ fn of_two_senders_the_newer_leader_wins_and_goes_on_where_the_other_was() {
 }
 
 #[test]
-fn a_newer_snapshot_takes_the_place_of_one_half_staged() {
+fn a_newer_snapshot_replaces_a_partly_staged_one() {
     for restart in [false, true] {
         let mut sender = Sender::new();
         let (old, _) = sender.pin();
@@ -433,7 +433,7 @@ fn a_newer_snapshot_takes_the_place_of_one_half_staged() {
 }
 
 #[test]
-fn what_nobody_needs_any_more_is_removed() {
+fn obsolete_staged_snapshots_are_removed() {
     let mut sender = Sender::new();
     let (applied, _) = sender.pin();
     let mut receiver = Receiver::new();
@@ -478,7 +478,7 @@ fn what_nobody_needs_any_more_is_removed() {
 }
 
 #[test]
-fn a_pin_outlives_its_process_but_not_its_time_nor_its_engine() {
+fn a_pin_survives_a_restart_but_not_its_idle_timeout_or_engine_generation() {
     let mut sender = Sender::new();
     let (applied, _) = sender.pin();
     let before = sender.chunks(&[]);
@@ -535,7 +535,7 @@ impl Choices {
 }
 
 #[test]
-fn a_stream_interrupted_at_random_while_writes_go_on_yields_the_state_at_its_version() {
+fn a_randomly_interrupted_stream_yields_the_pinned_state_despite_writes() {
     for seed in 1..=6 {
         let mut choices = Choices(0x9e37_79b9_7f4a_7c15 ^ seed);
         let mut sender = Sender::new();

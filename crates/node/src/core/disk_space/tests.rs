@@ -9,7 +9,7 @@ use crate::events::{Event, ProposeDone};
 const THIRD: NodeId = NodeId(3);
 const SEGMENT_BYTES: u64 = 1 << 20;
 
-fn says(part: StoragePart, what: Option<&str>) -> Event {
+fn disk_report(part: StoragePart, what: Option<&str>) -> Event {
     let what = what.map(str::to_owned);
     Event::DiskFull { part, what }
 }
@@ -76,17 +76,17 @@ fn leader_of_three() -> Core {
 }
 
 #[test]
-fn a_lone_leader_refuses_while_log_or_engine_finds_the_disk_full_and_looks_for_space() {
+fn a_lone_leader_with_a_full_disk_rejects_writes_and_polls_for_free_space() {
     let mut core = core(0, &[OWN]);
     core.watch_disk_space("/data".to_owned(), SEGMENT_BYTES);
     lead(&mut core);
     let out = step(
         &mut core,
-        says(StoragePart::Segments, Some("no segment")),
+        disk_report(StoragePart::Segments, Some("no segment")),
         0,
     );
     assert!(out.status_changed && core.disk_full() == Some("no segment"));
-    step(&mut core, says(StoragePart::Engine, Some("no table")), 0);
+    step(&mut core, disk_report(StoragePart::Engine, Some("no table")), 0);
     let Some(ProposeOutcome::DiskFull { what }) = propose(&mut core) else {
         panic!("it refuses");
     };
@@ -105,18 +105,18 @@ fn a_lone_leader_refuses_while_log_or_engine_finds_the_disk_full_and_looks_for_s
     }
     let pauses: Vec<_> = looks.windows(2).map(|two| two[1] - two[0]).collect();
     assert!(pauses.is_sorted() && pauses.len() >= 4, "{looks:?}");
-    assert_eq!(pauses.last(), Some(&(LOOK_TICKS_MAX as usize)));
-    step(&mut core, says(StoragePart::Segments, None), 0);
+    assert_eq!(pauses.last(), Some(&(SPACE_CHECK_TICKS_MAX as usize)));
+    step(&mut core, disk_report(StoragePart::Segments, None), 0);
     assert!(
         matches!(propose(&mut core), Some(ProposeOutcome::DiskFull { .. })),
         "the engine has none yet"
     );
-    step(&mut core, says(StoragePart::Engine, None), 0);
+    step(&mut core, disk_report(StoragePart::Engine, None), 0);
     assert!(propose(&mut core).is_none(), "it is taken");
 }
 
 #[test]
-fn a_full_leader_sends_writers_to_the_member_that_takes_over() {
+fn a_leader_with_a_full_disk_transfers_leadership_and_redirects_writes() {
     let mut core = leader_of_three();
     answers(&mut core, OTHER, true);
     answers(&mut core, THIRD, false);
@@ -124,7 +124,7 @@ fn a_full_leader_sends_writers_to_the_member_that_takes_over() {
     answers(&mut core, THIRD, false);
     step(
         &mut core,
-        says(StoragePart::Segments, Some("no segment")),
+        disk_report(StoragePart::Segments, Some("no segment")),
         0,
     );
     assert!(matches!(
@@ -138,7 +138,7 @@ fn a_full_leader_sends_writers_to_the_member_that_takes_over() {
 }
 
 #[test]
-fn when_all_disks_are_full_the_leader_refuses_and_still_leads() {
+fn when_all_disks_are_full_the_leader_rejects_writes_but_stays_leader() {
     let mut core = leader_of_three();
     answers(&mut core, OTHER, true);
     answers(&mut core, THIRD, true);
@@ -148,7 +148,7 @@ fn when_all_disks_are_full_the_leader_refuses_and_still_leads() {
     assert!(what.contains("cstore status"), "{what}");
     step(
         &mut core,
-        says(StoragePart::Segments, Some("no segment")),
+        disk_report(StoragePart::Segments, Some("no segment")),
         0,
     );
     for _ in 0..100 {
@@ -161,13 +161,13 @@ fn when_all_disks_are_full_the_leader_refuses_and_still_leads() {
         ));
         assert!(core.writable());
     }
-    step(&mut core, says(StoragePart::Segments, None), 0);
+    step(&mut core, disk_report(StoragePart::Segments, None), 0);
     answers(&mut core, OTHER, false);
     assert!(propose(&mut core).is_none());
 }
 
 #[test]
-fn a_full_follower_takes_changes_of_leader_and_few_commands() {
+fn a_follower_with_a_full_disk_accepts_no_op_entries_but_few_commands() {
     let mut core = core(0, &[OWN, OTHER]);
     core.watch_disk_space("/data".to_owned(), SEGMENT_BYTES);
     let append = |core: &Core, kinds: &[EntryKind]| {
@@ -186,7 +186,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
         from_other(core, message)
     };
     let command = || EntryKind::Command(Payload::from(vec![0; 50 << 10]));
-    step(&mut core, says(StoragePart::Engine, Some("no table")), 0);
+    step(&mut core, disk_report(StoragePart::Engine, Some("no table")), 0);
     let mut taken = 0;
     for _ in 0..20 {
         let before = core.replica.last().index;
@@ -213,7 +213,7 @@ fn a_full_follower_takes_changes_of_leader_and_few_commands() {
             abstains: false,
             applied: LogIndex(0),
         }));
-    step(&mut core, says(StoragePart::Engine, None), 0);
+    step(&mut core, disk_report(StoragePart::Engine, None), 0);
     let event = append(&core, &[command()]);
     step(&mut core, event, 0);
     assert_eq!(core.replica.last().index.0, taken + 3);

@@ -36,7 +36,7 @@ fn places(waiters: Vec<Waiter>, answered: &mpsc::Receiver<usize>) -> Vec<usize> 
 }
 
 #[test]
-fn the_entry_itself_settles_its_own_waiter_whoever_leads_by_then() {
+fn an_applied_entry_settles_its_waiter_even_after_leadership_is_lost() {
     let (mut awaited, answered) = waiting(&[at(1, 5), at(1, 6)]);
     assert!(awaited.pass(true, 1, 0).is_empty());
     assert!(awaited.pass(false, 1, 0).is_empty(), "deposed, in suspense");
@@ -47,7 +47,7 @@ fn the_entry_itself_settles_its_own_waiter_whoever_leads_by_then() {
 }
 
 #[test]
-fn an_entry_of_a_newer_term_rules_out_all_that_follow_it_in_an_older_one() {
+fn an_entry_of_a_newer_term_fails_the_later_waiters_of_older_terms() {
     let (mut awaited, answered) = waiting(&[at(1, 5), at(1, 6), at(1, 7)]);
     let settled = awaited.settle(at(1, 5));
     assert_eq!(places(vec![settled.own], &answered), [0]);
@@ -58,7 +58,7 @@ fn an_entry_of_a_newer_term_rules_out_all_that_follow_it_in_an_older_one() {
 
 /// The member led in term 1, was deposed, and leads again in term 3 with a shorter log.
 #[test]
-fn an_earlier_leadership_does_not_stand_in_the_way_of_a_later_one() {
+fn waiters_of_an_earlier_term_do_not_block_those_of_a_later_term() {
     let (mut awaited, answered) = waiting(&[at(1, 9), at(1, 10), at(3, 8), at(3, 9)]);
     let settled = awaited.settle(at(2, 7));
     assert_eq!(places(settled.lost, &answered), [0, 1]);
@@ -78,7 +78,7 @@ fn an_older_entry_settles_nothing() {
 }
 
 #[test]
-fn what_a_snapshot_covers_stays_unknown() {
+fn entries_covered_by_a_snapshot_have_an_unknown_outcome() {
     let (mut awaited, answered) = waiting(&[at(1, 5), at(1, 6), at(1, 40)]);
     let settled = awaited.settle(at(2, 31));
     assert_eq!(places(settled.unknown, &answered), [0, 1]);
@@ -86,18 +86,18 @@ fn what_a_snapshot_covers_stays_unknown() {
 }
 
 #[test]
-fn suspense_ends() {
+fn waiters_time_out_after_leadership_is_lost() {
     let (mut awaited, answered) = waiting(&[at(1, 5)]);
-    assert!(awaited.pass(true, 10 * SUSPENSE_TICKS_MAX, 0).is_empty());
+    assert!(awaited.pass(true, 10 * DEPOSED_WAIT_TICKS_MAX, 0).is_empty());
     assert!(awaited.pass(false, 1, 0).is_empty());
-    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX - 1, 0).is_empty());
+    assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX - 1, 0).is_empty());
     assert_eq!(places(awaited.pass(false, 1, 0), &answered), [0]);
-    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX, 0).is_empty());
+    assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX, 0).is_empty());
 }
 
 #[test]
-fn suspense_lasts_longer_among_distant_voters() {
+fn the_waiter_timeout_grows_with_the_round_trip_time() {
     let (mut awaited, answered) = waiting(&[at(1, 5)]);
-    assert!(awaited.pass(false, SUSPENSE_TICKS_MAX + 119, 30).is_empty());
+    assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX + 119, 30).is_empty());
     assert_eq!(places(awaited.pass(false, 1, 30), &answered), [0]);
 }

@@ -104,7 +104,7 @@ fn leader_and_a_silent_learner(learner: &MemberContext) -> Core {
 }
 
 #[test]
-fn a_wiped_machine_takes_the_place_of_the_member_at_its_address() {
+fn a_wiped_machine_replaces_the_member_at_its_address() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     let (answer, membership) = join(&mut core, fresh(&context(9, "b:1")));
     assert_eq!(answer, None, "answered when it is applied");
@@ -113,7 +113,7 @@ fn a_wiped_machine_takes_the_place_of_the_member_at_its_address() {
 }
 
 #[test]
-fn a_member_that_was_heard_of_a_moment_ago_is_not_replaced() {
+fn a_recently_active_member_is_not_replaced() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     acknowledge(&mut core);
     for request in [
@@ -133,7 +133,7 @@ fn a_member_that_was_heard_of_a_moment_ago_is_not_replaced() {
 }
 
 #[test]
-fn a_directory_that_names_whose_place_it_takes_gets_it() {
+fn a_join_request_replaces_the_member_that_it_names() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     let request = JoinRequest {
         replaces: Some(OTHER),
@@ -145,7 +145,7 @@ fn a_directory_that_names_whose_place_it_takes_gets_it() {
 }
 
 #[test]
-fn a_removed_member_is_told_so_by_whoever_knows_and_stays_out() {
+fn a_follower_reports_the_removal_to_a_removed_member_that_announces_itself() {
     // Member 3 has been removed, and this member is a follower.
     let mut left = members(2, &[context(1, "a:1"), context(2, "b:1")]);
     left.next_node_id = 4;
@@ -214,7 +214,7 @@ fn a_directory_of_another_cluster_or_a_copied_one_is_refused() {
 /// Using an announced address at once lets members that all restarted on new addresses find each
 /// other without a leader.
 #[test]
-fn a_member_that_says_where_it_is_now_is_reached_there_whoever_leads() {
+fn an_announced_address_is_used_even_without_a_leader() {
     let both = members(2, &[context(1, "a:1"), context(2, "b:1")]);
     let mut core = core_with(5, both);
     let moved = JoinRequest {
@@ -227,7 +227,7 @@ fn a_member_that_says_where_it_is_now_is_reached_there_whoever_leads() {
 }
 
 #[test]
-fn nothing_is_written_that_a_member_cannot_read() {
+fn membership_changes_respect_the_lowest_feature_level() {
     let old = MemberContext {
         feature_level: 1,
         ..context(2, "b:1")
@@ -255,7 +255,7 @@ fn nothing_is_written_that_a_member_cannot_read() {
 }
 
 #[test]
-fn a_program_too_old_for_the_cluster_is_not_admitted() {
+fn a_node_below_the_clusters_feature_level_is_not_admitted() {
     let mut core = core_with(0, members(1, &[context(1, "a:1")]));
     lead(&mut core);
     let old = MemberContext {
@@ -283,7 +283,7 @@ fn a_priority_is_recorded_with_the_member_that_asks_for_it() {
 }
 
 #[test]
-fn a_change_through_a_joint_membership_is_answered_by_the_last_of_the_two() {
+fn a_joint_consensus_change_is_answered_when_the_final_membership_is_applied() {
     // This member is the only voter, and the other is a learner that keeps up.
     let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
     lead(&mut core);
@@ -311,7 +311,7 @@ fn a_change_through_a_joint_membership_is_answered_by_the_last_of_the_two() {
 }
 
 #[test]
-fn who_asks_for_a_change_is_answered_at_the_end() {
+fn a_membership_change_is_answered_when_it_is_rejected_or_the_node_stops() {
     let mut core = leader_and_a_silent_learner(&context(2, "b:1"));
     let (outcome, _) = change(&mut core, MembershipChange::Promote(OTHER));
     let not_yet = MembershipOutcome::Refused(MembershipRefusal::NotCaughtUp(OTHER));
@@ -323,7 +323,7 @@ fn who_asks_for_a_change_is_answered_at_the_end() {
 }
 
 #[test]
-fn a_member_reads_of_itself_what_it_wrote() {
+fn a_member_record_round_trips_and_the_first_format_is_still_read() {
     let own = MemberContext {
         priority: 7,
         ..context(1, "a:1")
@@ -337,7 +337,7 @@ fn a_member_reads_of_itself_what_it_wrote() {
 /// The replaced member's feature level is ignored. Otherwise a wiped machine would wait forever for
 /// that member's upgrade.
 #[test]
-fn what_a_lost_member_could_read_does_not_keep_its_machine_out() {
+fn the_feature_level_of_a_lost_member_does_not_block_its_replacement() {
     let old = |directory, peer| MemberContext {
         feature_level: 1,
         ..context(directory, peer)
@@ -359,10 +359,10 @@ fn what_a_lost_member_could_read_does_not_keep_its_machine_out() {
     assert_eq!(ids, [OWN, THIRD, NodeId(4)]);
 }
 
-/// If a voter that has just been wiped counted as active, a membership change could lose the quorum
+/// If a member that has just died counted as active, a membership change could lose the quorum
 /// permanently.
 #[test]
-fn a_voter_that_died_a_moment_ago_is_not_counted_on() {
+fn a_member_that_has_just_died_does_not_count_towards_the_new_quorum() {
     let mut core = core_with(0, members(1, &[context(1, "a:1"), context(2, "b:1")]));
     lead(&mut core);
     acknowledge(&mut core);
@@ -389,7 +389,7 @@ fn a_voter_that_died_a_moment_ago_is_not_counted_on() {
 /// If a repeated request got an id that is only in the leader's log, the next leader could give
 /// that id to another directory.
 #[test]
-fn an_id_is_told_only_once_it_is_committed() {
+fn a_joining_node_gets_its_id_only_after_the_admission_is_committed() {
     let mut core = core_with(0, members(1, &[context(1, "a:1")]));
     lead(&mut core);
     let ask = |core: &mut Core| {

@@ -107,7 +107,7 @@ fn memory_descriptors_and_flags_each_limit_a_hold() {
 }
 
 #[test]
-fn a_new_leader_holds_what_its_predecessor_held_and_tells_the_followers() {
+fn a_new_leader_inherits_the_retention_index_and_sends_it_in_heartbeats() {
     let mut core = follower(AUTOMATIC, 7);
     for _ in 0..200 {
         step_with_other(&mut core, Vec::new(), 1, LATER);

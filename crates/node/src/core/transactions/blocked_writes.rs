@@ -50,7 +50,7 @@ impl Transactions {
         let read_index = LogIndex(proof.read_index);
         read_index >= self.written.since
             && !self.is_newer(proof.inputs.iter(), read_index)
-            && !self.pending.name_any(proof.inputs.iter())
+            && !self.pending.contains_any(proof.inputs.iter())
     }
 }
 

@@ -16,7 +16,7 @@ pub(super) struct PendingWrites {
 }
 
 impl PendingWrites {
-    pub fn name_any<'h>(&self, mut hashes: impl Iterator<Item = &'h u64>) -> bool {
+    pub fn contains_any<'h>(&self, mut hashes: impl Iterator<Item = &'h u64>) -> bool {
         hashes.any(|hash| self.counts.contains_key(hash))
     }
 

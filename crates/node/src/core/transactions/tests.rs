@@ -22,14 +22,14 @@ const ONE: TransactionId = TransactionId(1);
 const TWO: TransactionId = TransactionId(2);
 
 /// The answer to a request, once there is one.
-struct Told<T>(Arc<Mutex<Option<T>>>);
+struct ReplySlot<T>(Arc<Mutex<Option<T>>>);
 
-impl<T: Send + 'static> Told<T> {
-    fn new() -> (Told<T>, Box<dyn FnOnce(T) + Send>) {
+impl<T: Send + 'static> ReplySlot<T> {
+    fn new() -> (ReplySlot<T>, Box<dyn FnOnce(T) + Send>) {
         let told = Arc::new(Mutex::new(None));
         let teller = told.clone();
         let done = Box::new(move |it| *teller.lock().expect("one thread") = Some(it));
-        (Told(told), done)
+        (ReplySlot(told), done)
     }
 
     fn take(&self) -> Option<T> {
@@ -52,7 +52,7 @@ fn leader() -> Core {
 
 /// Opens a transaction, and returns its read index.
 fn begin(core: &mut Core, id: TransactionId) -> u64 {
-    let (told, done) = Told::new();
+    let (told, done) = ReplySlot::new();
     let out = step(core, Event::BeginTransaction { id, done }, 0);
     for (index, read) in out.reads {
         read(Ok(index.0));
@@ -66,8 +66,8 @@ fn ask_to_hold(
     id: TransactionId,
     read_index: Option<u64>,
     written: WriteSet,
-) -> Told<HoldOutcome> {
-    let (told, done) = Told::new();
+) -> ReplySlot<HoldOutcome> {
+    let (told, done) = ReplySlot::new();
     let event = Event::HoldDocuments {
         id,
         read_index,
@@ -96,8 +96,8 @@ fn is_held(outcome: HoldOutcome) -> bool {
     matches!(outcome, HoldOutcome::Held { .. })
 }
 
-fn proposal(written: WriteSet) -> (Told<ProposeOutcome>, Event) {
-    let (told, done) = Told::new();
+fn proposal(written: WriteSet) -> (ReplySlot<ProposeOutcome>, Event) {
+    let (told, done) = ReplySlot::new();
     let event = Event::ProposeNamed {
         payload: Payload::from(&b"written"[..]),
         written,
@@ -120,12 +120,12 @@ fn write(core: &mut Core, written: &[u64]) -> Option<ProposeOutcome> {
     told.take()
 }
 
-fn commit(id: TransactionId) -> (Told<ProposeOutcome>, Event) {
+fn commit(id: TransactionId) -> (ReplySlot<ProposeOutcome>, Event) {
     commit_if(id, None)
 }
 
-fn commit_if(id: TransactionId, condition: Option<ReadCondition>) -> (Told<ProposeOutcome>, Event) {
-    let (told, done) = Told::new();
+fn commit_if(id: TransactionId, condition: Option<ReadCondition>) -> (ReplySlot<ProposeOutcome>, Event) {
+    let (told, done) = ReplySlot::new();
     let event = Event::ProposeCommit {
         id,
         payload: Payload::from(&b"committed"[..]),
@@ -146,7 +146,7 @@ fn turn(core: &mut Core, mut events: Vec<Event>) -> Outputs {
 }
 
 #[test]
-fn who_meets_what_a_transaction_holds_is_told_by_whom() {
+fn a_lock_conflict_reports_the_lock_holder() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     begin(&mut core, TWO);
@@ -170,7 +170,7 @@ fn who_meets_what_a_transaction_holds_is_told_by_whom() {
 }
 
 #[test]
-fn what_was_written_since_it_reads_a_transaction_may_not_write() {
+fn a_transaction_cannot_lock_a_document_written_after_its_snapshot() {
     let mut core = leader();
     let before = begin(&mut core, ONE);
     assert!(write(&mut core, &[7]).is_none());
@@ -190,7 +190,7 @@ fn what_was_written_since_it_reads_a_transaction_may_not_write() {
 
 /// A write has no log index while the previous batch is in flight.
 #[test]
-fn a_write_that_waits_for_its_round_counts_already() {
+fn a_write_held_for_the_next_batch_already_counts_as_pending() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     let (_first, first) = proposal(documents(&[1]));
@@ -219,7 +219,7 @@ fn a_write_that_waits_for_its_round_counts_already() {
 /// A leader with one write in its log, and a second write (document 7 in collection 100) that waits
 /// for the next batch. The transaction has requested a lock on that collection, and a commit that
 /// depends on a scan of it.
-fn behind_a_waiting_write() -> (Core, Told<HoldOutcome>, Told<ProposeOutcome>) {
+fn behind_a_waiting_write() -> (Core, ReplySlot<HoldOutcome>, ReplySlot<ProposeOutcome>) {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     turn(&mut core, vec![proposal(documents(&[1])).1]);
@@ -281,7 +281,7 @@ fn insertion(id: i32) -> Command {
 }
 
 #[test]
-fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
+fn writes_before_the_first_transaction_are_in_its_snapshot_or_pending() {
     let mut core = leader();
     let propose = |id: i32| Event::Propose {
         payload: Payload::from(insertion(id).encode()),
@@ -293,7 +293,7 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
     assert!(core.replica.commit().0 < last);
     assert_eq!(core.waiting_proposals.len(), 1);
 
-    let (told, done) = Told::new();
+    let (told, done) = ReplySlot::new();
     let out = turn(&mut core, vec![Event::BeginTransaction { id: ONE, done }]);
     for (index, read) in out.reads {
         read(Ok(index.0));
@@ -319,7 +319,7 @@ fn writes_from_before_the_first_transaction_are_seen_by_it_or_keep_it_off() {
 }
 
 #[test]
-fn a_commit_has_its_place_before_whatever_it_kept_away() {
+fn a_commit_precedes_in_the_log_the_writes_that_its_locks_blocked() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     begin(&mut core, TWO);
@@ -368,7 +368,7 @@ fn a_commit_has_its_place_before_whatever_it_kept_away() {
 }
 
 #[test]
-fn a_collection_that_gets_another_name_or_other_rules_ends_who_has_written_to_it() {
+fn renaming_or_altering_a_collection_aborts_transactions_that_wrote_to_it() {
     let collection = |documents: &[u64]| WriteSet {
         documents: documents.to_vec(),
         collections: vec![100],
@@ -418,7 +418,7 @@ fn document_at(document: u64, place: u64) -> WriteSet {
 }
 
 #[test]
-fn what_a_strict_transaction_has_read_must_still_be_so() {
+fn the_read_set_of_a_strict_transaction_is_validated_at_commit() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     let (_told, write) = proposal(document_at(5, 100));
@@ -452,7 +452,7 @@ fn what_a_strict_transaction_has_read_must_still_be_so() {
 /// A deadlock: each transaction has locked one collection, and written to the collection that the
 /// other has locked.
 #[test]
-fn two_that_keep_each_other_from_ending_do_not_both_wait() {
+fn a_deadlock_between_two_commits_aborts_one_of_them() {
     const PLACES: [u64; 2] = [100, 200];
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
@@ -481,7 +481,7 @@ fn two_that_keep_each_other_from_ending_do_not_both_wait() {
 }
 
 #[test]
-fn a_commit_that_finds_no_place_may_be_proposed_again() {
+fn a_commit_rejected_before_the_log_keeps_its_locks_and_can_be_retried() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     assert!(is_held(hold(&mut core, ONE, read_index, &[7])));
@@ -502,7 +502,7 @@ fn a_commit_that_finds_no_place_may_be_proposed_again() {
 
 /// When the oldest recorded writes are dropped, transactions with older snapshots get a conflict.
 #[test]
-fn whoever_reads_too_old_a_state_may_write_nothing() {
+fn a_snapshot_older_than_the_recorded_writes_causes_a_write_conflict() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     let many = |from: u64| (from..from + WRITES_NOTED_MAX as u64).collect::<Vec<_>>();
@@ -535,7 +535,7 @@ fn whoever_reads_too_old_a_state_may_write_nothing() {
 #[test]
 fn no_transaction_outlives_the_leadership_it_began_under() {
     let mut core = core(0, &[OWN, OTHER]);
-    let (told, done) = Told::new();
+    let (told, done) = ReplySlot::new();
     turn(&mut core, vec![Event::BeginTransaction { id: ONE, done }]);
     assert_eq!(told.take(), Some(Err(ReadError::NoLeader)));
     assert!(!core.has_open_transactions());

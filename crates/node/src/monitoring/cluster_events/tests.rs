@@ -59,20 +59,20 @@ fn status(role: RoleName, term: u64, leader: Option<u64>) -> NodeStatus {
 }
 
 /// An event log and the notices that it has emitted since they were last taken.
-struct Told {
+struct EventLog {
     cluster_events: ClusterEvents,
     notices: Arc<Mutex<Vec<Notice>>>,
     last: NodeStatus,
 }
 
-impl Told {
-    fn new(first: NodeStatus) -> Told {
+impl EventLog {
+    fn new(first: NodeStatus) -> EventLog {
         let notices: Arc<Mutex<Vec<Notice>>> = Arc::default();
         let hears = notices.clone();
         let to = Notices::new(move |notice| hears.lock().push(notice.clone()));
         let mut cluster_events = ClusterEvents::new(to);
         cluster_events.status_changed(&first, &first, None, ms(0));
-        Told {
+        EventLog {
             cluster_events,
             notices,
             last: first,
@@ -95,8 +95,8 @@ impl Told {
 }
 
 #[test]
-fn an_election_is_one_line_with_both_leaders_and_the_gap() {
-    let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
+fn an_election_is_logged_once_with_both_leaders_and_the_failover_time() {
+    let mut told = EventLog::new(status(RoleName::Follower, 4, Some(2)));
     // A leadership transfer in an earlier term must not hide that the next election is a failover.
     told.cluster_events.note_transfer(Term(4));
     assert_eq!(
@@ -125,8 +125,8 @@ fn an_election_is_one_line_with_both_leaders_and_the_gap() {
 }
 
 #[test]
-fn a_leader_says_why_it_leads_no_more() {
-    let mut told = Told::new(status(RoleName::Leader, 4, Some(1)));
+fn a_leader_logs_why_it_stepped_down() {
+    let mut told = EventLog::new(status(RoleName::Leader, 4, Some(1)));
     told.take();
     told.cluster_events.note_transfer(Term(5));
     let end = Some(LeadEnd::HandedOver(NodeId(3)));
@@ -143,8 +143,8 @@ fn a_leader_says_why_it_leads_no_more() {
 }
 
 #[test]
-fn a_term_that_was_begun_for_nothing_is_told() {
-    let mut told = Told::new(status(RoleName::Follower, 4, None));
+fn a_failed_election_is_logged() {
+    let mut told = EventLog::new(status(RoleName::Follower, 4, None));
     told.change(status(RoleName::Candidate, 5, None), None, ms(10));
     told.change(status(RoleName::Candidate, 6, None), None, ms(300));
     let said = told.sentences();
@@ -152,8 +152,8 @@ fn a_term_that_was_begun_for_nothing_is_told() {
 }
 
 #[test]
-fn members_that_come_and_go_are_told() {
-    let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
+fn joins_promotions_and_removals_are_logged() {
+    let mut told = EventLog::new(status(RoleName::Follower, 4, Some(2)));
     told.take();
     let mut joined = status(RoleName::Follower, 4, Some(2));
     joined.membership = membership(&[1, 2, 3, 4]);
@@ -191,12 +191,12 @@ fn health(state: PeerState) -> PeerHealth {
 }
 
 #[test]
-fn a_member_is_lost_once_and_regained_once() {
-    let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
+fn a_member_is_logged_once_as_unreachable_and_once_as_reachable_again() {
+    let mut told = EventLog::new(status(RoleName::Follower, 4, Some(2)));
     told.take();
     let mut look = |state, now| {
         let peers = BTreeMap::from([(NodeId(3), health(state))]);
-        let Told {
+        let EventLog {
             cluster_events,
             last,
             ..
@@ -220,7 +220,7 @@ fn a_member_is_lost_once_and_regained_once() {
 
 #[test]
 fn a_long_time_without_a_leader_is_warned_of_once() {
-    let mut told = Told::new(status(RoleName::Follower, 4, Some(2)));
+    let mut told = EventLog::new(status(RoleName::Follower, 4, Some(2)));
     told.change(status(RoleName::Follower, 4, None), None, ms(0));
     told.take();
     for now in [4_900, 5_000, 60_000] {

@@ -74,7 +74,7 @@ fn only_a_majority_of_voters_that_agree_outvotes_a_member() {
 }
 
 #[test]
-fn learners_are_judged_but_do_not_vote() {
+fn learners_can_be_outvoted_but_do_not_vote() {
     assert!(!verdict(&membership(&[1, 2], &[3]), &[1, 0, 0]).0);
     assert!(verdict(&membership(&[2, 3], &[1]), &[1, 0, 0]).0);
     assert!(!verdict(&membership(&[2], &[1]), &[1, 0]).0);

@@ -63,7 +63,7 @@ fn a_directory_moves_between_library_and_server_until_it_has_a_second_member() {
 }
 
 #[test]
-fn a_panic_on_a_node_thread_ends_only_the_node() {
+fn a_panic_on_a_node_thread_stops_only_the_node() {
     for thread in ["apply", "core"] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let node = open(directory.path()).expect("opens");

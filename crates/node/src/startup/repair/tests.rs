@@ -148,7 +148,7 @@ fn after(bytes: &[u8], what: &[u8]) -> usize {
 
 /// A WAL on an unmounted disk is not lost: nothing is quarantined, and no repair starts.
 #[test]
-fn a_log_whose_disk_is_not_mounted_is_waited_for() {
+fn a_wal_on_an_unmounted_disk_fails_the_start_without_a_repair() {
     let stopped = stopped(3, 2);
     let config = &stopped.configs[2];
     let disk = tempfile::tempdir().expect("temporary directory");
@@ -197,7 +197,7 @@ fn an_emptied_log_is_repaired() {
 }
 
 #[test]
-fn a_lost_identity_is_repaired_with_what_the_peers_file_knows() {
+fn a_lost_identity_is_repaired_using_the_peers_file() {
     assert_repaired(|run| {
         run.flip(2, "identity", |_| 30);
         run.flip(2, "identity.copy", |_| 31);
@@ -206,7 +206,7 @@ fn a_lost_identity_is_repaired_with_what_the_peers_file_knows() {
 
 /// The sync marker after the last batch shows that it was durable, and perhaps acknowledged.
 #[test]
-fn a_decayed_last_record_is_repaired() {
+fn a_corrupt_last_record_is_repaired() {
     assert_repaired(|run| {
         run.flip(2, &run.segment(2), |bytes| {
             let at = bytes.windows(4).rposition(|window| window == b"SYND");
@@ -217,7 +217,7 @@ fn a_decayed_last_record_is_repaired() {
 
 /// The engine can be rebuilt from the WAL while that holds every entry.
 #[test]
-fn a_damaged_engine_whose_log_is_whole_needs_nobody() {
+fn a_corrupt_engine_is_rebuilt_from_a_complete_wal() {
     let mut run = stopped(1, 30);
     let table = std::fs::read_dir(run.path(0, "engine/1/tables"))
         .expect("readable")
@@ -234,7 +234,7 @@ fn a_damaged_engine_whose_log_is_whole_needs_nobody() {
 }
 
 #[test]
-fn a_damaged_identity_is_written_again_from_its_copy() {
+fn a_corrupt_identity_file_is_restored_from_its_copy() {
     for file in ["identity", "identity.copy"] {
         let mut run = stopped(1, 3);
         run.flip(0, file, |bytes| bytes.len() / 2);
@@ -266,7 +266,7 @@ fn content(directory: &std::path::Path) -> BTreeSet<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn a_lone_member_with_a_damaged_log_refuses_and_changes_nothing() {
+fn a_lone_member_with_a_corrupt_wal_fails_to_start_and_changes_nothing() {
     let run = stopped(1, 30);
     let segment = run.segment(0);
     run.flip(0, &segment, |bytes| after(bytes, b"xxxxxxxx"));
@@ -307,10 +307,10 @@ fn a_lone_member_with_a_damaged_identity_says_which_file_it_is() {
     }
 }
 
-/// No majority is left to readmit the corrupt members, so their startup logs what it waits for and
-/// keeps retrying.
+/// No majority is left to readmit the corrupt members, so a corrupt member logs why it is waiting
+/// and keeps retrying.
 #[test]
-fn when_a_majority_is_damaged_nobody_is_taken_in() {
+fn no_member_is_readmitted_when_a_majority_is_corrupt() {
     let run = stopped(3, 30);
     for member in [1, 2] {
         run.flip(member, &run.segment(member), |bytes| {
@@ -343,7 +343,7 @@ fn when_a_majority_is_damaged_nobody_is_taken_in() {
 
 /// After a crash at any point of the quarantine, the next start resumes it.
 #[test]
-fn a_repair_goes_on_after_a_crash_at_any_point() {
+fn a_repair_resumes_after_a_crash_at_any_point() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let data_dir = directory.path();
     let config = config(data_dir, &[]);
@@ -396,7 +396,7 @@ fn a_repair_goes_on_after_a_crash_at_any_point() {
 }
 
 #[test]
-fn a_repair_is_read_back_and_a_damaged_one_is_begun_again() {
+fn the_repair_file_round_trips_and_is_ignored_if_corrupt() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let repair = Repair {
         cause: "log segment = damaged".to_owned(),

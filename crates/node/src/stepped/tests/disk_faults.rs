@@ -13,9 +13,9 @@ const DIR: &str = "/data";
 const SEGMENT_BYTES: u64 = 16 << 10;
 
 /// An engine that keeps nothing across restarts, so that the tests exercise the WAL.
-struct Forgetful;
+struct VolatileEngines;
 
-impl Engines for Forgetful {
+impl Engines for VolatileEngines {
     fn open(&self, _: &Path, _: Callbacks) -> Result<Arc<dyn Engine>, StorageFault> {
         Ok(Arc::new(MemoryEngine::default()))
     }
@@ -36,22 +36,22 @@ impl Engines for Forgetful {
     }
 }
 
-type Lone = SteppedNode<SimulatedDisk, Hand>;
+type Lone = SteppedNode<SimulatedDisk, ManualClock>;
 
-fn begin(disk: &SimulatedDisk, clock: &Hand) -> Result<Lone, StartError> {
+fn begin(disk: &SimulatedDisk, clock: &ManualClock) -> Result<Lone, StartError> {
     let mut config = config(Path::new(DIR));
     config.log_segment_bytes = SEGMENT_BYTES;
-    start_on(disk.clone(), Forgetful, &config, clock)
+    start_on(disk.clone(), VolatileEngines, &config, clock)
 }
 
-fn leader(disk: &SimulatedDisk, clock: &Hand) -> Lone {
+fn leader(disk: &SimulatedDisk, clock: &ManualClock) -> Lone {
     let mut node = begin(disk, clock).expect("a sound directory");
     run(&mut node, clock, |node| node.status().writable);
     node
 }
 
 /// The outcome of an insert; `None` if the node exited without an answer.
-fn insert(node: &mut Lone, clock: &Hand, id: i32) -> Option<ProposeOutcome> {
+fn insert(node: &mut Lone, clock: &ManualClock, id: i32) -> Option<ProposeOutcome> {
     let outcome = Arc::new(Mutex::new(None));
     let told = outcome.clone();
     let noise = |at: u32| ((at ^ id.unsigned_abs()).wrapping_mul(2_654_435_761) >> 24) as u8;
@@ -74,7 +74,7 @@ fn applied(outcome: Option<ProposeOutcome>) -> bool {
     matches!(outcome, Some(ProposeOutcome::Applied { .. }))
 }
 
-fn read(node: &mut Lone, clock: &Hand) -> Result<u64, ReadError> {
+fn read(node: &mut Lone, clock: &ManualClock) -> Result<u64, ReadError> {
     let index = Arc::new(Mutex::new(None));
     let told = index.clone();
     node.read_index(Box::new(move |outcome| *told.lock() = Some(outcome)));
@@ -84,8 +84,8 @@ fn read(node: &mut Lone, clock: &Hand) -> Result<u64, ReadError> {
 
 /// Checks that the node exits and reports the fault. Acknowledged writes must survive the restart;
 /// unacknowledged ones may.
-fn ends(break_disk: impl Fn(&SimulatedDisk), says: &str) {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+fn assert_fault_stops_node(break_disk: impl Fn(&SimulatedDisk), says: &str) {
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     let mut node = leader(&disk, &clock);
     assert!(applied(insert(&mut node, &clock, 1)));
     break_disk(&disk);
@@ -106,23 +106,23 @@ fn ends(break_disk: impl Fn(&SimulatedDisk), says: &str) {
 }
 
 #[test]
-fn a_failed_sync_ends_the_node_and_is_never_tried_again() {
-    ends(|disk| disk.fail_sync_after(0), "sync");
+fn a_failed_sync_stops_the_node_and_is_never_retried() {
+    assert_fault_stops_node(|disk| disk.fail_sync_after(0), "sync");
 }
 
 #[test]
-fn a_failed_write_ends_the_node() {
-    ends(|disk| disk.fail_write_after(0), "write");
+fn a_failed_write_stops_the_node() {
+    assert_fault_stops_node(|disk| disk.fail_write_after(0), "write");
 }
 
 #[test]
-fn a_file_system_that_turns_read_only_ends_the_node() {
-    ends(|disk| disk.set_read_only(true), "read-only");
+fn a_file_system_that_turns_read_only_stops_the_node() {
+    assert_fault_stops_node(|disk| disk.set_read_only(true), "read-only");
 }
 
 #[test]
-fn a_full_disk_refuses_writes_serves_reads_and_goes_on_without_a_restart() {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+fn a_full_disk_rejects_writes_serves_reads_and_recovers_without_a_restart() {
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     let mut node = leader(&disk, &clock);
     for round in 0..3 {
         disk.limit_capacity(Some(disk.used_bytes() + 1_000));
@@ -158,8 +158,8 @@ fn a_full_disk_refuses_writes_serves_reads_and_goes_on_without_a_restart() {
 }
 
 #[test]
-fn a_write_that_finds_the_disk_full_is_held_and_done_when_there_is_space() {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+fn a_write_that_hits_a_full_disk_completes_once_there_is_space() {
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     let mut node = leader(&disk, &clock);
     for id in 0..30_i32 {
         disk.fill_in_write_after(u64::from(id.unsigned_abs() % 2));
@@ -169,8 +169,8 @@ fn a_write_that_finds_the_disk_full_is_held_and_done_when_there_is_space() {
 }
 
 #[test]
-fn what_cannot_be_read_keeps_the_node_from_starting_and_is_left_alone() {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+fn an_unreadable_wal_segment_fails_the_start_and_is_left_in_place() {
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     let mut node = leader(&disk, &clock);
     for id in 0..10 {
         assert!(applied(insert(&mut node, &clock, id)));
@@ -196,8 +196,8 @@ fn what_cannot_be_read_keeps_the_node_from_starting_and_is_left_alone() {
 }
 
 #[test]
-fn a_read_only_file_system_is_named_at_the_start() {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+fn a_read_only_file_system_is_reported_at_startup() {
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     drop(leader(&disk, &clock));
     disk.kill_process();
     disk.set_read_only(true);
@@ -213,7 +213,7 @@ fn a_read_only_file_system_is_named_at_the_start() {
 
 #[test]
 fn a_second_process_on_the_directory_is_refused() {
-    let (disk, clock) = (SimulatedDisk::new(1), Hand::default());
+    let (disk, clock) = (SimulatedDisk::new(1), ManualClock::default());
     let node = leader(&disk, &clock);
     let error = begin(&disk, &clock).err().expect("it must not start");
     assert!(matches!(error, StartError::Locked { .. }), "{error}");
@@ -223,7 +223,7 @@ fn a_second_process_on_the_directory_is_refused() {
 
 #[test]
 fn a_log_of_another_directory_is_refused() {
-    let clock = Hand::default();
+    let clock = ManualClock::default();
     let (own, other) = (SimulatedDisk::new(1), SimulatedDisk::new(2));
     drop(leader(&own, &clock));
     drop(leader(&other, &clock));

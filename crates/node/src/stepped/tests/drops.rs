@@ -22,11 +22,11 @@ impl Engines for Observed {
     }
 }
 
-fn found(
+fn bootstrap_node(
     directory: &Path,
-    clock: &Hand,
+    clock: &ManualClock,
     level: u32,
-) -> (SteppedNode<OsDisk, Hand>, Arc<MemoryEngine>) {
+) -> (SteppedNode<OsDisk, ManualClock>, Arc<MemoryEngine>) {
     let engine = Arc::new(MemoryEngine::new());
     let mut config = config(directory);
     config.feature_level = level;
@@ -42,8 +42,8 @@ fn found(
 fn the_first_flush_has_the_format_of_the_feature_level() {
     for (level, format) in [(8, TableFormat::Legacy), (9, TableFormat::Current)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let clock = Hand::default();
-        let (mut node, engine) = found(directory.path(), &clock, level);
+        let clock = ManualClock::default();
+        let (mut node, engine) = bootstrap_node(directory.path(), &clock, level);
         node.request_stop();
         run(&mut node, &clock, |node| node.exited().is_some());
         assert_eq!(engine.table_format(), format);
@@ -55,8 +55,8 @@ fn the_first_flush_has_the_format_of_the_feature_level() {
 #[test]
 fn dropped_data_is_released_under_a_trickle_of_writes() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let clock = Hand::default();
-    let (mut node, _) = found(directory.path(), &clock, 9);
+    let clock = ManualClock::default();
+    let (mut node, _) = bootstrap_node(directory.path(), &clock, 9);
     let namespace = Namespace::new("test", "things");
     for command in [insert(), Command::DropCollection { namespace }.encode()] {
         node.propose(command, Box::new(|_| {}));

@@ -57,7 +57,7 @@ fn persist(index: u64) -> LogWork {
 }
 
 #[test]
-fn all_that_waits_goes_in_one_sync_and_nothing_leaves_before_it() {
+fn queued_persists_share_one_sync_and_messages_are_sent_after_it() {
     let disk = SimulatedDisk::new(1);
     let (log, _) = WriteAheadLog::open(disk.clone(), Path::new("/wal"), Options::default())
         .expect("an empty directory opens");
@@ -81,11 +81,11 @@ fn all_that_waits_goes_in_one_sync_and_nothing_leaves_before_it() {
         installed: Box::new(|_| Ok(())),
     };
     // The first write creates the first segment, which needs extra syncs.
-    let begun = worker.round_beside(&mut vec![persist(1)], &segments);
+    let begun = worker.round_with_segments_thread(&mut vec![persist(1)], &segments);
     begun.expect("the disk works");
     let before = disk.syncs();
     let mut waiting: Vec<_> = (2..=101).map(persist).collect();
-    let worked = worker.round_beside(&mut waiting, &segments);
+    let worked = worker.round_with_segments_thread(&mut waiting, &segments);
     worked.expect("the disk works");
     assert_eq!(disk.syncs(), before + 1);
     assert!(

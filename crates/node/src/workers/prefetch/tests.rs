@@ -49,7 +49,7 @@ fn looked_up(work: &[ApplyWork], applied: u64, enough: u64) -> u64 {
         for _ in 0..2 {
             scope.spawn(|| prefetcher.help(&reader));
         }
-        look_ahead.tell(work);
+        look_ahead.queue_jobs(work);
         let deadline = Instant::now() + PATIENCE;
         while count() < enough {
             assert!(Instant::now() < deadline, "{} of {enough}", count());
@@ -61,7 +61,7 @@ fn looked_up(work: &[ApplyWork], applied: u64, enough: u64) -> u64 {
 }
 
 #[test]
-fn waiting_entries_are_looked_into_but_for_the_first_and_those_that_are_applied() {
+fn queued_entries_are_prefetched_except_the_first_and_those_already_applied() {
     let work: Vec<_> = (2..8).map(|index| entry(index, insert(9))).collect();
     assert_eq!(looked_up(&work, 1, 5), 5);
     assert_eq!(looked_up(&work, 5, 2), 2);
@@ -75,7 +75,7 @@ fn all_keys_of_a_long_command_are_looked_up() {
 }
 
 #[test]
-fn what_is_no_command_is_passed_over() {
+fn no_ops_and_undecodable_commands_are_skipped() {
     let noop = ApplyWork::Entry {
         entry: Entry {
             index: LogIndex(3),
@@ -94,7 +94,7 @@ fn what_is_no_command_is_passed_over() {
 }
 
 #[test]
-fn ahead_is_looked_while_applying_reads_from_a_disk() {
+fn prefetching_is_enabled_only_while_apply_reads_from_disk() {
     let mut need = Need::default();
     for (bytes, expected) in [(0, false), (4096 * 16, true), (4096 * 15, false)] {
         need.entries += DECIDE_EVERY - 1;

@@ -27,7 +27,7 @@ fn claim(may_pick_unnamed: bool) -> Payload {
 }
 
 #[test]
-fn claims_that_enter_the_log_beside_a_transaction_are_restricted() {
+fn claims_are_restricted_to_their_write_set_while_a_transaction_is_open() {
     let propose = || Event::Propose {
         payload: claim(true),
         done: Box::new(drop),

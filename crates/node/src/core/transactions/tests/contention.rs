@@ -21,8 +21,8 @@ fn report(core: &mut Core, index: u64, changed: &[u64]) {
     apply(core);
 }
 
-fn blocked(core: &mut Core, document: u64, no_op_at: Option<u64>) -> Told<ProposeOutcome> {
-    let (told, done) = Told::new();
+fn blocked(core: &mut Core, document: u64, no_op_at: Option<u64>) -> ReplySlot<ProposeOutcome> {
+    let (told, done) = ReplySlot::new();
     let write = Box::new(BlockedWrite {
         written: documents(&[document]),
         no_op: no_op_at.map(|read_index| NoOp {
@@ -89,7 +89,7 @@ fn a_blocked_write_comes_before_the_next_transaction() {
         assert!(is_held(hold(&mut core, ONE, read_index, &[7])));
         blocked(&mut core, 7, None);
         assert_eq!(core.replica.last().index.0, read_index);
-        let (told, done) = Told::new();
+        let (told, done) = ReplySlot::new();
         let next = Event::HoldDocuments {
             id: TWO,
             read_index: None,
@@ -103,7 +103,7 @@ fn a_blocked_write_comes_before_the_next_transaction() {
 }
 
 #[test]
-fn a_blocked_write_is_handed_back_at_its_timeout_or_at_shutdown() {
+fn a_blocked_write_is_rejected_at_its_timeout_or_at_shutdown() {
     let mut core = leader();
     let read_index = begin(&mut core, ONE);
     assert!(is_held(hold(&mut core, ONE, read_index, &[7])));

@@ -274,7 +274,7 @@ impl Member {
             issued: 0,
         };
         member.write(Change::Insert(0), false);
-        member.work_off();
+        member.apply_all();
         member
     }
 
@@ -373,7 +373,7 @@ impl Member {
         panic!("no entry ever comes at {index}");
     }
 
-    fn work_off(&mut self) {
+    fn apply_all(&mut self) {
         while !(self.unapplied.is_empty() && self.core.waiting_proposals.is_empty())
             || self.unsynced.is_some()
         {
@@ -425,7 +425,7 @@ impl Member {
         }
         self.issued += 1;
         let id = TransactionId(self.issued);
-        let (told, done) = Told::new();
+        let (told, done) = ReplySlot::new();
         self.turn(vec![Event::BeginTransaction { id, done }]);
         let start = loop {
             match told.take() {
@@ -447,7 +447,7 @@ impl Member {
     }
 
     fn hold(&mut self, id: TransactionId, read: Option<u64>, written: &WriteSet) -> HoldOutcome {
-        let (told, done) = Told::new();
+        let (told, done) = ReplySlot::new();
         self.turn(vec![Event::HoldDocuments {
             id,
             read_index: read,
@@ -598,7 +598,7 @@ proptest! {
         let mut member = Member::new();
         steps.iter().for_each(|step| member.step(step));
         (0..TRANSACTIONS).for_each(|which| member.commit(which));
-        member.work_off();
+        member.apply_all();
         prop_assert!(!member.core.has_open_transactions());
         prop_assert!(member.core.transactions.held.is_empty());
     }

@@ -63,7 +63,7 @@ fn outcome(config: &NodeConfig) -> Result<String, String> {
 }
 
 #[test]
-fn a_flipped_byte_is_without_effect_or_is_told() {
+fn a_flipped_byte_is_harmless_or_reported_as_corruption() {
     let seed = std::env::var("FLIPS_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     println!("FLIPS_SEED={seed}");
     let mut random = Random(seed);

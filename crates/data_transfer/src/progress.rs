@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bar_has_a_sound_template() {
+    fn every_progress_bar_template_is_valid() {
         for unit in [Unit::Bytes, Unit::Pieces, Unit::Time] {
             for total in [None, Some(10)] {
                 let progress = TransferProgress::of(unit, total, true);

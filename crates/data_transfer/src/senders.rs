@@ -184,7 +184,7 @@ fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), 
         let to = &batch.to;
         let sequence = Some((to.sequence, batch.statements.as_slice()));
         let reply = client.write(&to.database, &to.command, sequence)?;
-        let totals = judge(&reply);
+        let totals = totals_of_reply(&reply);
         let ends = to.stops && totals.failed > 0;
         to.totals.lock().add(totals);
         if ends {
@@ -194,7 +194,7 @@ fn send_all(mut client: Client, waiting: &Mutex<Receiver<Batch>>) -> Result<(), 
 }
 
 /// Extracts the totals from one reply.
-pub(super) fn judge(reply: &RawDocument) -> Totals {
+pub(super) fn totals_of_reply(reply: &RawDocument) -> Totals {
     let mut totals = Totals {
         written: integer(reply, "n")
             .and_then(|n| u64::try_from(n).ok())

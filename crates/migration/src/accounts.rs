@@ -46,7 +46,7 @@ impl Accounts {
     ) {
         let defined = roles.as_ref().map(|it| it.iter().map(id).collect());
         let mut roles = roles.unwrap_or_default();
-        let restricted = with_heirs(
+        let restricted = with_inheriting_roles(
             &roles,
             roles
                 .iter()
@@ -60,7 +60,7 @@ impl Accounts {
         // Also skip every account that holds or inherits a skipped role with
         // `authenticationRestrictions`. Without that role, the account could log in from anywhere.
         let kept: BTreeSet<String> = roles.iter().map(id).collect();
-        let lost = with_heirs(&roles, &restricted - &kept);
+        let lost = with_inheriting_roles(&roles, &restricted - &kept);
         for (kind, documents) in [("user", &mut users), ("role", &mut roles)] {
             documents.retain(|document| {
                 let role = held_roles(document).into_iter().find(|it| lost.contains(it));
@@ -213,7 +213,7 @@ fn held_roles(document: &RawDocument) -> Vec<String> {
 }
 
 /// Extends `names` with the roles that inherit from any of them, directly or indirectly.
-fn with_heirs(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet<String> {
+fn with_inheriting_roles(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet<String> {
     loop {
         let count = names.len();
         for role in roles {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn heirs_of_a_restricted_role_are_copied_only_with_it() {
+    fn roles_that_inherit_a_restricted_role_are_copied_only_with_it() {
         let roles = vec![
             role("grandchild", "child", vec![]),
             role("child", "near", vec![]),

@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn order_matters_for_the_fields_of_documents_and_the_documents_of_capped_collections() {
+    fn the_hash_covers_field_order_and_the_document_order_of_capped_collections() {
         let (one, other) = (rawdoc! { "_id": 1, "a": 1, "b": 1 }, rawdoc! { "_id": 2 });
         let swapped = rawdoc! { "_id": 1, "b": 1, "a": 1 };
         for (shape, keeps_documents, keeps_fields) in [

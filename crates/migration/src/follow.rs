@@ -473,8 +473,8 @@ impl<'a> Follower<'a> {
             Some(owned) if *owned == definition.identity => {
                 self.context.target.define(definition, stage)
             }
-            // The name now belongs to another collection. A later drop or rename event will resolve
-            // that.
+            // The name now belongs to another collection. A later drop or rename event removes the
+            // old copy.
             Some(_) => Ok(()),
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn read(
             let name = row.get_str("name").unwrap_or_default();
             let is_view = row.get_str("type").is_ok_and(|kind| kind == "view");
             if is_internal(&database, name, only.is_some())
-                || args.leaves_out(name)
+                || args.excludes(name)
                 || args.views_as_collections && !is_view
             {
                 continue;
@@ -207,7 +207,7 @@ fn metadata(
         .iter()
         .map(|it| decoded(it))
         .collect::<Result<_, _>>()?;
-    metadata.forget_versions();
+    metadata.remove_collation_versions();
     Ok(Some(metadata))
 }
 
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_the_servers_own_stays_there() {
+    fn internal_collections_are_not_dumped() {
         for (database, name, expected) in [
             ("shop", "people", false),
             ("shop", "system.js", false),

@@ -57,7 +57,7 @@ pub fn run(
     let access = connect()?;
     let address = Member::choose(&access, args.read_preference)?;
     let mut member = Member::enter(&access, &address)?;
-    let (collections, moment) = as_of_one_moment(&mut member, args, warn)?;
+    let (collections, moment) = consistent_snapshot(&mut member, args, warn)?;
     if let Some(only) = &args.collection
         && collections.is_empty()
     {
@@ -96,14 +96,14 @@ pub fn run(
 }
 
 /// Returns the selected collections, and a snapshot whose catalog matches them.
-fn as_of_one_moment(
+fn consistent_snapshot(
     member: &mut Member,
     args: &DumpOptions,
     warn: &dyn Fn(&str),
 ) -> Result<(Vec<Collection>, Moment), TransferError> {
     let (mut before, _) = catalog::read(member, args)?;
     for _ in 0..ATTEMPTS_MAX {
-        let moment = hold(member, &before)?;
+        let moment = pin_snapshot(member, &before)?;
         let (after, warnings) = catalog::read(member, args)?;
         if before == after {
             warnings.iter().for_each(|warning| warn(warning));
@@ -119,7 +119,7 @@ fn as_of_one_moment(
 }
 
 /// Pins the current snapshot by opening a cursor on it, which stays open until `member` is dropped.
-fn hold(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
+fn pin_snapshot(member: &mut Member, collections: &[Collection]) -> Result<Moment, TransferError> {
     let Some(source) = collections.iter().find_map(|it| it.source.as_ref()) else {
         return Ok(Moment { time: None });
     };

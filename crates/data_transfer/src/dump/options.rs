@@ -120,7 +120,7 @@ impl DumpOptions {
     }
 
     /// Whether the flags exclude a collection by name.
-    pub(crate) fn leaves_out(&self, collection: &str) -> bool {
+    pub(crate) fn excludes(&self, collection: &str) -> bool {
         let prefixes = &self.exclude_collections_with_prefix;
         self.collection
             .as_deref()

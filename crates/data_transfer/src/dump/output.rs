@@ -94,7 +94,7 @@ impl Output {
 }
 
 /// Compresses `bytes` as one gzip member. Concatenated members form a valid gzip stream.
-fn packed(bytes: &[u8]) -> io::Result<Vec<u8>> {
+fn gzipped(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut packer = GzEncoder::new(Vec::with_capacity(bytes.len() / 4), LEVEL);
     packer.write_all(bytes)?;
     packer.finish()
@@ -203,7 +203,7 @@ impl Folder {
 
     fn write(&self, path: &Path, text: &[u8]) -> Result<(), TransferError> {
         let written = match self.gzip {
-            true => packed(text).and_then(|text| fs::write(path, text)),
+            true => gzipped(text).and_then(|text| fs::write(path, text)),
             false => fs::write(path, text),
         };
         written.map_err(|error| named(path, &error))
@@ -214,7 +214,7 @@ impl Folder {
         let append = || {
             let mut file = File::options().append(true).open(path)?;
             match self.gzip {
-                true => file.write_all(&packed(documents)?),
+                true => file.write_all(&gzipped(documents)?),
                 false => file.write_all(documents),
             }
         };
@@ -227,7 +227,7 @@ impl Folder {
             let mut file = File::options().append(true).open(path)?;
             if self.gzip && file.metadata()?.len() == 0 {
                 // An empty file is not a valid gzip stream.
-                file.write_all(&packed(&[])?)?;
+                file.write_all(&gzipped(&[])?)?;
             }
             file.sync_all()
         };
@@ -312,7 +312,7 @@ impl Archive {
 
     fn put(&self, bytes: &[u8]) -> Result<(), TransferError> {
         let written = match self.gzip {
-            true => packed(bytes).and_then(|bytes| self.out.lock().write_all(&bytes)),
+            true => gzipped(bytes).and_then(|bytes| self.out.lock().write_all(&bytes)),
             false => self.out.lock().write_all(bytes),
         };
         written.map_err(TransferError::Output)

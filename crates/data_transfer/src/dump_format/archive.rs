@@ -26,7 +26,7 @@ pub(crate) struct ArchiveEntry {
     /// The database name; empty for the oplog.
     pub database: String,
     pub collection: String,
-    /// The contents of the metadata file; empty for the oplog.
+    /// The contents of the metadata file; empty if there is none, as for the oplog.
     pub metadata: String,
     pub kind: String,
 }
@@ -79,7 +79,7 @@ impl<R: Read> ArchiveReader<R> {
         if input.length()? != Some(MAGIC) {
             return Err(input.damaged("invalid archive signature".to_owned()));
         }
-        input.passed();
+        input.skip_marker();
         let mut entries = Vec::new();
         // The first document, which describes the tool and the server, is skipped.
         let mut is_first = true;
@@ -96,7 +96,7 @@ impl<R: Read> ArchiveReader<R> {
                 }
             }
         }
-        input.passed();
+        input.skip_marker();
         Ok(ArchiveReader {
             input,
             entries,
@@ -121,7 +121,7 @@ impl<R: Read> ArchiveReader<R> {
                 (None, None) => return self.finish(),
                 (None, Some(_)) => return Err(self.input.cut_off("collection data")),
                 (Some(TERMINATOR), Some(_)) => {
-                    self.input.passed();
+                    self.input.skip_marker();
                     self.current = None;
                 }
                 (Some(length), None) => {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn it_reads_what_it_writes() {
+    fn an_archive_survives_a_round_trip() {
         let found = read(&archive()).expect("whole");
         let expected = [("a", 1), ("b", 2), ("a", 3)];
         assert_eq!(found, expected.map(|(name, id)| (name.to_owned(), id)));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn no_cut_and_no_changed_byte_goes_unnoticed() {
+    fn truncation_and_checksum_mismatch_are_detected() {
         let whole = archive();
         for end in 0..whole.len() {
             read(&whole[..end]).expect_err("cut off");

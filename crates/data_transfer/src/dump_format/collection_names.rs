@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_stand_for_names() {
+    fn patterns_match_namespaces() {
         for (text, name, expected) in [
             ("shop.people", "shop.people", true),
             ("shop.people", "shop.peoples", false),
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn selections_leave_out_what_is_excluded() {
+    fn exclusions_take_precedence_over_inclusions() {
         let selection = Selection {
             included: vec![pattern("shop.*")],
             excluded: vec![pattern("*.log")],
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn collections_get_new_names() {
+    fn renaming_substitutes_wildcards_and_variables() {
         let renaming = |from: &str, to: &str| Renaming::new(&[pattern(from)], &[pattern(to)]);
         for (from, to, name, expected) in [
             ("shop.*", "new.*", "shop.a.b", Some("new.a.b")),

@@ -96,7 +96,7 @@ impl<R: Read> Documents<R> {
     }
 
     /// Advances the offset past a four-byte marker.
-    pub(super) fn passed(&mut self) {
+    pub(super) fn skip_marker(&mut self) {
         self.at += 4;
     }
 
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_foreign_bytes_are_told_apart() {
+    fn truncation_is_distinguished_from_corruption() {
         let one = rawdoc! { "_id": 1, "a": "text" }.into_bytes();
         let two = [one.clone(), one.clone()].concat();
         assert_eq!(read(&two).ok(), Some(2));

@@ -67,14 +67,14 @@ mod tests {
     }
 
     #[test]
-    fn long_names_fit_a_file() {
+    fn long_names_are_truncated_to_the_file_name_limit() {
         let name = escaped(&"ä".repeat(100));
         assert_eq!(name.len(), 238);
         assert!(name[208..].starts_with("%24"), "{name}");
     }
 
     #[test]
-    fn no_database_leads_out_of_the_folder() {
+    fn database_names_cannot_escape_the_dump_directory() {
         for database in ["..", "", "a/b", "a.b", "$x"] {
             assert!(database_fault(database).is_some(), "{database}");
         }

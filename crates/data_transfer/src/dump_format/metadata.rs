@@ -37,7 +37,7 @@ impl Metadata {
 
     /// Removes the `version` field from collations, because a server with another collation version
     /// would reject them.
-    pub fn forget_versions(&mut self) {
+    pub fn remove_collation_versions(&mut self) {
         let indexes = self.indexes.iter_mut();
         for described in indexes.chain([&mut self.options]) {
             if let Ok(collation) = described.get_document_mut("collation") {
@@ -128,7 +128,7 @@ impl Metadata {
         }
         // Old dumps include the name of the `create` command in the options.
         metadata.options.remove("create");
-        metadata.forget_versions();
+        metadata.remove_collation_versions();
         Ok(metadata)
     }
 }
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_reads_what_it_writes() {
+    fn metadata_survives_a_round_trip() {
         let metadata = Metadata {
             collection: "people".to_owned(),
             kind: "collection".to_owned(),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn old_and_damaged_files() {
+    fn old_metadata_is_parsed_and_corrupt_metadata_is_rejected() {
         let old = r#"{"options":{"create":"c","size":{"$numberInt":"5"}},"indexes":[{"v":1,"key":{"_id":1},"name":"_id_","ns":"a.c"}]}"#;
         let read = Metadata::parse(old, "c").expect("sound");
         assert_eq!((read.collection.as_str(), read.options.len()), ("c", 1));

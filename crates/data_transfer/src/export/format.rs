@@ -183,8 +183,8 @@ fn calendar_text(time: DateTime) -> Option<String> {
 fn cell(value: &Bson, formulas: &mut Formulas) -> String {
     match value {
         Bson::String(text) | Bson::Symbol(text) => formulas.cell(text),
-        // The `Debug` format always has a point or an exponent, so the value is not imported as an
-        // integer.
+        // The `Debug` format of a finite double always has a point or an exponent, so the value is
+        // not imported as an integer.
         Bson::Double(number) => format!("{number:?}"),
         Bson::Int32(number) => number.to_string(),
         Bson::Int64(number) => number.to_string(),

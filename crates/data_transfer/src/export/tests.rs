@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn tables_keep_text_and_where_it_stands(cells in proptest::collection::vec(("['=@+-]{0,3}[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
+    fn csv_and_tsv_round_trip_text_numbers_and_nested_fields(cells in proptest::collection::vec(("['=@+-]{0,3}[a-z \"\n\r\t,;'ä]{0,6}", any::<i32>(), any::<f64>()), 1..5)) {
         let finite = |number: f64| if number.is_finite() { number } else { 0.5 };
         let documents: Vec<Document> = cells
             .into_iter()
@@ -167,7 +167,7 @@ fn narrowed(value: Bson) -> Bson {
 }
 
 #[test]
-fn tables_hold_what_their_columns_name() {
+fn csv_and_tsv_cells_hold_the_values_at_their_field_paths() {
     let id = ObjectId::parse_str("507f1f77bcf86cd799439011").expect("an id");
     let at = DateTime::from_millis(1_504_339_620_069);
     let documents = [
@@ -214,7 +214,7 @@ fn formulas_stay_text_in_a_spreadsheet() {
 }
 
 #[test]
-fn the_query_is_what_the_flags_say() {
+fn the_find_command_is_built_from_the_flags() {
     let command = |flags: &[&str]| {
         let args = args(flags);
         let fields = args.field_names().expect("names");
@@ -250,7 +250,7 @@ fn the_query_is_what_the_flags_say() {
 }
 
 #[test]
-fn a_file_appears_when_it_is_whole_and_not_before() {
+fn the_output_file_is_replaced_only_when_the_export_finishes() {
     use std::io::Write;
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("x.json");

@@ -7,17 +7,20 @@ use super::inference::Notation;
 use super::position::Position;
 
 const USUAL: &[u8] = b",;\t";
-/// Delimiters that are tried only if none of the usual ones occurs.
+/// Delimiters that are tried only if none of the usual ones splits the first line.
 const RARE: &[u8] = b"|";
-const RECORDS_LOOKED_AT: usize = 20;
+const RECORDS_FOR_DELIMITER: usize = 20;
 /// The number of records that title detection examines; enough to get past a long preamble.
 const RECORDS_FOR_TITLES: usize = 200;
-/// A sample (`start`) longer than this may end in the middle of a record. A shorter sample is the
-/// whole file, because the first buffer holds at least 16 Ki characters.
+/// A sample (`start`) longer than this may end in the middle of a record. A shorter one is assumed
+/// to reach the end of the file, because the first buffer holds at least 16 Ki characters. That
+/// assumption can fail if `--skip-lines` has consumed most of the buffer.
 const CUT_BYTES_MIN: usize = 8 << 10;
 
-/// Returns the delimiter that splits the first lines consistently. `start` is the beginning of the
-/// text, and `columns` the expected number of columns, if known. Fails if the choice is ambiguous.
+/// Returns the candidate delimiter that splits the first line, or a comma if none does. If several
+/// do, exactly one of them must give each of the first records the same number of cells, or the
+/// call fails. `start` is the beginning of the text, and `columns` the required number of cells, if
+/// known.
 pub(super) fn find(
     start: &[u8],
     columns: Option<usize>,
@@ -58,10 +61,13 @@ pub(super) fn find(
     Ok(b',')
 }
 
-/// Rejects a file whose first line is a title rather than the header of the table below it. That is
-/// the case if most lines have another cell count than the first line when split at `chosen`, and
-/// agree on a count when split at some delimiter. `at` is the position of `start` in the file, and
-/// `columns` is the number of fields if the user named them.
+/// Rejects a file whose first line is a title rather than the header of the table below it.
+///
+/// The file is accepted if `chosen` splits most of the later lines into the expected number of
+/// cells, and that number is above one. It is `columns` if the user named the fields, and otherwise
+/// the first line's cell count. Failing that, the first line is a title if a candidate delimiter
+/// splits the later lines into a table whose width differs from the first line's at that delimiter.
+/// `at` is the position of `start` in the file.
 pub(super) fn reject_title(
     start: &[u8],
     chosen: u8,
@@ -133,7 +139,7 @@ fn majority(records: &[Shape]) -> Option<usize> {
 }
 
 fn counts(start: &[u8], delimiter: u8) -> Vec<usize> {
-    let records = shapes(start, delimiter, RECORDS_LOOKED_AT);
+    let records = shapes(start, delimiter, RECORDS_FOR_DELIMITER);
     records.iter().map(|record| record.cells).collect()
 }
 

@@ -147,7 +147,7 @@ impl Watch {
             b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E' => self.number.push(byte),
             _ if !self.number.is_empty() => {
                 let number = std::mem::take(&mut self.number);
-                if self.beyond.is_none() && is_beyond(&number) {
+                if self.beyond.is_none() && exceeds_64_bits(&number) {
                     let text = String::from_utf8_lossy(&number).into_owned();
                     self.beyond = Some((text, line));
                 }
@@ -167,7 +167,7 @@ impl Watch {
 }
 
 /// Whether a number is an integer of more than 64 bits.
-fn is_beyond(number: &[u8]) -> bool {
+fn exceeds_64_bits(number: &[u8]) -> bool {
     let digits = number.strip_prefix(b"-").unwrap_or(number);
     // An integer that overflows `i64` has at least 19 digits.
     digits.len() >= 19

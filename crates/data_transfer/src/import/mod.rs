@@ -246,14 +246,14 @@ fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
         Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
         // The extension `.parquet` is ignored, because a text file may have it. The magic number is
         // ignored if a flag implies CSV, because a header line may start with it.
-        _ => (input.looks_like_parquet() && !args.means_table()).then_some(Format::Parquet),
+        _ => (input.looks_like_parquet() && !args.implies_csv()).then_some(Format::Parquet),
     }
 }
 
 /// Detects the format from the flags and the first character.
 fn format_of_text(args: &ImportOptions, start: &[u8]) -> Result<Format, SourceError> {
     match start.trim_ascii_start().first() {
-        _ if args.means_table() => Ok(Format::Csv),
+        _ if args.implies_csv() => Ok(Format::Csv),
         Some(b'{' | b'[') => Ok(Format::Json),
         None => Ok(Format::Json),
         _ if args.json_array => Ok(Format::Json),

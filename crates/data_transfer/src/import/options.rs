@@ -208,7 +208,7 @@ impl ImportOptions {
     }
 
     /// Whether a flag implies CSV or TSV input.
-    pub(crate) fn means_table(&self) -> bool {
+    pub(crate) fn implies_csv(&self) -> bool {
         self.headerline
             || !self.fields.is_empty()
             || self.field_file.is_some()

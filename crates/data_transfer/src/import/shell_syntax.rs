@@ -30,7 +30,7 @@ const CONSTRUCTORS: &[(&str, Template)] = &[
 ];
 /// The size limit of an unquoted name, a number or a regular expression, which are buffered whole.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-/// Above the JSON parser's own nesting limit.
+/// The nesting limit of the translation. It is higher than the JSON parser's own limit.
 const DEPTH_MAX: usize = 256;
 const OUTPUT_BYTES: usize = 8 << 10;
 

@@ -1,7 +1,7 @@
 //! Decodes a file to UTF-8. A byte order mark selects the encoding; without one it is UTF-8, or
-//! UTF-16 if every other byte is zero. Other encodings require `--encoding`, because a wrong guess
-//! would silently corrupt text. Invalid bytes are an error with their position. Compressed files
-//! and workbooks are rejected too.
+//! UTF-16 if every other one of the first four bytes is zero. Other encodings require `--encoding`,
+//! because a wrong guess would silently corrupt text. Invalid bytes are an error with their
+//! position. Compressed files and workbooks are rejected too.
 
 use std::io::{self, BufRead, Read};
 

@@ -11,7 +11,7 @@ const ACCOUNTS_PER_BATCH: usize = 100;
 
 /// Merges the restored users and roles, and drops the temporary collections. `targets` lists only
 /// the collections that received documents, so a dump without users removes no existing user.
-pub(super) fn take_over(
+pub(super) fn merge_restored_accounts(
     client: &mut Client,
     targets: &[&Target],
     database: &str,
@@ -19,7 +19,7 @@ pub(super) fn take_over(
 ) -> Result<(), TransferError> {
     let is_filled = |collection: &str| {
         let mut targets = targets.iter();
-        targets.any(|it| it.is_about_access() && it.collection == collection)
+        targets.any(|it| it.holds_accounts() && it.collection == collection)
     };
     merge(client, is_filled, database, replaces)
 }

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn indexes_follow_what_becomes_of_them_and_of_their_collections() {
+    fn oplog_commands_update_the_deferred_indexes() {
         let mut indexes = DeferredIndexes::default();
         for (database, collection) in [("a", "c"), ("a", "dropped"), ("a", "new"), ("b", "c")] {
             indexes.add(database, collection, doc! { "name": "old" });

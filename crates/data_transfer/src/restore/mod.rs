@@ -158,7 +158,7 @@ fn restore(
     let mut client = Client::new(&access);
     client.primary()?;
     progress.say("creating collections");
-    if plan.targets.iter().any(Target::is_about_access) {
+    if plan.targets.iter().any(Target::holds_accounts) {
         access::remove(&mut client)?;
     }
     make_collections(&access, plan, dump)?;
@@ -203,7 +203,7 @@ fn restore(
         true => dump.db.as_deref().unwrap_or_default(),
         false => "",
     };
-    access::take_over(&mut client, &filled, of_database, dump.drop)?;
+    access::merge_restored_accounts(&mut client, &filled, of_database, dump.drop)?;
     restored.refused_indexes = create_search_indexes(&mut client, plan)?;
     let mut indexes = DeferredIndexes::default();
     for target in &plan.targets {
@@ -312,7 +312,7 @@ fn make_collections(
 
 fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(), TransferError> {
     let failed = |error: ClientError| TransferError::Failed(format!("{}: {error}", target.name()));
-    if dump.drop && !target.is_about_access() {
+    if dump.drop && !target.holds_accounts() {
         let command = rawdoc! { "drop": &*target.collection };
         client.run(&target.database, &command).map_err(failed)?;
     }

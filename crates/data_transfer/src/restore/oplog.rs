@@ -20,7 +20,7 @@ use crate::progress::{CountingReader, TransferProgress};
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Commands without a client-visible effect, which are skipped.
-const PASSED_OVER: [&str; 4] = [
+const SKIPPED_COMMANDS: [&str; 4] = [
     "startIndexBuild",
     "abortIndexBuild",
     "setMultikeyMetadata",
@@ -170,7 +170,7 @@ impl Replay<'_> {
     ) -> Result<Option<RawDocumentBuf>, TransferError> {
         let command = Document::try_from(object).map_err(|_| malformed(object))?;
         let name = command.keys().next().ok_or_else(|| malformed(object))?;
-        if PASSED_OVER.contains(&name.as_str()) {
+        if SKIPPED_COMMANDS.contains(&name.as_str()) {
             return Ok(None);
         }
         let left = self.indexes.follow(database, command);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_take_effect_where_they_are_committed() {
+    fn transactions_are_applied_at_their_commit_entries() {
         let entries = [
             of_transaction(
                 1,
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_the_old_clusters_own_is_passed_over() {
+    fn no_ops_internal_writes_and_index_builds_are_not_sent() {
         let command = |object: RawDocumentBuf| rawdoc! { "op": "c", "ns": "a.$cmd", "o": object };
         let entries = [
             rawdoc! { "op": "n", "ns": "", "o": { "msg": "x" } },

@@ -46,7 +46,7 @@ impl Target {
     }
 
     /// Whether this is a temporary collection of users or roles.
-    pub fn is_about_access(&self) -> bool {
+    pub fn holds_accounts(&self) -> bool {
         self.database == ADMIN && [NEW_USERS, NEW_ROLES].contains(&&*self.collection)
     }
 }
@@ -94,7 +94,7 @@ impl Plan {
                 list.push(format!("{name}: {problem}"));
                 continue;
             }
-            if let Some(reason) = not_restored(entry) {
+            if let Some(reason) = skip_reason(entry) {
                 plan.left_out.push(format!("{name}: {reason}"));
                 continue;
             }
@@ -144,7 +144,7 @@ impl Plan {
 }
 
 /// Maps users and roles to their temporary collections. Returns `None` for any other entry, and
-/// `Some(None)` for an entry about accounts that is skipped.
+/// `Some(None)` for skipped users or roles, and for the auth schema version.
 fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<Option<Target>> {
     let name = match entry.collection.strip_prefix(OF_DATABASE) {
         Some(name) => name,
@@ -183,7 +183,7 @@ fn time_series_problem(entry: &Entry, args: &RestoreOptions) -> Option<&'static 
 }
 
 /// The reason why an entry is skipped, if any.
-fn not_restored(entry: &Entry) -> Option<&'static str> {
+fn skip_reason(entry: &Entry) -> Option<&'static str> {
     match (entry.database.as_str(), entry.collection.as_str()) {
         ("config" | "local", _) => Some("internal to the source cluster"),
         (_, "system.js") => Some("server-side JavaScript is not supported"),

@@ -20,7 +20,7 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// Bytes read from one file before switching to the next open file.
 const TURN_BYTES: usize = 64 << 10;
 /// Bytes needed to detect the format.
-const LOOK_BYTES: usize = 512;
+const DETECTION_BYTES: usize = 512;
 const BACKUP_MAGIC: &[u8] = b"CSTOREBK";
 
 /// One collection or view of a dump.
@@ -31,7 +31,7 @@ pub(super) struct Entry {
     pub collection: String,
     /// Options and indexes; `None` if the dump has no metadata for the collection.
     pub metadata: Option<Metadata>,
-    /// The collection's `.bson` file; `None` in an archive.
+    /// The collection's `.bson` file; `None` in an archive, or if the entry has only metadata.
     file: Option<PathBuf>,
     pub has_documents: bool,
 }
@@ -256,10 +256,10 @@ fn read_archive<R: Read>(
 fn reader(path: &Path, progress: &TransferProgress) -> Result<Box<dyn Read>, TransferError> {
     let file = File::open(path).map_err(|error| named(path, error.to_string()))?;
     let counted = CountingReader::new(file, progress.clone());
-    unpacked(Box::new(counted)).map_err(|error| named(path, error.to_string()))
+    decompressed(Box::new(counted)).map_err(|error| named(path, error.to_string()))
 }
 
-fn unpacked(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
+fn decompressed(input: Box<dyn Read>) -> io::Result<Box<dyn Read>> {
     let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
     Ok(match input.fill_buf()?.starts_with(&GZIP_MAGIC) {
         true => Box::new(BufReader::with_capacity(
@@ -281,7 +281,7 @@ fn stream(path: &Path) -> Result<Source, TransferError> {
         true => Path::new("standard input"),
         false => path,
     };
-    let archive = unpacked(input)
+    let archive = decompressed(input)
         .map_err(Damage::from)
         .and_then(ArchiveReader::new)
         .map_err(|damage| named(name, damage.to_string()))?;
@@ -513,7 +513,7 @@ pub(super) enum Content {
 /// Detects the format of a file from its first bytes.
 pub(super) fn kind(path: &Path) -> Result<Content, TransferError> {
     let mut start = Vec::new();
-    let mut input = reader(path, &TransferProgress::hidden())?.take(LOOK_BYTES as u64);
+    let mut input = reader(path, &TransferProgress::hidden())?.take(DETECTION_BYTES as u64);
     if let Err(error) = input.read_to_end(&mut start) {
         return Err(named(path, format!("the file is corrupt: {error}")));
     }
@@ -567,7 +567,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_known_by_their_contents() {
+    fn the_file_format_is_detected_from_the_contents() {
         let word = |start: &[u8]| match kind_of(start) {
             Content::Archive => "archive".to_owned(),
             Content::Documents => "documents".to_owned(),

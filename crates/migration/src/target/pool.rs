@@ -1,4 +1,5 @@
-//! Connections to the target's primary, shared between threads, and the translation of their errors.
+//! Connections to the target's primary, shared between threads, and the translation of their
+//! errors.
 
 use std::time::{Duration, Instant};
 

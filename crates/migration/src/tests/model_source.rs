@@ -1,4 +1,4 @@
-//! An in-memory source that keeps its full history, and makes random writes whenever it is read.
+//! An in-memory source that keeps its full history, and may make a random write when it is read.
 
 use std::collections::BTreeMap;
 

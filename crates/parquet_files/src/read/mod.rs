@@ -65,7 +65,7 @@ impl Reader {
         if length < 12 || magic_at(&file, length - 4)? != Some(MAGIC) {
             return Err(Error::Truncated);
         }
-        contained(|| Reader::from_footer(file, length, nulls))
+        catch_panic(|| Reader::from_footer(file, length, nulls))
     }
 
     /// The number of rows, according to the footer.
@@ -76,7 +76,7 @@ impl Reader {
     /// The next row, or `None` at the end. After an error, the reader must be dropped.
     pub fn next_document(&mut self) -> Result<Option<Document>, Error> {
         let row = self.rows_read + 1;
-        contained(|| self.assemble()).map_err(|error| Error::Row(row, Box::new(error)))
+        catch_panic(|| self.assemble()).map_err(|error| Error::Row(row, Box::new(error)))
     }
 
     /// A message for each column that has had a lossy conversion in the rows so far.
@@ -208,7 +208,7 @@ fn check_chunk(chunk: &ColumnChunkMetaData, file_length: u64) -> Result<(), Erro
 
 /// Runs `work` and converts a panic to an error, because some decoders of the `parquet` crate panic
 /// on corrupt input.
-fn contained<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     let undecodable = |_| Err(Error::Corrupt("its data cannot be decoded".to_owned()));
     platform::panics::catch(work).unwrap_or_else(undecodable)
 }

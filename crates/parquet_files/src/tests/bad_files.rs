@@ -15,7 +15,7 @@ fn sample() -> Vec<u8> {
 }
 
 #[test]
-fn other_files_are_rejected_with_the_cause() {
+fn truncated_and_encrypted_files_are_rejected_with_the_cause() {
     let file = sample();
     for length in 0..file.len() {
         let error = read(&file[..length]).expect_err("truncated");
@@ -51,7 +51,7 @@ fn a_changed_byte_gives_an_error_or_all_rows() {
 }
 
 #[test]
-fn the_error_of_the_output_is_passed_on() {
+fn an_output_error_is_propagated() {
     let mut writer = Writer::new(file_of(&[]));
     writer.push(&rawdoc! { "a": 1 }).expect("valid BSON");
     let error = writer.finish(&mut [0_u8; 10][..], |_| {});

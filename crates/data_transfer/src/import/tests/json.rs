@@ -8,7 +8,7 @@ use bson::{Binary, Bson, DateTime, Decimal128, JavaScriptCodeWithScope, Regex, T
 use super::*;
 
 #[test]
-fn lines_arrays_and_documents_after_one_another_are_the_same() {
+fn json_lines_arrays_and_concatenated_objects_yield_the_same_documents() {
     let expected = vec![doc! { "a": 1 }, doc! { "b": [1.5, "x", null] }];
     for text in [
         "{\"a\":1}\n{\"b\":[1.5,\"x\",null]}\n",
@@ -32,7 +32,7 @@ fn lines_arrays_and_documents_after_one_another_are_the_same() {
 }
 
 #[test]
-fn each_form_of_extended_json_is_its_type() {
+fn each_extended_json_form_parses_to_its_bson_type() {
     let id = "507f1f77bcf86cd799439011";
     let oid = ObjectId::parse_str(id).expect("an id");
     let bytes = |subtype| {
@@ -148,7 +148,7 @@ fn each_form_of_extended_json_is_its_type() {
 }
 
 #[test]
-fn what_is_no_json_is_refused_by_its_place() {
+fn invalid_json_is_rejected_with_its_position() {
     let refused = |text: &str, words: &[&str]| refused("x.json", text.as_bytes(), &[], words);
     refused("{\"a\":1}\n{\"a\":}", &["line 2, column 6"]);
     refused("[{\"a\":1},\n 5]", &["line 2", "expected an object"]);
@@ -174,7 +174,7 @@ fn what_is_no_json_is_refused_by_its_place() {
 }
 
 #[test]
-fn integers_beyond_64_bits_are_said_once() {
+fn integers_beyond_64_bits_cause_one_warning() {
     let text = "{\"a\":\"99999999999999999999\",\"b\":-9223372036854775808}\n{\"a\":9223372036854775808}\n{\"a\":-99999999999999999999}";
     let (documents, warnings) = import("x.json", text.as_bytes(), &[]).expect("readable");
     assert_eq!(

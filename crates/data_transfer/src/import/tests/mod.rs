@@ -85,7 +85,7 @@ fn refused(name: &str, bytes: &[u8], flags: &[&str], words: &[&str]) {
 }
 
 #[test]
-fn documents_get_an_id_in_front_unless_they_have_one() {
+fn a_missing_id_is_generated_as_the_first_field() {
     let given = with_id(doc! { "a": 1, "_id": 5 });
     assert_eq!(given, doc! { "a": 1, "_id": 5 });
     let made = with_id(doc! { "a": 1 });
@@ -93,7 +93,7 @@ fn documents_get_an_id_in_front_unless_they_have_one() {
 }
 
 #[test]
-fn an_empty_file_replaces_nothing() {
+fn an_empty_file_is_rejected_with_the_drop_flag() {
     assert!(documents("x.json", b"", &[]).is_empty());
     assert!(documents("x.json", b"[]", &["--drop"]).is_empty());
     for empty in [&b""[..], b"\r\n", b"\xef\xbb\xbf"] {
@@ -113,7 +113,7 @@ fn the_collection_is_named_after_the_file() {
 }
 
 #[test]
-fn flags_of_mongoimport_are_taken_by_their_names() {
+fn mongoimport_flag_names_are_accepted() {
     let taken = args(&[
         "-c",
         "c",
@@ -146,18 +146,18 @@ fn flags_of_mongoimport_are_taken_by_their_names() {
 }
 
 #[test]
-fn refused_documents_are_counted_and_shown() {
+fn write_errors_are_counted_and_their_messages_kept() {
     let reply = rawdoc! { "n": 3, "writeErrors": [{ "index": 1, "code": 11000, "errmsg": "E11000 duplicate" }], "ok": 1.0 };
     let expected = crate::senders::Totals {
         written: 3,
         failed: 1,
         failures: vec!["E11000 duplicate".to_owned()],
     };
-    assert_eq!(crate::senders::judge(&reply), expected);
+    assert_eq!(crate::senders::totals_of_reply(&reply), expected);
 }
 
 #[test]
-fn statements_select_by_the_fields_that_are_named() {
+fn statements_filter_on_the_upsert_fields() {
     let of = |flags: &[&str], document: Document| {
         let mut all = vec!["x.json"];
         all.extend(flags);

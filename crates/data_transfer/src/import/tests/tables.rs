@@ -26,7 +26,7 @@ fn names_come_from_the_first_line_and_types_from_the_values() {
 }
 
 #[test]
-fn quotes_that_are_not_closed_or_stand_astray_are_refused_by_their_place() {
+fn unterminated_or_stray_quotes_are_rejected_with_their_position() {
     let refused = |text: &str, words: &[&str]| refused("x.csv", text.as_bytes(), &[], words);
     refused(
         "a,b\n1,\"x\n2,y\n3,z\n",
@@ -46,7 +46,7 @@ fn quotes_that_are_not_closed_or_stand_astray_are_refused_by_their_place() {
 }
 
 #[test]
-fn numbers_are_numbers_however_they_are_written() {
+fn numeric_notations_are_inferred_and_lookalikes_stay_text() {
     let doubles = [
         ("0.3333333333333333", 0.333_333_333_333_333_3),
         ("0.30000000000000004", 0.300_000_000_000_000_04),
@@ -106,7 +106,7 @@ fn a_column_of_codes_is_text_throughout() {
 }
 
 #[test]
-fn a_column_of_several_types_is_said() {
+fn a_column_of_mixed_types_causes_a_warning() {
     let (documents, warnings) = import("x.csv", b"n,b\n5,x\nn/a,y\n", &[]).expect("readable");
     assert_eq!(
         documents,
@@ -135,7 +135,7 @@ fn documents_of(text: &str, flags: &[&str]) -> Vec<Document> {
 }
 
 #[test]
-fn delimiters_are_found_out_from_the_first_lines() {
+fn the_delimiter_is_detected_from_the_first_lines() {
     let expected = [
         doc! { "name": "A, B", "n": 1 },
         doc! { "name": "C", "n": 2 },
@@ -184,7 +184,7 @@ fn delimiters_are_found_out_from_the_first_lines() {
 }
 
 #[test]
-fn blanks_around_names_and_before_values_do_not_count() {
+fn whitespace_around_names_and_before_values_is_ignored() {
     assert_eq!(
         csv("_id, name , n\n1, \"A, B\", 2\n"),
         [doc! { "_id": 1, "name": "A, B", "n": 2 }]
@@ -192,7 +192,7 @@ fn blanks_around_names_and_before_values_do_not_count() {
 }
 
 #[test]
-fn names_that_exclude_one_another_are_refused() {
+fn conflicting_or_missing_column_names_are_rejected() {
     let refused = |text: &str, words: &[&str]| refused("x.csv", text.as_bytes(), &[], words);
     refused("a,b,a\n1,2,3\n", &["line 1", "duplicate column name \"a\""]);
     refused("a.b,a\n1,2\n", &["line 1", "\"a\"", "\"a.b\"", "conflict"]);
@@ -206,7 +206,7 @@ fn names_that_exclude_one_another_are_refused() {
 }
 
 #[test]
-fn blank_lines_and_columns_of_spreadsheets_do_not_count() {
+fn blank_lines_and_empty_unnamed_columns_are_ignored() {
     assert_eq!(
         csv("a,b,,\n1,2,,\n\n,,,\n3,4\n,,,\n"),
         [doc! { "a": 1, "b": 2 }, doc! { "a": 3, "b": 4 }]
@@ -215,7 +215,7 @@ fn blank_lines_and_columns_of_spreadsheets_do_not_count() {
 }
 
 #[test]
-fn any_encoding_that_a_file_declares_is_read() {
+fn unicode_encodings_are_detected_and_others_need_the_encoding_flag() {
     let text = "name,n\r\nMüller €,1\r\n";
     let expected = vec![doc! { "name": "Müller €", "n": 1 }];
     let marked = format!("\u{feff}{text}");
@@ -243,7 +243,7 @@ fn any_encoding_that_a_file_declares_is_read() {
 }
 
 #[test]
-fn any_line_ends_are_read() {
+fn lf_crlf_and_cr_line_endings_are_accepted() {
     for end in ["\n", "\r\n", "\r"] {
         let text = ["a,b", "1,\"x\ny\"", "2,z"].join(end);
         let expected = [doc! { "a": 1, "b": "x\ny" }, doc! { "a": 2, "b": "z" }];
@@ -253,7 +253,7 @@ fn any_line_ends_are_read() {
 }
 
 #[test]
-fn a_value_across_the_buffer_is_whole() {
+fn a_value_that_spans_read_buffers_is_intact() {
     let long = "ä".repeat(100_000);
     assert_eq!(
         csv(&format!("a,b\n{long},\"{long}\"\n")),
@@ -262,7 +262,7 @@ fn a_value_across_the_buffer_is_whole() {
 }
 
 #[test]
-fn columns_have_the_types_that_are_given() {
+fn declared_column_types_and_parse_grace_are_applied() {
     let head = "zip.string(),i.int64(),d.decimal(),on.date(2006-01-02 15:04),at.date_ms(dd.MM.yyyy),\
         o.date_oracle(YYYY-MM-DD HH24:MI:SS),b.binary(hex),t.boolean(),x.y.double(),auto";
     let row = "08001,5,1.50,2024-02-03 04:05,03.02.2024,2024-02-03 04:05:06,0aFF,1,5,7";
@@ -324,7 +324,7 @@ fn columns_have_the_types_that_are_given() {
 }
 
 #[test]
-fn positions_in_names_make_arrays_when_asked() {
+fn array_index_fields_become_arrays_only_with_the_flag() {
     let flags = ["--useArrayIndexFields"];
     let read = documents_of("a.1,a.0,b.0.c,b.1.c\n1,2,3,4\n", &flags);
     assert_eq!(read, [doc! { "a": [2, 1], "b": [{ "c": 3 }, { "c": 4 }] }]);
@@ -334,7 +334,7 @@ fn positions_in_names_make_arrays_when_asked() {
 }
 
 #[test]
-fn flags_change_what_is_read() {
+fn field_delimiter_and_type_flags_override_the_defaults() {
     let flags = ["--fields", "a,b,c", "--delimiter", ";", "--ignore-blanks"];
     assert_eq!(documents_of("1;;x\n", &flags), [doc! { "a": 1, "c": "x" }]);
     let flags = ["--fields", "a,b", "--headerline", "--no-type-inference"];

@@ -67,7 +67,7 @@ async fn answer(
             return Ok(());
         }
     }
-    let may_see_all = shows_token(&request, diagnostics.settings.admin_token.as_deref());
+    let may_see_all = has_valid_token(&request, diagnostics.settings.admin_token.as_deref());
     let line = request
         .split(|byte| *byte == b'\r')
         .next()
@@ -149,7 +149,7 @@ impl Response {
 }
 
 /// Whether the request has the token in `Authorization: Bearer`, or no token is required.
-fn shows_token(request: &[u8], token: Option<&str>) -> bool {
+fn has_valid_token(request: &[u8], token: Option<&str>) -> bool {
     let Some(token) = token else {
         return true;
     };

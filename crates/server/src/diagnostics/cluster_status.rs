@@ -139,7 +139,7 @@ pub(super) fn answer_member(diagnostics: &Diagnostics) -> Result<Vec<u8>, String
 fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
     let mut answer = bson::doc! { "cluster_id": cluster };
     answer.extend(bson::serialize_to_document(own).map_err(|error| error.to_string())?);
-    for field in MemberStatus::OF_THE_ASKER {
+    for field in MemberStatus::REQUESTER_FIELDS {
         answer.remove(field);
     }
     answer.to_vec().map_err(|error| error.to_string())
@@ -147,7 +147,7 @@ fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
 
 /// Decodes a status response and merges it with the `recorded` status. Fails if the response is
 /// malformed or from another cluster.
-fn believe(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
+fn decode_response(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
     let malformed = |_| "malformed response".to_owned();
     let answer = Document::from_reader(answer).map_err(malformed)?;
     let theirs = answer.get_str("cluster_id").unwrap_or_default();
@@ -202,7 +202,7 @@ pub(crate) async fn collect(diagnostics: &Arc<Diagnostics>) -> Vec<MemberStatus>
                     node.ask_peer(peer, MEMBER_REPORT, &[], ANSWER_TIMEOUT)
                 };
                 answer
-                    .and_then(|answer| believe(&recorded, &answer, &cluster))
+                    .and_then(|answer| decode_response(&recorded, &answer, &cluster))
                     .unwrap_or_else(|error| MemberStatus {
                         error: Some(error),
                         ..recorded
@@ -240,7 +240,7 @@ mod tests {
     use bson::doc;
 
     #[test]
-    fn a_member_hears_what_another_says_of_itself() {
+    fn a_status_response_is_merged_with_the_membership_unless_from_another_cluster() {
         let said = MemberStatus {
             id: 7,
             role: "learner".to_owned(),
@@ -255,14 +255,14 @@ mod tests {
             peer_listen: "b:1".to_owned(),
             ..MemberStatus::default()
         };
-        let heard = believe(&recorded, &answer, "c").expect("believed");
+        let heard = decode_response(&recorded, &answer, "c").expect("believed");
         let expected = MemberStatus {
             id: 2,
             peer_listen: "b:1".to_owned(),
             ..said
         };
         assert_eq!(heard, expected);
-        let other = believe(&recorded, &answer, "d").expect_err("another cluster");
+        let other = decode_response(&recorded, &answer, "d").expect_err("another cluster");
         assert_eq!(other, "the node at b:1 belongs to another cluster (c)");
     }
 
@@ -298,7 +298,7 @@ mod tests {
         let known: Vec<&str> = known.split(' ').collect();
         let mut names: Vec<&str> = answer.keys().map(String::as_str).collect();
         assert!(
-            MemberStatus::OF_THE_ASKER
+            MemberStatus::REQUESTER_FIELDS
                 .iter()
                 .all(|name| !names.contains(name))
         );

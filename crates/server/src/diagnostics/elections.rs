@@ -151,7 +151,7 @@ mod tests {
     use crate::mongo_wire::tests::status;
 
     #[test]
-    fn counts_from_the_first_question_to_the_first_commit() {
+    fn an_election_is_timed_from_the_first_pre_vote_to_the_first_commit() {
         let elections = Elections::default();
         let start = Instant::now();
         let after = |ms| start + Duration::from_millis(ms);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_asked_to_take_over_needs_no_timeout() {
+    fn a_leadership_transfer_is_not_counted_as_an_election_timeout() {
         let elections = Elections::default();
         let now = Instant::now();
         for (role, term, writable) in [

@@ -70,11 +70,11 @@ impl Excerpt {
     /// Decodes the prefix. An incomplete command ends with `$truncated: true`.
     pub(crate) fn document(&self) -> Document {
         let (body, sequence) = self.bytes.split_at(self.body_bytes);
-        let mut document = readable(body).0;
+        let mut document = decode_prefix(body).0;
         let mut members = Vec::new();
         let mut rest = sequence;
         while !rest.is_empty() {
-            let (member, length) = readable(rest);
+            let (member, length) = decode_prefix(rest);
             members.push(member.into());
             rest = rest.get(length..).unwrap_or_default();
         }
@@ -125,9 +125,9 @@ fn whole(request: &Request<'_>) -> Option<Document> {
 
 /// Decodes as much as possible of the document at the start of `bytes`. Also returns the length of
 /// the document before truncation.
-fn readable(bytes: &[u8]) -> (Document, usize) {
+fn decode_prefix(bytes: &[u8]) -> (Document, usize) {
     let mut mended = Vec::with_capacity(bytes.len() + 64);
-    mend(bytes, &mut mended);
+    repair_document(bytes, &mut mended);
     let document = RawDocument::from_bytes(&mended)
         .ok()
         .and_then(|document| Document::try_from(document).ok());
@@ -136,7 +136,7 @@ fn readable(bytes: &[u8]) -> (Document, usize) {
 }
 
 /// Copies the possibly truncated document at the start of `input` to `output`, as valid BSON.
-fn mend(input: &[u8], output: &mut Vec<u8>) {
+fn repair_document(input: &[u8], output: &mut Vec<u8>) {
     let begin = output.len();
     output.extend_from_slice(&[0; LENGTH_BYTES]);
     let mut rest = input.get(LENGTH_BYTES..).unwrap_or_default();
@@ -152,7 +152,7 @@ fn mend(input: &[u8], output: &mut Vec<u8>) {
                 rest = &value[length..];
             }
             _ => {
-                mend_value(kind, head, value, output);
+                repair_value(kind, head, value, output);
                 break;
             }
         }
@@ -164,14 +164,14 @@ fn mend(input: &[u8], output: &mut Vec<u8>) {
 
 /// Copies an element with a truncated value. Documents, arrays and strings are shortened; other
 /// types are omitted.
-fn mend_value(kind: u8, head: &[u8], value: &[u8], output: &mut Vec<u8>) {
+fn repair_value(kind: u8, head: &[u8], value: &[u8], output: &mut Vec<u8>) {
     let Some(beginning) = value.get(LENGTH_BYTES..) else {
         return;
     };
     match kind {
         0x03 | 0x04 => {
             output.extend_from_slice(head);
-            mend(value, output);
+            repair_document(value, output);
         }
         0x02 => {
             let length = match std::str::from_utf8(beginning) {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_command_is_told_whole() {
+    fn a_short_command_is_not_truncated() {
         let command = doc! {
             "find": "c", "filter": {"a": {"$in": [1, 2.5, i64::MAX, "x", null, true]}},
             "when": bson::DateTime::from_millis(7), "id": bson::oid::ObjectId::from_bytes([7; 12]),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_command_is_cut_where_it_is_long() {
+    fn a_long_command_is_truncated_inside_its_long_value() {
         let numbers: Vec<i32> = (0..10_000).collect();
         let told = taken(&doc! {"find": "c", "filter": {"a": {"$in": numbers}}, "limit": 3});
         let list = told.get_document("filter").expect("begun");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn wherever_it_is_cut_it_can_be_read() {
+    fn an_excerpt_decodes_at_any_truncation_point() {
         let value = doc! {"a": [1, {"b": "text"}, 2.5], "like": bson::Regex {
             pattern: bson::raw::cstr!("^a").into(), options: bson::raw::cstr!("i").into(),
         }};

@@ -17,7 +17,7 @@ use parking_lot::RwLock;
 use crate::command_entry::{Access, Class, Entry};
 use crate::request::{Request, bounded_name};
 
-/// Maximum number of collections with their own histograms, which take at most 5 MB. Further
+/// Maximum number of collections with their own histograms, which take about 7 MB. Further
 /// collections count only towards the total.
 const COLLECTIONS_MAX: usize = 4_096;
 
@@ -308,7 +308,7 @@ impl Histogram {
             fields.open_array("histogram");
             for (class, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
                 fields.push_open_document();
-                fields.i64("micros", number(least_of(class)));
+                fields.i64("micros", number(lower_bound_of(class)));
                 fields.i64("count", number(*count));
                 fields.close();
             }
@@ -332,7 +332,7 @@ fn class_of(micros: u64) -> usize {
 }
 
 /// The lower bound of a bucket, in microseconds.
-fn least_of(class: usize) -> u64 {
+fn lower_bound_of(class: usize) -> u64 {
     let (start, end) = (SPLIT.start as usize, SPLIT.end as usize);
     match class {
         0 => 0,
@@ -350,8 +350,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_follow_one_another_without_a_gap() {
-        let bounds: Vec<u64> = (0..CLASSES).map(least_of).collect();
+    fn histogram_buckets_are_contiguous() {
+        let bounds: Vec<u64> = (0..CLASSES).map(lower_bound_of).collect();
         assert_eq!(bounds[..4], [0, 2, 4, 8]);
         assert_eq!(bounds[10..16], [1_024, 2_048, 3_072, 4_096, 6_144, 8_192]);
         assert_eq!(bounds[CLASSES - 1], 1 << 40);

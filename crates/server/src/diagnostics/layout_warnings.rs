@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unsatisfiable_mode_and_a_learner_without_a_seat_are_reported() {
+    fn an_unsatisfiable_mode_and_a_learner_beyond_the_voter_limit_are_reported() {
         let three = |it: &mut MemberContext| {
             it.write_concern_modes.add("all=region:3").expect("valid");
         };

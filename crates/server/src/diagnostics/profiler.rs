@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_keeps_the_newest_operations_in_its_bytes() {
+    fn a_profile_keeps_the_newest_operations_within_its_size_limit() {
         let mut profile = Profile::new(100);
         let operation = |number: i32| rawdoc! { "n": number, "text": "x".repeat(20) };
         let bytes = operation(0).as_bytes().len() as u64;

@@ -95,16 +95,16 @@ impl SlowLog {
             Ok(slow_ms) => elapsed > Duration::from_millis(slow_ms),
             Err(_) => true,
         };
-        slow && self.is_drawn()
+        slow && self.is_sampled()
     }
 
-    fn tells_of(&self, part: Part, is_chosen: impl FnOnce() -> bool) -> bool {
+    fn should_log(&self, part: Part, is_chosen: impl FnOnce() -> bool) -> bool {
         let levels = self.log.levels();
         levels.lets_through(part, Severity::Info)
             && (levels.lets_through(part, Severity::Debug) || is_chosen())
     }
 
-    fn is_drawn(&self) -> bool {
+    fn is_sampled(&self) -> bool {
         let rate = self.sample_rate();
         // `RandomState` has random keys, so hashing a constant yields a random number in 0..1.
         let drawn = || (RandomState::new().hash_one(0) >> 11) as f64 / (1_u64 << 53) as f64;
@@ -113,7 +113,7 @@ impl SlowLog {
 
     /// Logs a command if `is_chosen` returns true, or if the log level is debug.
     pub(crate) fn note(&self, ended: &EndedCommand<'_>, is_chosen: impl FnOnce() -> bool) {
-        if self.tells_of(Part::Command, is_chosen)
+        if self.should_log(Part::Command, is_chosen)
             && let Some(line) = self.write(|| line(ended))
             && !ended.command.class.is_polled()
         {
@@ -129,7 +129,7 @@ impl SlowLog {
         open: Duration,
         operations: &Operations,
     ) {
-        if self.tells_of(Part::Transaction, || self.is_chosen(open)) {
+        if self.should_log(Part::Transaction, || self.is_chosen(open)) {
             self.write(|| transaction_line(transaction, outcome, open, operations));
         }
     }
@@ -238,7 +238,7 @@ mod tests {
     use crate::program_log::{Levels, LogFormat};
 
     #[test]
-    fn lines_beyond_a_second_s_share_are_counted_instead_of_written() {
+    fn lines_over_the_rate_limit_are_counted_instead_of_written() {
         let mut written = LineLimit::default();
         for _ in 0..LINES_PER_SECOND_MAX {
             assert_eq!(written.admit(5_000), Some(0));

@@ -180,7 +180,7 @@ impl ProgramLog {
         if notice.severity <= Severity::Warning && !kept.is_started {
             keep(&mut kept.warnings, json.clone(), HAPPENINGS_MAX);
         }
-        if notice.severity <= Severity::Info && tells_of_the_cluster(notice.part) {
+        if notice.severity <= Severity::Info && is_cluster_component(notice.part) {
             let notice = notice.clone();
             keep(
                 &mut kept.happenings,
@@ -243,7 +243,7 @@ fn keep<T>(kept: &mut VecDeque<T>, one: T, most: usize) {
     kept.push_back(one);
 }
 
-fn tells_of_the_cluster(part: Part) -> bool {
+fn is_cluster_component(part: Part) -> bool {
     matches!(part, Part::Election | Part::Replication | Part::Storage)
 }
 

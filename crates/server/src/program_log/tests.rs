@@ -44,7 +44,7 @@ fn a_line_of_json_has_mongodbs_fields() {
 }
 
 #[test]
-fn levels_are_those_of_the_part_or_of_all() {
+fn a_component_uses_its_own_level_or_inherits_one() {
     let written = |options: &[&str]| {
         let (log, written) = log_with(LogFormat::Text, options);
         let notices = log.notices();
@@ -65,7 +65,7 @@ fn levels_are_those_of_the_part_or_of_all() {
 }
 
 #[test]
-fn what_is_no_level_is_named() {
+fn an_unknown_level_or_component_is_named_in_the_error() {
     let said = |text: &str| text.parse::<LevelOption>().expect_err("wrong").to_string();
     assert!(said("loud").starts_with("unknown log level \"loud\"; expected error"));
     assert!(said("6").starts_with("unknown log level \"6\""));
@@ -73,7 +73,7 @@ fn what_is_no_level_is_named() {
 }
 
 #[test]
-fn the_latest_lines_are_kept_and_happenings_outlive_them() {
+fn the_latest_lines_are_kept_and_cluster_events_outlive_them() {
     let (log, _) = log_with(LogFormat::Text, &[]);
     let notices = log.notices();
     notices.warn(Part::Storage, "at the start");

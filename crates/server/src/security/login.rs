@@ -25,7 +25,7 @@ const FAILURES_FREE: u32 = 3;
 const PENALTY: Duration = Duration::from_millis(100);
 const PENALTY_MAX: Duration = Duration::from_secs(5);
 /// An address's failure count is reset after this long without a failure.
-const FORGIVEN_AFTER: Duration = Duration::from_secs(300);
+const FAILURES_RESET_AFTER: Duration = Duration::from_secs(300);
 /// The number of tracked addresses at which expired ones are purged.
 const ADDRESSES_MAX: usize = 10_000;
 
@@ -33,8 +33,8 @@ const ADDRESSES_MAX: usize = 10_000;
 /// number, and those from all addresses half of the limit, so that clients without credentials
 /// cannot lock others out. The share must allow for drivers, which monitor each member with two
 /// connections that never authenticate.
-const OF_ONE_STRANGER: usize = 10;
-const STRANGERS_MIN: usize = 64;
+const UNAUTHENTICATED_SHARE_DIVISOR: usize = 10;
+const UNAUTHENTICATED_LIMIT_MIN: usize = 64;
 
 /// The reply to one step of a SASL conversation.
 pub(crate) struct Step {
@@ -72,8 +72,8 @@ impl Logins {
         let mut strangers = self.strangers.lock();
         let all: usize = strangers.values().sum();
         let own = strangers.entry(address).or_default();
-        let is_admitted = *own < (connections_max / OF_ONE_STRANGER).max(STRANGERS_MIN)
-            && all < (connections_max / 2).max(STRANGERS_MIN);
+        let is_admitted = *own < (connections_max / UNAUTHENTICATED_SHARE_DIVISOR).max(UNAUTHENTICATED_LIMIT_MIN)
+            && all < (connections_max / 2).max(UNAUTHENTICATED_LIMIT_MIN);
         match is_admitted {
             true => *own += 1,
             false if *own == 0 => drop(strangers.remove(&address)),
@@ -98,10 +98,10 @@ impl Logins {
         let now = Instant::now();
         let mut failures = self.failures.lock();
         if failures.len() >= ADDRESSES_MAX {
-            failures.retain(|_, (_, last)| now - *last < FORGIVEN_AFTER);
+            failures.retain(|_, (_, last)| now - *last < FAILURES_RESET_AFTER);
         }
         let (count, last) = failures.entry(address).or_insert((0, now));
-        if now - *last >= FORGIVEN_AFTER {
+        if now - *last >= FAILURES_RESET_AFTER {
             *count = 0;
         }
         (*count, *last) = (count.saturating_add(1), now);
@@ -112,16 +112,16 @@ impl Logins {
         }
     }
 
-    fn forgive(&self, address: IpAddr) {
+    fn reset_failures(&self, address: IpAddr) {
         self.failures.lock().remove(&address);
     }
 }
 
 /// How long a login waits for this member to catch up with the leader. Applying a long log takes
 /// time, but drivers give up on a new connection after 10 s.
-const LATEST_USERS_PATIENCE: Duration = Duration::from_secs(8);
-/// Replaces `LATEST_USERS_PATIENCE` while no leader is known.
-const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
+const LATEST_USERS_TIMEOUT: Duration = Duration::from_secs(8);
+/// Replaces `LATEST_USERS_TIMEOUT` while no leader is known.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until this member's users are as current as the leader's. Otherwise a member that has just
 /// started or been elected could reject a valid user, and a password change would not take effect
@@ -129,8 +129,8 @@ const LEADERLESS_PATIENCE: Duration = Duration::from_secs(1);
 /// about a user.
 pub(crate) async fn know_latest_users(database: &Database) {
     let patience = match database.view().primary {
-        Some(_) => LATEST_USERS_PATIENCE,
-        None => LEADERLESS_PATIENCE,
+        Some(_) => LATEST_USERS_TIMEOUT,
+        None => LEADERLESS_TIMEOUT,
     };
     let give_up = tokio::time::Instant::now() + patience;
     let confirmed = read_point::confirm(database, true, Some(give_up.into()));
@@ -350,7 +350,7 @@ pub(crate) fn release(subject: Subject<'_>) {
 
 /// Completes a successful authentication.
 pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
-    subject.security.logins.forgive(subject.identity.peer.ip());
+    subject.security.logins.reset_failures(subject.identity.peer.ip());
     let name = login.name.to_string();
     subject.identity.log_in(login);
     release(subject);
@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn strangers_of_one_address_leave_others_a_way_in() {
+    fn unauthenticated_connections_are_limited_per_address_and_in_total() {
         let logins = Logins::new();
         let address = |last| IpAddr::from(Ipv4Addr::new(10, 0, 0, last));
         let served = |last| {
@@ -398,14 +398,14 @@ mod tests {
     }
 
     #[test]
-    fn wrong_passwords_cost_more_and_more_time() {
+    fn repeated_login_failures_are_delayed_increasingly() {
         let logins = Logins::new();
         let address = IpAddr::from(Ipv4Addr::LOCALHOST);
         let penalties: Vec<Duration> = (0..12).map(|_| logins.penalty(address)).collect();
         assert!(penalties[..3].iter().all(Duration::is_zero));
         assert!(penalties[3..].is_sorted() && penalties[3] >= PENALTY);
         assert_eq!(penalties.last(), Some(&PENALTY_MAX));
-        logins.forgive(address);
+        logins.reset_failures(address);
         assert!(logins.penalty(address).is_zero());
     }
 }

@@ -3,8 +3,9 @@
 //!
 //! This module never interprets a command's arguments. A command whose privileges depend on them
 //! returns a [`Need`] from the same parse that it then executes (`commands::Prepared`). Any other
-//! command states its [`Needs`] in its registry entry. Every command and cursor batch is checked against
-//! the user's current roles, so revocation is immediate. Without `--auth` nothing is checked.
+//! command states its [`Needs`] in its registry entry. Every command and cursor batch is checked
+//! against the user's current roles, so revocation is immediate. Without `--auth` nothing is
+//! checked.
 //!
 //! Cursors record their owner. Sessions do not: their ids are scoped to the user instead
 //! ([`session_of`]), which also isolates each user's transactions and retryable writes.

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn over_loopback_only_this_machine_can_be_asked_for() {
+    fn loopback_requests_must_name_this_machine_in_the_host_header() {
         for (host, expected) in [
             ("127.0.0.1:28017", true),
             ("[::1]:28017", true),

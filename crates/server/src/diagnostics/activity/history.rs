@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::timings::{Counts, Timings};
 
-/// Retention in seconds: 15 minutes, which takes less than 0.5 MB per member.
+/// Retention in seconds: 15 minutes, which typically takes less than 0.5 MB per member.
 pub(super) const SECONDS_MAX: i64 = 900;
 /// Maximum number of members tracked: the cluster size limit, plus some replaced members.
 pub(super) const MEMBERS_MAX: usize = node::MEMBERS_MAX + 8;
 /// If a member's clock steps back by more than this many seconds, its history is reset.
-const SETBACK_MAX: i64 = 5;
+const CLOCK_STEP_BACK_S_MAX: i64 = 5;
 
 /// One member's activity during one second.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -136,7 +136,7 @@ impl Seconds {
 
     fn note(&mut self, sample: Sample) {
         if sample.second <= self.last() {
-            if self.last() - sample.second <= SETBACK_MAX {
+            if self.last() - sample.second <= CLOCK_STEP_BACK_S_MAX {
                 return;
             }
             self.0.clear();
@@ -166,14 +166,14 @@ impl Course {
             (0.95, &mut self.read_p95, &mut self.write_p95),
             (0.99, &mut self.read_p99, &mut self.write_p99),
         ] {
-            of_reads.push(reads.percentile(share).map(to_micros));
-            of_writes.push(writes.percentile(share).map(to_micros));
+            of_reads.push(reads.percentile(share).map(round_to_micros));
+            of_writes.push(writes.percentile(share).map(round_to_micros));
         }
     }
 }
 
 /// Rounds milliseconds to three decimal places, to keep the response short.
-fn to_micros(milliseconds: f64) -> f64 {
+fn round_to_micros(milliseconds: f64) -> f64 {
     (milliseconds * 1_000.0).round() / 1_000.0
 }
 
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn seconds_of_all_members_come_together_and_gaps_stay() {
+    fn samples_of_all_members_are_summed_per_second_and_gaps_are_kept() {
         let mut history = History::default();
         history.note(1, sample(100, 2));
         history.note(1, sample(101, 3));
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_is_forgotten_and_what_is_known_is_not_taken_twice() {
+    fn old_samples_are_evicted_and_duplicates_are_ignored() {
         let mut history = History::default();
         for second in 1..=SECONDS_MAX + 10 {
             history.note(7, sample(second, 1));

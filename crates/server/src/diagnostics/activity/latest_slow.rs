@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_are_kept_and_nothing_of_what_was_asked() {
+    fn the_latest_slow_commands_are_kept_without_their_bodies() {
         let slow = LatestSlow::default();
         for number in 0..KEPT_MAX as i64 + 3 {
             slow.keep(&line(number, &format!("a.{number}"), 200));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn those_alike_are_one_with_the_latest_of_them() {
+    fn similar_slow_commands_are_merged_into_the_latest() {
         let slow = LatestSlow::default();
         for (at, collection, took) in [(1, "a.b", 900), (2, "a.c", 200), (3, "a.b", 300)] {
             slow.keep(&line(at, collection, took));

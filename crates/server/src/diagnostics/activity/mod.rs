@@ -38,7 +38,7 @@ pub(crate) use overview::document;
 /// Identifies a request for an activity report on the peer transport.
 pub(super) const ACTIVITY: u8 = 3;
 /// Seconds between polls of the peers and of the per-collection totals.
-const LOOK_PERIOD: i64 = 5;
+const POLL_PERIOD_S: i64 = 5;
 
 /// This member's activity counters and its view of the peers' activity.
 #[derive(Default)]
@@ -86,7 +86,7 @@ pub(crate) async fn run(diagnostics: Arc<Diagnostics>) {
         tokio::time::sleep(Duration::from_millis(1_002 - into)).await;
         let second = wall_ms().div_euclid(1_000);
         take_sample(&diagnostics, second, &mut shown);
-        if second % LOOK_PERIOD == 0 {
+        if second % POLL_PERIOD_S == 0 {
             diagnostics
                 .activity
                 .collections

@@ -25,7 +25,7 @@ use crate::diagnostics::{Diagnostics, cluster_status, layout_warnings};
 use crate::failure::Failure;
 
 /// How long an overview is cached.
-const FRESH: Duration = Duration::from_millis(500);
+const CACHE_LIFETIME: Duration = Duration::from_millis(500);
 /// Timeout of a request to a peer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// Matching events from two members are merged if they are at most this far apart.
@@ -95,7 +95,7 @@ async fn overview(diagnostics: &Arc<Diagnostics>) -> Arc<Overview> {
     // Concurrent callers wait for the lock and share the result.
     let mut latest = diagnostics.activity.overview.lock().await;
     if let Some((at, overview)) = &*latest
-        && at.elapsed() < FRESH
+        && at.elapsed() < CACHE_LIFETIME
     {
         return overview.clone();
     }
@@ -103,13 +103,13 @@ async fn overview(diagnostics: &Arc<Diagnostics>) -> Arc<Overview> {
         cluster_status::collect(diagnostics),
         ask_all(diagnostics, true)
     );
-    let overview = Arc::new(bring_together(diagnostics, members, reports));
+    let overview = Arc::new(merge_reports(diagnostics, members, reports));
     *latest = Some((Instant::now(), overview.clone()));
     overview
 }
 
-/// Requests every member's report and adds the peers' samples to the history. Omits members that do
-/// not respond or do not support the request.
+/// Requests every peer's report and adds its samples to the history. With `in_full`, also includes
+/// this member's own report. Omits members that do not respond or do not support the request.
 pub(super) async fn ask_all(
     diagnostics: &Arc<Diagnostics>,
     in_full: bool,
@@ -168,7 +168,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
     // shift the samples.
     let ahead = (report.now_ms - wall_ms() + 500).div_euclid(1_000);
     diagnostics.activity.clocks.lock().insert(id, ahead);
-    report.set_back(ahead);
+    report.subtract_clock_offset(ahead);
     let mut history = diagnostics.activity.history.lock();
     for sample in std::mem::take(&mut report.seconds) {
         history.note(id, sample);
@@ -177,7 +177,7 @@ fn ask(diagnostics: &Diagnostics, id: u64, peer: &str, in_full: bool) -> Option<
 }
 
 impl MemberReport {
-    fn set_back(&mut self, seconds: i64) {
+    fn subtract_clock_offset(&mut self, seconds: i64) {
         for sample in &mut self.seconds {
             sample.second -= seconds;
         }
@@ -190,7 +190,7 @@ impl MemberReport {
     }
 }
 
-fn bring_together(
+fn merge_reports(
     diagnostics: &Diagnostics,
     members: Vec<MemberStatus>,
     mut reports: BTreeMap<u64, MemberReport>,
@@ -247,7 +247,7 @@ fn bring_together(
         slow_ms: slow_ms.unwrap_or_default(),
         slow: all.slow,
         collections: sum(all.collections),
-        events: told_once(all.events),
+        events: merge_events(all.events),
         search_indexes: all.search_indexes,
     }
 }
@@ -291,7 +291,7 @@ fn sum(rates: Vec<CollectionRates>) -> Vec<CollectionRates> {
 }
 
 /// Sorts newest first, and merges matching events of several members into one that lists them all.
-fn told_once(mut events: Vec<Event>) -> Vec<Event> {
+fn merge_events(mut events: Vec<Event>) -> Vec<Event> {
     events.sort_by_key(|event| event.at_ms);
     let mut once: Vec<Event> = Vec::new();
     for event in events {
@@ -322,14 +322,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_several_members_tell_stands_there_once() {
+    fn matching_events_of_several_members_are_merged() {
         let event = |at_ms, member, sentence: &str| Event {
             at_ms,
             sentence: sentence.to_owned(),
             members: vec![member],
             ..Event::default()
         };
-        let events = told_once(vec![
+        let events = merge_events(vec![
             event(1_000, 1, "member 2 (h:1) elected leader; failover 9 ms"),
             event(1_000, 1, "member 3 (h:2) is unreachable: reset"),
             event(1_400, 2, "member 2 (h:1) elected leader; failover 12 ms"),
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_member_has_told_is_remembered() {
+    fn the_events_of_an_unreachable_member_are_retained() {
         let report = |sentence: &str| MemberReport {
             connections: 7,
             events: vec![Event {
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collection_s_work_on_all_members_is_one_row() {
+    fn collection_rates_are_summed_over_members() {
         let rates = |namespace: &str, reads, read_ms| CollectionRates {
             namespace: namespace.to_owned(),
             reads,

@@ -76,7 +76,7 @@ impl Counts {
             let count = *count as f64;
             if before + count >= rank {
                 // Interpolate linearly within the bucket.
-                let (least, next) = (least_of(class) as f64, least_of(class + 1) as f64);
+                let (least, next) = (lower_bound_of(class) as f64, lower_bound_of(class + 1) as f64);
                 let place = (rank - before - 0.5) / count;
                 return Some((least + (next - least) * place) / 1_000.0);
             }
@@ -102,7 +102,7 @@ fn class_of(micros: u64) -> usize {
 }
 
 /// The lower bound of a bucket, in microseconds.
-fn least_of(class: usize) -> u64 {
+fn lower_bound_of(class: usize) -> u64 {
     match class {
         0..4 => class as u64,
         _ => (4 + class as u64 % 4) << (class / 4 - 1),
@@ -114,9 +114,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_follow_one_another_without_a_gap() {
+    fn histogram_buckets_are_contiguous() {
         for class in 1..CLASSES {
-            let least = least_of(class);
+            let least = lower_bound_of(class);
             assert_eq!(class_of(least), class, "{least}");
             assert_eq!(class_of(least - 1), class - 1, "{least}");
         }
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_lie_within_an_eighth_of_the_truth() {
+    fn the_percentile_error_is_less_than_one_eighth() {
         let counters = Counters::default();
         for micros in 1..=10_000 {
             counters.add(Duration::from_micros(micros));
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_come_since_adds_up_with_what_others_have() {
+    fn histogram_deltas_can_be_summed() {
         let counters = Counters::default();
         counters.add(Duration::from_micros(100));
         let before = counters.read();

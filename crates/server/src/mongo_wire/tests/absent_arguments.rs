@@ -54,7 +54,7 @@ async fn code(client: &mut TestClient, request: &Document) -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn null_and_undefined_are_as_if_absent() {
+async fn null_and_undefined_arguments_are_treated_as_absent() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let made = doc! { "insert": "c", "documents": [{ "a": 1 }], "$db": "test" };
@@ -105,7 +105,7 @@ async fn null_and_undefined_are_as_if_absent() {
 
 /// Nested options are parsed separately from the command's own fields.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn statements_and_options_of_options_may_say_nothing_too() {
+async fn statements_and_nested_options_accept_null_and_undefined() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let update = doc! {

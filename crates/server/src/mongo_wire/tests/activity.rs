@@ -10,10 +10,10 @@ use super::harness::{TestClient, TestServer};
 use crate::admin_http;
 use crate::diagnostics::activity;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls `cstoreActivity` until the reply satisfies `is_so`.
-async fn activity_that(client: &mut TestClient, is_so: impl Fn(&Document) -> bool) -> Document {
+async fn poll_activity(client: &mut TestClient, is_so: impl Fn(&Document) -> bool) -> Document {
     let asking = async {
         loop {
             let command = doc! {"cstoreActivity": 1, "$db": "admin"};
@@ -25,7 +25,7 @@ async fn activity_that(client: &mut TestClient, is_so: impl Fn(&Document) -> boo
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, asking)
+    tokio::time::timeout(WAIT_TIMEOUT, asking)
         .await
         .expect("in time")
 }
@@ -37,7 +37,7 @@ fn numbers(reply: &Document, column: &str) -> Vec<i64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_and_writes_are_seen_by_second_and_by_collection() {
+async fn reads_and_writes_are_reported_per_second_and_per_collection() {
     let server = TestServer::start().await;
     tokio::spawn(activity::run(server.server.diagnostics.clone()));
     let mut client = server.connect().await;
@@ -46,7 +46,7 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
         client.command(&insert).await;
     }
     client.command(&doc! {"find": "c", "$db": "shop"}).await;
-    let reply = activity_that(&mut client, |reply| {
+    let reply = poll_activity(&mut client, |reply| {
         numbers(reply, "writes").iter().sum::<i64>() == 5
             && numbers(reply, "reads").iter().sum::<i64>() == 1
     })
@@ -77,14 +77,14 @@ async fn reads_and_writes_are_seen_by_second_and_by_collection() {
     };
     tokio::select! {
         () = writing => {}
-        _ = activity_that(&mut client, is_busy) => {}
+        _ = poll_activity(&mut client, is_busy) => {}
     }
     server.stop().await;
 }
 
 /// The values in a slow command may appear in the server log, but not in the activity report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_commands_are_told_without_values_and_only_with_the_token() {
+async fn slow_commands_are_reported_without_values_and_only_with_the_token() {
     let settings = |settings: &mut crate::Settings| {
         settings.slow_ms = -1;
         settings.admin_token = Some("open".to_owned());
@@ -147,7 +147,7 @@ async fn polled_commands_are_logged_but_not_listed_as_slow() {
             .collect()
     };
     let find = Bson::from("find");
-    let reply = activity_that(&mut client, |reply| slow(reply).contains(&find)).await;
+    let reply = poll_activity(&mut client, |reply| slow(reply).contains(&find)).await;
     assert_eq!(slow(&reply), [find]);
     let log = server.slow_lines.lock().join("\n");
     assert!(log.contains("cstoreStatus"), "{log}");
@@ -156,7 +156,7 @@ async fn polled_commands_are_logged_but_not_listed_as_slow() {
 
 /// Time spent waiting for change events does not count towards the slow operation threshold.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn waiting_for_changes_is_no_work() {
+async fn waiting_for_change_events_does_not_count_as_slow() {
     let server = TestServer::start_with(|settings| settings.slow_ms = 300).await;
     let mut client = server.connect().await;
     let watch = doc! {

@@ -24,7 +24,7 @@ pub(super) async fn get_with(address: &str, path: &str, head: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metrics_can_ask_for_a_token_and_health_never_does() {
+async fn metrics_can_require_a_token_but_health_probes_never_do() {
     let ask = |settings: &mut crate::Settings| settings.admin_token = Some("secret".to_owned());
     let server = TestServer::start_with(ask).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

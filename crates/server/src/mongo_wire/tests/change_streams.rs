@@ -14,14 +14,14 @@ use super::harness::{TestClient, TestServer};
 /// Longer than any test, so a `getMore` that waits this long has missed a wakeup.
 const FOREVER_MS: i64 = 600_000;
 /// Timeout for operations that should finish immediately.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command that must succeed.
 async fn run(client: &mut TestClient, mut command: Document) -> Document {
     if !command.contains_key("$db") {
         command.insert("$db", "test");
     }
-    let reply = tokio::time::timeout(PATIENCE, client.command(&command)).await;
+    let reply = tokio::time::timeout(WAIT_TIMEOUT, client.command(&command)).await;
     let reply = reply.unwrap_or_else(|_| panic!("no answer to {command}"));
     assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{command}: {reply}");
     reply
@@ -95,12 +95,12 @@ async fn waiting(client: &mut TestClient, count: usize) -> Vec<i32> {
             }
         }
     };
-    let found = tokio::time::timeout(PATIENCE, asking).await;
+    let found = tokio::time::timeout(WAIT_TIMEOUT, asking).await;
     found.unwrap_or_else(|_| panic!("{count} batches are waited for"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_that_waits_gets_what_another_client_writes() {
+async fn a_waiting_get_more_receives_the_write_of_another_client() {
     let server = TestServer::start().await;
     let (mut writer, mut watcher) = (server.connect().await, server.connect().await);
     let stream = open(&mut watcher, watch("c", doc! {}, 10)).await;
@@ -119,7 +119,7 @@ async fn a_batch_that_waits_gets_what_another_client_writes() {
         doc! { "insert": "c", "documents": [{ "_id": 2 }] },
     )
     .await;
-    let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
+    let reply = tokio::time::timeout(WAIT_TIMEOUT, watcher.reply()).await;
     let batch = Batch::of(&reply.expect("it is told").expect("a reply"));
     assert_eq!(batch.events.len(), 1);
     let key = batch.events[0].get_document("documentKey");
@@ -192,7 +192,7 @@ async fn write_something(client: &mut TestClient, random: &mut u64, number: i32)
 }
 
 /// Drains a stream. Returns its events, and each batch's token with the number of events before it.
-async fn told(
+async fn drain_stream(
     client: &mut TestClient,
     command: Document,
     batch_size: i32,
@@ -217,7 +217,7 @@ async fn told(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_token_of_any_history_tells_exactly_the_rest() {
+async fn resuming_from_any_token_returns_exactly_the_remaining_events() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     for seed in 1..=2 {
@@ -236,9 +236,9 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
             watch(1, options, batch_size)
         };
         let from_start = |batch_size| all_from("startAtOperationTime", start.into(), batch_size);
-        let (all, _) = told(&mut client, from_start(1_000), 1_000).await;
+        let (all, _) = drain_stream(&mut client, from_start(1_000), 1_000).await;
         assert!(all.len() > 40, "seed {seed}: {} events", all.len());
-        let (same, tokens) = told(&mut client, from_start(3), 3).await;
+        let (same, tokens) = drain_stream(&mut client, from_start(3), 3).await;
         assert_eq!(same, all, "seed {seed}");
         let of_events = all.iter().enumerate().map(|(place, event)| {
             let token = event.get_document("_id").expect("a token");
@@ -247,7 +247,7 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
         for (place, token) in tokens.into_iter().chain(of_events) {
             let size = 1 + (platform::splitmix64(&mut random) % 20) as i32;
             let resumed = all_from("resumeAfter", token.clone().into(), size);
-            let (rest, _) = told(&mut client, resumed, size).await;
+            let (rest, _) = drain_stream(&mut client, resumed, size).await;
             assert_eq!(rest, all[place..], "seed {seed}, after {place}: {token}");
         }
     }
@@ -255,7 +255,7 @@ async fn any_token_of_any_history_tells_exactly_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn those_who_wait_hold_up_nobody() {
+async fn waiting_streams_do_not_block_other_clients() {
     // This many watchers would exceed the memory budget if each reserved a full batch.
     const WATCHERS: usize = 100;
     let server = TestServer::start().await;
@@ -282,7 +282,7 @@ async fn those_who_wait_hold_up_nobody() {
     )
     .await;
     for watcher in watchers.iter_mut().skip(1) {
-        let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
+        let reply = tokio::time::timeout(WAIT_TIMEOUT, watcher.reply()).await;
         let batch = Batch::of(&reply.expect("it is told").expect("a reply"));
         assert_eq!(batch.events.len(), 1);
     }
@@ -290,7 +290,7 @@ async fn those_who_wait_hold_up_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_that_waits_ends_when_it_is_killed() {
+async fn a_waiting_get_more_is_interrupted_by_kill_cursors_and_kill_op() {
     let server = TestServer::start().await;
     let (mut client, mut watcher) = (server.connect().await, server.connect().await);
     for (by_cursor, code) in [(true, 237), (false, 11601)] {
@@ -302,7 +302,7 @@ async fn one_that_waits_ends_when_it_is_killed() {
             false => doc! { "killOp": 1, "op": operation, "$db": "admin" },
         };
         run(&mut client, kill).await;
-        let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
+        let reply = tokio::time::timeout(WAIT_TIMEOUT, watcher.reply()).await;
         let reply = reply.expect("it ends").expect("a reply");
         assert_eq!(reply.get_i32("code").ok(), Some(code), "{reply}");
         let reply = watcher.command(&more(&stream, 1)).await;
@@ -312,7 +312,7 @@ async fn one_that_waits_ends_when_it_is_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_ends_after_the_event_that_says_so() {
+async fn a_stream_closes_after_its_invalidate_event() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     run(
@@ -355,7 +355,7 @@ async fn a_stream_ends_after_the_event_that_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_event_too_large_for_a_document_is_told_in_fragments() {
+async fn an_event_too_large_for_a_document_is_split_into_fragments() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let create = doc! { "create": "c", "changeStreamPreAndPostImages": { "enabled": true } };
@@ -393,7 +393,7 @@ async fn an_event_too_large_for_a_document_is_told_in_fragments() {
     let refused = client.command(&more(&first, 1)).await;
     assert_eq!(refused.get_i32("code").ok(), Some(10334));
 
-    let (events, _) = told(&mut client, command(from_start, true), 1).await;
+    let (events, _) = drain_stream(&mut client, command(from_start, true), 1).await;
     let fragments: Vec<&Document> = events
         .iter()
         .filter_map(|event| event.get_document("splitEvent").ok())
@@ -423,7 +423,7 @@ async fn an_event_too_large_for_a_document_is_told_in_fragments() {
     for place in 0..events.len() {
         let token = events[place].get_document("_id").expect("a token");
         let resumed = command(doc! { "resumeAfter": token }, true);
-        let (rest, _) = told(&mut client, resumed, 1).await;
+        let (rest, _) = drain_stream(&mut client, resumed, 1).await;
         assert_eq!(rest, events[place + 1..], "after {place}");
     }
     let token = events[1].get_document("_id").expect("a token");
@@ -435,7 +435,7 @@ async fn an_event_too_large_for_a_document_is_told_in_fragments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_of_day_begins_a_stream_too() {
+async fn a_stream_can_start_at_a_wall_clock_time() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     run(

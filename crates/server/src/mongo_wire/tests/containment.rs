@@ -1,4 +1,5 @@
-//! A fault fails only the command that encounters it.
+//! A corrupt document, an oversized value, a long evaluation or a panic affects only the command
+//! that encounters it.
 
 use std::pin::pin;
 
@@ -11,7 +12,7 @@ use crate::mongo_wire::dispatch;
 
 /// Earlier versions could store a field name with a null byte, if the name came from a string.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_document_that_is_no_valid_bson_is_named_by_whoever_meets_it() {
+async fn find_and_validate_report_the_id_of_a_stored_document_with_invalid_bson() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let insert = doc! { "insert": "c", "documents": [{ "_id": 1 }, { "_id": 3 }], "$db": "test" };
@@ -156,7 +157,7 @@ async fn values_longer_than_any_key_are_searched_for() {
 
 /// A long evaluation within a single document also checks for interruption.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_limit_ends_one_long_evaluation() {
+async fn max_time_ms_interrupts_a_long_evaluation_of_one_document() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     client
@@ -204,9 +205,9 @@ async fn a_time_limit_ends_one_long_evaluation() {
     server.stop().await;
 }
 
-/// A panic is logged without the command's data, and its memory is released.
+/// A panic is logged without the command's data, and the command's reserved memory is released.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_ends_its_command_alone() {
+async fn a_panic_fails_only_its_own_command() {
     let server = TestServer::start().await;
     let blocking = containment::blocking(&server.server.database, "a question", || {
         panic!("{}", "a secret".to_owned())

@@ -54,7 +54,7 @@ async fn next(client: &mut TestClient, cursor: &Document) -> Result<usize, (i32,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cursor_ends_with_what_it_reads() {
+async fn a_cursor_fails_if_its_collection_or_index_is_dropped_or_renamed() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let all = || doc! { "find": "c", "batchSize": 2, "$db": "ends" };
@@ -115,7 +115,7 @@ async fn a_cursor_ends_with_what_it_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn distinct_gives_values_as_they_sort() {
+async fn distinct_returns_values_in_sort_order() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let values = [

@@ -226,7 +226,7 @@ const LONG: &[(&str, Build)] = &[
 
 /// Resets the test documents. The collection `one` has a single document, because nested lookups
 /// would otherwise take exponential time.
-async fn sow(client: &mut TestClient) {
+async fn seed_documents(client: &mut TestClient) {
     let first = doc! { "_id": 1, "a": document(97), "n": 1, "s": "a", "y": [array(96), 2] };
     let second = doc! { "_id": 2, "a": array(98), "y": [] };
     for (collection, documents) in [("c", vec![&first, &second]), ("one", vec![&first])] {
@@ -249,7 +249,7 @@ async fn run() {
     ];
     for (kinds, depths) in [(NESTED, &nested[..]), (LONG, &long[..])] {
         for (kind, build) in kinds {
-            sow(&mut client).await;
+            seed_documents(&mut client).await;
             for levels in depths {
                 // A stack overflow aborts without naming the case, so tracing prints each case
                 // first.
@@ -279,7 +279,7 @@ async fn run() {
 async fn run_sub_pipelines() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    sow(&mut client).await;
+    seed_documents(&mut client).await;
     let unions = |levels: usize, stage: Document, stages: usize| {
         (0..levels).fold(Vec::new(), |inner: Vec<Document>, _| {
             let union = doc! { "$unionWith": { "coll": "one", "pipeline": inner } };
@@ -318,7 +318,7 @@ fn on_server_stack(test: impl Future<Output = ()> + Send + 'static) {
 }
 
 #[test]
-fn what_is_nested_is_answered_or_refused_at_any_depth() {
+fn nested_constructs_get_a_result_or_an_error_at_any_depth() {
     on_server_stack(run());
 }
 

@@ -118,7 +118,7 @@ async fn differs(path: PathBuf) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dialogues_go_as_written() {
+async fn dialogues_match_their_golden_replies() {
     let scripts = std::fs::read_dir(directory()).expect("the scripts");
     // The scripts run concurrently, because each mostly waits for its disk.
     let playing: Vec<_> = scripts

@@ -103,7 +103,7 @@ fn is_ok(reply: &Document) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_it_is_allowed_plain_and_encrypted_clients_are_served_alike() {
+async fn optional_tls_serves_both_plaintext_and_tls_clients() {
     let files = Files::new();
     let server = files.server(false).await;
     assert!(server.connect().await.is_served().await);
@@ -131,7 +131,7 @@ async fn where_it_is_allowed_plain_and_encrypted_clients_are_served_alike() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_refused_is_named_and_the_others_go_on() {
+async fn required_tls_rejects_plaintext_and_bad_certificates_but_serves_valid_ones() {
     let files = Files::new();
     let server = files.server(true).await;
     let mut plain = server.connect().await;
@@ -166,7 +166,7 @@ async fn who_is_refused_is_named_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_certificate_is_shown_to_who_comes_next() {
+async fn a_renewed_certificate_is_presented_to_new_connections() {
     let files = Files::new();
     let server = files.server(true).await;
     let client = files.client(None);
@@ -214,7 +214,7 @@ async fn rotate_certificates_reports_invalid_files_and_loads_valid_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_shows_a_certificate_is_the_user_of_its_name() {
+async fn a_client_certificate_authenticates_the_user_named_by_its_subject() {
     let files = Files::new();
     let server = files.server(false).await;
     let certificate = files.authority.issue("CN=ann,OU=shop,O=clients", &["ann"]);

@@ -41,7 +41,7 @@ async fn find(client: &mut TestClient, filter: Document) -> Vec<Document> {
     documents.cloned().collect()
 }
 
-/// An update of the documents with `_id` 1 that takes much longer than a test.
+/// An update of the document with `_id` 1 that takes much longer than a test.
 fn endless() -> Document {
     let inner = doc! {"$size": {"$range": [0, {"$add": ["$$this", 1_000_000]}]}};
     let sizes = doc! {"$map": {"input": {"$range": [0, "$rounds"]}, "in": inner}};

@@ -17,7 +17,7 @@ async fn server_with_documents(count: i32) -> TestServer {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_follow_by_themselves_until_the_cursor_is_at_its_end() {
+async fn an_exhaust_cursor_streams_batches_until_it_is_exhausted() {
     let server = server_with_documents(7).await;
     let mut client = server.connect().await;
     let first = client
@@ -43,7 +43,7 @@ async fn batches_follow_by_themselves_until_the_cursor_is_at_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_cut_short_is_finished_by_its_retry() {
+async fn a_partially_applied_write_is_completed_by_its_retry() {
     let server = server_with_documents(1).await;
     let mut client = server.connect().await;
     let fail_point = doc! {

@@ -28,7 +28,7 @@ async fn is_closed(client: &mut TestClient) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_that_cannot_be_trusted_close_the_connection() {
+async fn malformed_frames_close_the_connection() {
     let server = TestServer::start().await;
     let mut other = server.connect().await;
     for bytes in [
@@ -60,7 +60,7 @@ async fn frames_that_cannot_be_trusted_close_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_truncated_frame_harms_nobody() {
+async fn a_truncated_frame_does_not_affect_other_clients() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     client.send(&raw(1000, OP_MSG, b"\0\0\0\0")).await;
@@ -72,7 +72,7 @@ async fn a_truncated_frame_harms_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_that_are_no_bson_are_refused_and_the_connection_lives() {
+async fn invalid_bson_is_rejected_and_the_connection_stays_open() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     for body in [
@@ -149,7 +149,7 @@ async fn deep_nesting_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_document_of_17_mebibytes_is_refused_by_name() {
+async fn a_document_of_17_mebibytes_is_rejected_as_too_large() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let large = doc! {"_id": 1, "a": "x".repeat(17 << 20)};
@@ -175,7 +175,7 @@ async fn a_document_of_17_mebibytes_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_never_reads_holds_up_itself_alone() {
+async fn a_client_that_never_reads_blocks_only_itself() {
     let server = TestServer::start().await;
     let mut deaf = server.connect().await;
     let document = doc! {"a": "x".repeat(1 << 20)};

@@ -25,7 +25,7 @@ fn deep(operator: &str, levels: usize) -> Document {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_asks_for_too_much_is_refused_or_answered() {
+async fn excessive_requests_get_a_result_or_an_error() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let long = "a".repeat(100_000);
@@ -97,7 +97,7 @@ async fn what_asks_for_too_much_is_refused_or_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_time_limit_ends_long_work() {
+async fn max_time_ms_interrupts_a_long_pipeline() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let documents: Vec<Document> = (0..300).map(|id| doc! { "_id": id }).collect();
@@ -124,7 +124,7 @@ async fn a_time_limit_ends_long_work() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_fit_in_memory_goes_to_disk_or_is_refused() {
+async fn large_sorts_and_groups_spill_to_disk_or_fail_without_allow_disk_use() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     const DOCUMENTS: i32 = 112;
@@ -202,7 +202,7 @@ async fn what_does_not_fit_in_memory_goes_to_disk_or_is_refused() {
 
 /// The 16 MiB limit applies to returned and stored documents, not to those between stages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_may_be_large_on_their_way() {
+async fn documents_between_stages_may_exceed_the_size_limit() {
     const DOCUMENTS: i32 = 20;
     let server = TestServer::start().await;
     let mut client = server.connect().await;

@@ -73,7 +73,7 @@ async fn a_login_that_began_with_the_old_password_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_revoked_is_revoked_on_open_connections() {
+async fn revocation_applies_to_open_connections_and_cursors() {
     let (server, mut root) = start().await;
     let mut client = writer(&server, &mut root, "ann").await;
     let find = doc! {"find": "c", "$db": "shop"};
@@ -107,7 +107,7 @@ async fn what_is_revoked_is_revoked_on_open_connections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cursors_sessions_and_transactions_are_their_owners() {
+async fn cursors_sessions_and_transactions_are_private_to_their_user() {
     let (server, mut root) = start().await;
     let mut ann = writer(&server, &mut root, "ann").await;
     let mut bob = writer(&server, &mut root, "bob").await;
@@ -153,7 +153,7 @@ async fn cursors_sessions_and_transactions_are_their_owners() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn malformed_and_replayed_messages_end_their_exchange_alone() {
+async fn malformed_and_replayed_sasl_messages_fail_only_their_conversation() {
     let (server, _root) = start().await;
     let mut client = server.connect().await;
     let binary = |bytes: &[u8]| bson::Binary {
@@ -197,7 +197,7 @@ async fn malformed_and_replayed_messages_end_their_exchange_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handshake_begins_only_a_login_that_the_user_can_end() {
+async fn speculative_authentication_is_skipped_if_the_user_lacks_the_mechanism() {
     let (server, mut root) = start().await;
     let mechanisms = bson::bson!(["SCRAM-SHA-1"]);
     let create = doc! {

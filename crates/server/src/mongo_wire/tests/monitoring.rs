@@ -5,14 +5,14 @@ use wire_protocol::frame::{self, EXHAUST_ALLOWED, HEADER_BYTES, MORE_TO_COME, OP
 
 use super::harness::TestServer;
 
-fn without_version(command: Document) -> Document {
+fn on_admin(command: Document) -> Document {
     let mut command = command;
     command.insert("$db", "admin");
     command
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_old_handshake_is_answered_and_nothing_else_comes_that_way() {
+async fn op_query_is_accepted_only_for_the_handshake() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     for (name, expected) in [
@@ -51,10 +51,10 @@ async fn the_old_handshake_is_answered_and_nothing_else_comes_that_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_waiting_hello_is_told_of_a_change_and_then_goes_on_by_itself() {
+async fn a_streaming_hello_reports_a_topology_change_and_keeps_streaming() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    let first = client.command(&without_version(doc! {"hello": 1})).await;
+    let first = client.command(&on_admin(doc! {"hello": 1})).await;
     let version = first
         .get_document("topologyVersion")
         .expect("a version")
@@ -62,7 +62,7 @@ async fn a_waiting_hello_is_told_of_a_change_and_then_goes_on_by_itself() {
     let counter = version.get_i64("counter").expect("a long");
     let waiting = doc! {"hello": 1, "topologyVersion": version, "maxAwaitTimeMS": 600_000};
     client
-        .send_command(&without_version(waiting), EXHAUST_ALLOWED)
+        .send_command(&on_admin(waiting), EXHAUST_ALLOWED)
         .await;
     let mut other = server.connect().await;
     assert!(other.is_served().await, "a waiting hello holds up nobody");
@@ -80,14 +80,14 @@ async fn a_waiting_hello_is_told_of_a_change_and_then_goes_on_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hello_answers_at_once_to_another_process_id_and_refuses_half_a_request() {
+async fn hello_does_not_wait_for_another_process_id_and_rejects_partial_await_options() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let foreign = doc! {"processId": bson::oid::ObjectId::from_bytes([1; 12]), "counter": 99i64};
     let asked = doc! {"hello": 1, "topologyVersion": foreign.clone(), "maxAwaitTimeMS": 600_000};
     assert_eq!(
         client
-            .command(&without_version(asked))
+            .command(&on_admin(asked))
             .await
             .get_f64("ok")
             .ok(),
@@ -99,7 +99,7 @@ async fn hello_answers_at_once_to_another_process_id_and_refuses_half_a_request(
     ] {
         assert_eq!(
             client
-                .command(&without_version(half))
+                .command(&on_admin(half))
                 .await
                 .get_f64("ok")
                 .ok(),
@@ -110,7 +110,7 @@ async fn hello_answers_at_once_to_another_process_id_and_refuses_half_a_request(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_command_that_wants_no_reply_gets_none() {
+async fn a_command_with_more_to_come_gets_no_reply() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let silent =
@@ -126,14 +126,14 @@ async fn a_command_that_wants_no_reply_gets_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fail_point_reaches_a_hello_that_goes_on_by_itself() {
+async fn a_fail_point_applies_to_a_streaming_hello() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
-    let first = client.command(&without_version(doc! {"hello": 1})).await;
+    let first = client.command(&on_admin(doc! {"hello": 1})).await;
     let version = first.get_document("topologyVersion").expect("a version");
     let waiting = doc! {"hello": 1, "topologyVersion": version.clone(), "maxAwaitTimeMS": 10};
     client
-        .send_command(&without_version(waiting), EXHAUST_ALLOWED)
+        .send_command(&on_admin(waiting), EXHAUST_ALLOWED)
         .await;
     let (flags, _) = client.message().await.expect("the first of the stream");
     assert_eq!(flags, MORE_TO_COME);
@@ -143,7 +143,7 @@ async fn a_fail_point_reaches_a_hello_that_goes_on_by_itself() {
         "data": {"failCommands": ["hello"], "errorCode": 91},
     };
     let mut other = server.connect().await;
-    other.command(&without_version(fail_point)).await;
+    other.command(&on_admin(fail_point)).await;
     loop {
         let (flags, reply) = client.message().await.expect("a reply");
         if reply.get_f64("ok").ok() == Some(0.0) {
@@ -157,7 +157,7 @@ async fn a_fail_point_reaches_a_hello_that_goes_on_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_does_not_lead_refuses_a_write_that_would_find_nothing() {
+async fn a_follower_rejects_even_a_write_that_matches_nothing() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let delete = doc! {"delete": "c", "deletes": [{"q": {"a": 1}, "limit": 1}], "$db": "test"};

@@ -9,7 +9,7 @@ use super::harness::{TestClient, TestServer};
 use crate::limits::CLIENT_THREADS_MAX;
 
 /// Timeout for operations that should finish immediately.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A pipeline that is busy for much longer than a test.
 fn endless() -> Document {
@@ -41,7 +41,7 @@ async fn filled() -> (TestServer, TestClient) {
 /// Waits until the `endless` pipeline has a plan, and returns its `currentOp` row.
 async fn found(client: &mut TestClient) -> Document {
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
-    asked_until(client, &asked, |rows| match rows.first() {
+    poll_current_op(client, &asked, |rows| match rows.first() {
         Some(Bson::Document(row)) if row.contains_key("planSummary") => Some(row.clone()),
         _ => None,
     })
@@ -49,7 +49,7 @@ async fn found(client: &mut TestClient) -> Document {
 }
 
 /// Polls `currentOp` until `look` returns a value.
-async fn asked_until<T>(
+async fn poll_current_op<T>(
     client: &mut TestClient,
     asked: &Document,
     look: impl Fn(&bson::Array) -> Option<T>,
@@ -62,13 +62,13 @@ async fn asked_until<T>(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking)
+    tokio::time::timeout(WAIT_TIMEOUT, asking)
         .await
         .expect("what was looked for comes in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_running_command_is_shown_and_really_stops() {
+async fn current_op_lists_a_running_command_and_kill_op_interrupts_it() {
     let (server, mut client) = filled().await;
     let mut busy = server.connect().await;
     busy.send_command(&endless(), 0).await;
@@ -89,7 +89,7 @@ async fn a_running_command_is_shown_and_really_stops() {
     let kill = doc! {"killOp": 1, "op": id, "$db": "admin"};
     let reply = client.command(&kill).await;
     assert_eq!(reply.get_str("info").ok(), Some("attempting to kill op"));
-    let stopped = tokio::time::timeout(PATIENCE, busy.reply());
+    let stopped = tokio::time::timeout(WAIT_TIMEOUT, busy.reply());
     let reply = stopped.await.expect("it stops").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     // The connection stays usable, and killing the stale id has no effect.
@@ -101,7 +101,7 @@ async fn a_running_command_is_shown_and_really_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_killed_batch_takes_its_cursor_along() {
+async fn killing_a_get_more_closes_its_cursor() {
     let (server, mut client) = filled().await;
     let mut busy = server.connect().await;
     let mut slow = endless();
@@ -120,7 +120,7 @@ async fn a_killed_batch_takes_its_cursor_along() {
     client
         .command(&doc! {"killOp": 1, "op": id, "$db": "admin"})
         .await;
-    let stopped = tokio::time::timeout(PATIENCE, busy.reply());
+    let stopped = tokio::time::timeout(WAIT_TIMEOUT, busy.reply());
     let reply = stopped.await.expect("it stops").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     let reply = busy.command(&more).await;
@@ -129,7 +129,7 @@ async fn a_killed_batch_takes_its_cursor_along() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_wait_are_shown_when_asked_for_and_gone_when_they_end() {
+async fn current_op_lists_idle_connections_on_request_until_they_close() {
     let (server, mut client) = filled().await;
     let mut other = server.connect().await;
     other.command(&doc! {"ping": 1, "$db": "admin"}).await;
@@ -138,7 +138,7 @@ async fn connections_that_wait_are_shown_when_asked_for_and_gone_when_they_end()
     assert_eq!(rows(&client.command(&idle(true)).await), 1);
     assert_eq!(rows(&client.command(&idle(false)).await), 0);
     drop(other);
-    asked_until(&mut client, &idle(true), |rows| {
+    poll_current_op(&mut client, &idle(true), |rows| {
         rows.is_empty().then_some(())
     })
     .await;
@@ -165,7 +165,7 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
     let asked = doc! {"currentOp": 1, "secs_remaining": {"$gte": 0}, "$db": "admin"};
     let row = tokio::select! {
         () = building => unreachable!("it never ends"),
-        row = asked_until(&mut client, &asked, |rows| rows.first()?.as_document().cloned()) => row,
+        row = poll_current_op(&mut client, &asked, |rows| rows.first()?.as_document().cloned()) => row,
     };
     let progress = row.get_document("progress").expect("it is reported");
     assert_eq!(progress.get_i64("total").ok(), Some(5_000), "{row}");
@@ -177,7 +177,7 @@ async fn an_index_build_shows_its_progress_and_an_estimate() {
 /// A command that needs a newer feature level must work even before the cluster's first member has
 /// announced its level.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_takes_every_command_from_its_first_moment_on() {
+async fn a_new_cluster_accepts_commands_before_its_feature_level_is_announced() {
     let server = TestServer::found().await;
     let mut client = server.connect().await;
     let index = doc! { "key": { "at": 1 }, "name": "at_1", "expireAfterSeconds": 5 };
@@ -201,12 +201,12 @@ async fn killed(client: &mut TestClient, row: &Document, busy: &mut TestClient) 
     let id = row.get_i32("opid").expect("a number");
     let kill = doc! {"killOp": 1, "op": id, "$db": "admin"};
     client.command(&kill).await;
-    let stopped = tokio::time::timeout(PATIENCE, busy.reply());
+    let stopped = tokio::time::timeout(WAIT_TIMEOUT, busy.reply());
     stopped.await.expect("it stops").expect("a reply")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_killed_statement_takes_its_transaction_along() {
+async fn killing_a_statement_aborts_its_transaction() {
     let (server, mut client) = filled().await;
     let mut busy = server.connect().await;
     let insert = doc! {"insert": "c", "documents": [{"_id": "mine"}], "$db": "test"};
@@ -262,7 +262,7 @@ async fn a_write_that_waits_for_a_transaction_can_be_killed() {
     let mut busy = server.connect().await;
     busy.send_command(&increment("waiting"), 0).await;
     let asked = doc! {"currentOp": 1, "command.comment": "waiting", "$db": "admin"};
-    let row = asked_until(&mut client, &asked, |rows| {
+    let row = poll_current_op(&mut client, &asked, |rows| {
         rows.first()?.as_document().cloned()
     })
     .await;
@@ -282,7 +282,7 @@ async fn a_write_that_waits_for_a_transaction_can_be_killed() {
 /// A fail point delays each insert. A kill that arrives too late has no effect, so the test
 /// retries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn nobody_is_told_to_run_a_killed_transaction_again() {
+async fn a_killed_transaction_gets_no_transient_error_label() {
     let (server, mut client) = filled().await;
     let slow = doc! {"failCommands": ["insert"], "blockConnection": true, "blockTimeMS": 100};
     let block = doc! {
@@ -308,7 +308,7 @@ async fn nobody_is_told_to_run_a_killed_transaction_again() {
         }
         unreachable!("there are more sessions than this takes")
     };
-    let reply = tokio::time::timeout(PATIENCE, killing).await;
+    let reply = tokio::time::timeout(WAIT_TIMEOUT, killing).await;
     let reply = reply.expect("one kill comes in time");
     assert_eq!(reply.get_i32("code").ok(), Some(11601), "{reply}");
     assert!(!reply.contains_key("errorLabels"), "{reply}");
@@ -329,11 +329,11 @@ async fn a_disconnect_interrupts_a_read_but_not_a_write() {
     let mut reader = server.connect().await;
     reader.send_command(&endless(), 0).await;
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "$db": "admin"};
-    asked_until(&mut client, &asked, |rows| (rows.len() == 2).then_some(())).await;
+    poll_current_op(&mut client, &asked, |rows| (rows.len() == 2).then_some(())).await;
     // The server must detect the disconnect even behind unread bytes, such as a TLS close alert.
     reader.send(b"bye").await;
     drop(reader);
-    asked_until(&mut client, &asked, |rows| (rows.len() == 1).then_some(())).await;
+    poll_current_op(&mut client, &asked, |rows| (rows.len() == 1).then_some(())).await;
     assert_eq!(found(&mut client).await.get_i32("opid").ok(), Some(write));
     client
         .command(&doc! {"killOp": 1, "op": write, "$db": "admin"})
@@ -364,7 +364,7 @@ async fn a_client_at_its_thread_limit_does_not_delay_another() {
     let asked = doc! {"currentOp": 1, "command.comment": "endless", "planSummary": {"$exists": true}, "$db": "admin"};
     let mut killed = None;
     for _ in &busy {
-        let running = asked_until(&mut other, &asked, |rows| {
+        let running = poll_current_op(&mut other, &asked, |rows| {
             let ids = rows
                 .iter()
                 .filter_map(|row| row.as_document()?.get_i32("opid").ok());
@@ -405,7 +405,7 @@ async fn a_client_at_its_thread_limit_can_write_and_kill_its_queries() {
             .await;
         busy.reply().await.expect("a reply")
     };
-    let reply = tokio::time::timeout(PATIENCE, recovery)
+    let reply = tokio::time::timeout(WAIT_TIMEOUT, recovery)
         .await
         .expect("not blocked");
     assert_eq!(reply.get_i32("code").ok(), Some(11601));

@@ -1,6 +1,6 @@
-//! Generates `docs/metrics.md` from a server's `/metrics`, and `docs/extension_commands.md` from the
-//! command registry. `CSTORE_ACCEPT=1` rewrites the pages. Review the diff: users' dashboards rely on
-//! the names and types of the metrics.
+//! Generates `docs/metrics.md` from a server's `/metrics`, and `docs/extension_commands.md` from
+//! the command registry. `CSTORE_ACCEPT=1` rewrites the pages. Review the diff: users' dashboards
+//! rely on the names and types of the metrics.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -9,7 +9,7 @@ fn from(range: &str) -> Bson {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_must_meet_the_lists_of_the_user_and_of_all_roles() {
+async fn a_login_must_meet_the_restrictions_of_the_user_and_of_all_roles() {
     let (server, mut root) = start().await;
     let (near, far, none) = (from("127.0.0.0/8"), from("10.0.0.1"), bson!([]));
     for (name, roles, list) in [

@@ -11,7 +11,7 @@ use super::admin_port::get_with;
 use super::harness::{TestClient, TestServer};
 use crate::admin_http;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn run(client: &mut TestClient, mut command: Document) -> Document {
     command.entry("$db".to_owned()).or_insert("test".into());
@@ -87,7 +87,7 @@ async fn an_index_can_be_listed_updated_and_dropped_by_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_disturbs_no_cursor_transaction_or_change_stream() {
+async fn search_index_changes_affect_no_cursor_transaction_or_change_stream() {
     let (server, mut client) = with_documents().await;
     let watch = doc! { "aggregate": "c", "pipeline": [{ "$changeStream": { "showExpandedEvents": true } }], "cursor": {} };
     let stream = succeed(&mut client, watch).await;
@@ -194,7 +194,7 @@ async fn a_search_index_becomes_queryable() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, waiting)
+    tokio::time::timeout(WAIT_TIMEOUT, waiting)
         .await
         .expect("it is built");
     server.stop().await;

@@ -13,7 +13,7 @@ use super::harness::{TestClient, TestServer};
 use crate::mongo_wire::budget::Reservation;
 
 /// Shorter than the timeout that disconnects a stalled client.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(40);
 const MIB: usize = 1 << 20;
 
 async fn until(condition: impl Fn() -> bool) {
@@ -22,7 +22,7 @@ async fn until(condition: impl Fn() -> bool) {
             sleep(Duration::from_millis(2)).await;
         }
     };
-    timeout(PATIENCE, polling)
+    timeout(WAIT_TIMEOUT, polling)
         .await
         .expect("the condition holds");
 }
@@ -83,7 +83,7 @@ async fn finish_insert(client: &mut TestClient, rest: &[u8], document: &Document
             .command(&find(document.get_i32("_id").expect("an id")))
             .await
     };
-    let reply = timeout(PATIENCE, served).await.expect("not blocked");
+    let reply = timeout(WAIT_TIMEOUT, served).await.expect("not blocked");
     assert!(batch(&reply) == [document]);
 }
 
@@ -297,7 +297,7 @@ async fn a_large_message_does_not_hold_its_memory_through_a_long_wait() {
         doc! {"getMore": cursor, "collection": "c", "maxTimeMS": 600_000},
     ] {
         command.extend(doc! {"comment": "x".repeat(MIB), "$db": "test"});
-        let reply = timeout(PATIENCE, client.command(&command)).await;
+        let reply = timeout(WAIT_TIMEOUT, client.command(&command)).await;
         let reply = reply.expect("the wait ends early");
         assert_eq!(reply.get_f64("ok").ok(), Some(1.0), "{reply}");
         until(|| server.server.budget.taken() == 0).await;

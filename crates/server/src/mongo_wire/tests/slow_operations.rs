@@ -24,7 +24,7 @@ async fn run(client: &mut TestClient, command: Document) -> Document {
 }
 
 /// A server with a hundred documents and an index on `a`, which logs every later command as slow.
-async fn talkative() -> (TestServer, TestClient) {
+async fn start_logging_every_command() -> (TestServer, TestClient) {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let documents: Vec<Document> = (0..100).map(|id| doc! {"_id": id, "a": id % 10}).collect();
@@ -36,14 +36,14 @@ async fn talkative() -> (TestServer, TestClient) {
     (server, client)
 }
 
-fn told(line: &Document) -> &Document {
+fn attributes_of(line: &Document) -> &Document {
     assert_eq!(line.get_str("msg").ok(), Some("Slow query"));
     line.get_document("attr").expect("what is told")
 }
 
 /// The plan summary, keys examined, documents examined and rows returned of a slow log line.
 fn counts(line: &Document) -> (&str, i64, i64, Option<i64>) {
-    let told = told(line);
+    let told = attributes_of(line);
     let number = |name: &str| match told.get(name) {
         Some(Bson::Int32(number)) => Some(i64::from(*number)),
         Some(Bson::Int64(number)) => Some(*number),
@@ -58,12 +58,12 @@ fn counts(line: &Document) -> (&str, i64, i64, Option<i64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_read_is_told_with_its_plan_and_what_it_looked_at() {
-    let (server, mut client) = talkative().await;
+async fn a_slow_read_is_logged_with_its_plan_and_examined_counts() {
+    let (server, mut client) = start_logging_every_command().await;
     run(&mut client, doc! {"find": "c", "filter": {"a": 3}}).await;
     let line = server.slow_line();
     assert_eq!(counts(&line), ("IXSCAN { a: 1 }", 10, 10, Some(10)));
-    let about = told(&line);
+    let about = attributes_of(&line);
     assert_eq!(about.get_str("ns").ok(), Some("test.c"));
     assert_eq!(about.get_str("name").ok(), Some("find"));
     let command = about.get_document("command").expect("the command");
@@ -104,8 +104,8 @@ async fn a_slow_read_is_told_with_its_plan_and_what_it_looked_at() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_batch_of_a_cursor_is_told_for_itself() {
-    let (server, mut client) = talkative().await;
+async fn each_batch_of_a_cursor_is_logged_separately() {
+    let (server, mut client) = start_logging_every_command().await;
     let reply = run(&mut client, doc! {"find": "c", "batchSize": 30}).await;
     assert_eq!(counts(&server.slow_line()), ("COLLSCAN", 0, 30, Some(30)));
     let cursor = reply.get_document("cursor").expect("a cursor");
@@ -117,14 +117,14 @@ async fn each_batch_of_a_cursor_is_told_for_itself() {
     .await;
     let line = server.slow_line();
     assert_eq!(counts(&line), ("COLLSCAN", 0, 20, Some(20)));
-    assert_eq!(told(&line).get_str("ns").ok(), Some("test.c"));
+    assert_eq!(attributes_of(&line).get_str("ns").ok(), Some("test.c"));
     server.stop().await;
 }
 
 /// The profiler shows later batches with the command that opened their cursor.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_profiled_batch_names_the_command_that_opened_its_cursor() {
-    let (server, mut client) = talkative().await;
+    let (server, mut client) = start_logging_every_command().await;
     run(&mut client, doc! {"profile": 1}).await;
     let filter = doc! {"a": {"$lt": 7}};
     let opened = doc! {"find": "c", "filter": filter.clone(), "batchSize": 30};
@@ -147,8 +147,8 @@ async fn a_profiled_batch_names_the_command_that_opened_its_cursor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_threshold_and_the_sample_rate_are_kept_to() {
-    let (server, mut client) = talkative().await;
+async fn the_threshold_and_the_sample_rate_are_respected() {
+    let (server, mut client) = start_logging_every_command().await;
     run(&mut client, doc! {"profile": 0, "slowms": 40}).await;
     server.slow_lines.lock().clear();
     run(&mut client, doc! {"ping": 1}).await;
@@ -177,24 +177,24 @@ async fn the_threshold_and_the_sample_rate_are_kept_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_command_is_cut_and_a_failure_has_its_code() {
-    let (server, mut client) = talkative().await;
+async fn a_long_failed_command_is_logged_truncated_with_its_error_code() {
+    let (server, mut client) = start_logging_every_command().await;
     let many: Vec<i32> = (0..20_000).collect();
     let filter = doc! {"$nonsense": many};
     run(&mut client, doc! {"find": "c", "filter": filter}).await;
     let line = server.slow_lines.lock()[0].clone();
     assert!(line.len() < 4_096, "{}", line.len());
     let line = server.slow_line();
-    let command = told(&line).get_document("command").expect("begun");
+    let command = attributes_of(&line).get_document("command").expect("begun");
     assert_eq!(command.get_bool("$truncated").ok(), Some(true));
-    assert_eq!(told(&line).get_i32("errCode").ok(), Some(2));
+    assert_eq!(attributes_of(&line).get_i32("errCode").ok(), Some(2));
     server.stop().await;
 }
 
 /// A fail point delays two of the transaction's statements.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_was_open_for_long_is_told_when_it_ends() {
-    let (server, mut client) = talkative().await;
+async fn a_slow_transaction_is_logged_when_it_ends() {
+    let (server, mut client) = start_logging_every_command().await;
     run(&mut client, doc! {"profile": 0, "slowms": 50}).await;
     let blocked = doc! {
         "configureFailPoint": "failCommand", "mode": {"times": 2},
@@ -237,7 +237,7 @@ async fn a_transaction_that_was_open_for_long_is_told_when_it_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn levels_tell_of_connections_and_of_every_command_and_get_log_has_them() {
+async fn debug_levels_log_connections_and_all_commands_and_get_log_returns_lines() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let verbose = doc! { "verbosity": 1 };

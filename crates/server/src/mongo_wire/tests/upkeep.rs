@@ -7,7 +7,7 @@ use bson::{Document, doc};
 use super::harness::{TestClient, TestServer};
 
 /// Timeout for operations that should finish immediately.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn run(client: &mut TestClient, command: Document) -> Document {
     let reply = client.command(&command).await;
@@ -115,7 +115,7 @@ async fn sections_are_switched_off_and_on_by_name() {
 
 /// The expected counts are MongoDB's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn top_tells_apart_what_commands_did_with_a_collection() {
+async fn top_counts_the_commands_of_a_collection_by_category() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let index = doc! {"key": {"z": 1}, "name": "z_1"};
@@ -180,7 +180,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
         ) == 0
         {}
     };
-    tokio::time::timeout(PATIENCE, waits)
+    tokio::time::timeout(WAIT_TIMEOUT, waits)
         .await
         .expect("the write is seen to wait");
     let count = doc! {"count": "c", "$db": "test"};
@@ -204,7 +204,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
             }
         }
     };
-    let id = tokio::time::timeout(PATIENCE, found)
+    let id = tokio::time::timeout(WAIT_TIMEOUT, found)
         .await
         .expect("it runs");
     run(&mut client, doc! {"killOp": 1, "op": id, "$db": "admin"}).await;
@@ -222,7 +222,7 @@ async fn a_write_waits_until_the_member_is_unlocked() {
 
 /// A closing driver ends its sessions while its change stream is still waiting.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
+async fn ending_a_session_interrupts_its_waiting_get_more() {
     let server = TestServer::start().await;
     let (mut client, mut watcher) = (server.connect().await, server.connect().await);
     let session = doc! {"id": bson::Uuid::from_bytes([7; 16])};
@@ -245,11 +245,11 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
             .is_empty()
         {}
     };
-    tokio::time::timeout(PATIENCE, runs)
+    tokio::time::timeout(WAIT_TIMEOUT, runs)
         .await
         .expect("it waits");
     run(&mut client, doc! {"endSessions": [session], "$db": "admin"}).await;
-    let reply = tokio::time::timeout(PATIENCE, watcher.reply()).await;
+    let reply = tokio::time::timeout(WAIT_TIMEOUT, watcher.reply()).await;
     let reply = reply.expect("it ends").expect("a reply");
     assert_eq!(reply.get_i32("code").ok(), Some(237), "{reply}");
     assert_eq!(server.server.database.cursors().count(), 0);
@@ -258,7 +258,7 @@ async fn the_end_of_a_session_ends_the_batch_that_waits_in_it() {
 
 /// Catalog commands carry no timestamp of their own, yet the event needs a current `wallTime`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_event_tells_the_time() {
+async fn a_catalog_event_has_a_current_wall_time() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let stream = doc! {"$changeStream": {"showExpandedEvents": true}};
@@ -280,7 +280,7 @@ async fn the_first_event_tells_the_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended() {
+async fn compact_logs_that_a_cursor_blocks_it_and_resumes_when_the_cursor_closes() {
     let server = TestServer::start().await;
     let (mut client, mut operator) = (server.connect().await, server.connect().await);
     let insert = doc! {"insert": "c", "documents": [{}, {}, {}], "$db": "test"};
@@ -308,14 +308,15 @@ async fn compact_says_that_it_waits_for_a_cursor_and_goes_on_when_that_has_ended
             doc! {"killCursors": "c", "cursors": [cursor], "$db": "test"},
         )
         .await;
-        // Keep writing: an idle member releases old versions by itself, which would hide a failure.
+        // Keep writing: an idle member releases old versions by itself, which would hide a
+        // `compact` that stays blocked.
         loop {
             run(&mut client, insert.clone()).await;
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     tokio::select! {
-        ended = tokio::time::timeout(PATIENCE, compacting) => drop(ended.expect("compact ends")),
+        ended = tokio::time::timeout(WAIT_TIMEOUT, compacting) => drop(ended.expect("compact ends")),
         () = reading => {}
     }
     let status = status(&mut operator, doc! {}).await;

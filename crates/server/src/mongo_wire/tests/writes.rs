@@ -83,7 +83,7 @@ async fn statements_are_counted_not_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn empty_timestamps_become_the_time_where_mongodb_does_that() {
+async fn empty_timestamps_are_replaced_with_the_current_time_as_in_mongodb() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let update = |id: i32, update: Bson| doc! {"q": {"_id": id}, "u": update, "upsert": true};
@@ -147,7 +147,7 @@ async fn empty_timestamps_become_the_time_where_mongodb_does_that() {
 
 /// A client that reads no reply can detect the change of primary only from the closed connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unacknowledged_write_to_a_member_that_leads_no_more_ends_the_connection() {
+async fn an_unacknowledged_write_to_a_deposed_leader_closes_the_connection() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let update = doc! {
@@ -198,7 +198,7 @@ async fn a_deposed_leader_does_not_answer_a_write_from_its_own_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_as_of_an_earlier_time_never_moves_on() {
+async fn a_transaction_with_at_cluster_time_never_advances_its_snapshot() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let insert = doc! {"insert": "c", "documents": [{"_id": 1, "n": 0}]};

@@ -85,7 +85,7 @@ async fn send_with_sequences(
 
 /// If duplicates were accepted, one of them would be silently ignored.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_stands_twice_in_a_message_is_refused() {
+async fn duplicate_fields_and_sequences_in_a_message_are_rejected() {
     let server = TestServer::start().await;
     let mut client = server.connect().await;
     let insert = doc! { "insert": "c", "$db": "test" };

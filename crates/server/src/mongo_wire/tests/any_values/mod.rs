@@ -160,7 +160,7 @@ fn command(round: u64, values: &[Bson], commands: &[&Command]) -> Document {
     command
 }
 
-async fn sow(client: &mut TestClient) {
+async fn seed_documents(client: &mut TestClient) {
     let documents: Vec<Document> = (0..6)
         .map(|id: i32| {
             let date = bson::DateTime::from_millis(i64::from(id) * 86_400_000);
@@ -269,7 +269,7 @@ async fn run() {
     let mut applied = server.server.database.applied_index();
     for round in rounds() {
         if round % 50 == 0 {
-            sow(&mut client).await;
+            seed_documents(&mut client).await;
             before = contents(&server);
             applied = server.server.database.applied_index();
         }
@@ -327,7 +327,7 @@ async fn run() {
 }
 
 #[test]
-fn any_value_anywhere_gets_a_reply_and_harms_nothing() {
+fn random_commands_get_well_formed_replies_and_failures_change_no_data() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .thread_stack_size(state_machine::limits::STACK_BYTES)

@@ -23,7 +23,7 @@ async fn a_view_cannot_be_redefined_in_part() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_stage_does_not_unlock_a_collection() {
+async fn a_documents_stage_does_not_bypass_authorization_of_a_collection() {
     let mut fixture = Fixture::start().await;
     let json = r#"{"insert": "secret", "documents": [{}]}"#;
     fixture.setup(json).await;

@@ -56,7 +56,7 @@ async fn a_write_reports_the_time_of_its_last_event_while_others_write() {
     }
     let written = writers.join_all().await.concat();
     let all = watch("c", doc! { "resumeAfter": token }, 200);
-    let (events, _) = told(&mut client, all, 200).await;
+    let (events, _) = drain_stream(&mut client, all, 200).await;
     let times: Vec<_> = events.iter().map(|it| time_of(it, "clusterTime")).collect();
     assert!(times.is_sorted_by(|earlier, later| earlier < later));
     let by_id: Vec<_> = ids(&events).into_iter().zip(times.clone()).collect();
@@ -103,7 +103,7 @@ async fn every_time_starts_a_stream_an_oplog_scan_and_a_snapshot_read() {
             assert!(found == expected, "{operator} {place}");
         }
         let stream = watch("c", doc! { "startAtOperationTime": time }, 20);
-        let (events, _) = told(&mut client, stream, 20).await;
+        let (events, _) = drain_stream(&mut client, stream, 20).await;
         assert_eq!(ids(&events), Vec::from_iter(place as i32..11));
         let concern = doc! { "level": "snapshot", "atClusterTime": time };
         let read = doc! { "distinct": "c", "key": "_id", "readConcern": concern };
@@ -157,7 +157,7 @@ async fn a_transaction_is_one_apply_ops_or_a_chain_of_them() {
     options.insert("sort", doc! { "$natural": -1 });
     assert_eq!(oplog(&mut client, options).await, entries);
 
-    let (events, _) = told(&mut client, watch("c", doc! { "resumeAfter": token }, 9), 9).await;
+    let (events, _) = drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 9), 9).await;
     let times: Vec<_> = events.iter().map(|it| time_of(it, "clusterTime")).collect();
     assert_eq!(times, [small, large, large, large]);
     server.stop().await;

@@ -86,7 +86,7 @@ async fn a_stream_resumes_anywhere_in_a_record_of_several_chunks() {
         insert(&mut client, "c", ids, bytes).await;
     }
     for first in 0..16 {
-        let (events, _) = told(&mut client, watch("c", doc! { "resumeAfter": token }, 3), 3).await;
+        let (events, _) = drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 3), 3).await;
         assert_eq!(ids(&events), Vec::from_iter(first..16));
         token = events[0].get_document("_id").expect("a token").clone();
     }
@@ -146,7 +146,7 @@ async fn idle_streams_are_not_woken_and_skip_unrelated_writes() {
         doc! { "renameCollection": "test.busy", "to": "test.c0", "$db": "admin" },
     )
     .await;
-    let woken = tokio::time::timeout(PATIENCE, idle[0].touched.changed()).await;
+    let woken = tokio::time::timeout(WAIT_TIMEOUT, idle[0].touched.changed()).await;
     woken.expect("the rename wakes its target").expect("open");
     let renamed = *idle[0].touched.borrow();
     let all = &server.server.database.changes().subscriptions;

@@ -73,7 +73,7 @@ impl Actor {
 
     /// The next reply, in the notation of the scripts.
     async fn result(&mut self) -> String {
-        let reply = tokio::time::timeout(PATIENCE, self.client.reply()).await;
+        let reply = tokio::time::timeout(WAIT_TIMEOUT, self.client.reply()).await;
         let reply = reply.expect("the command is not blocked").expect("a reply");
         let write_error = reply
             .get_array("writeErrors")
@@ -107,7 +107,7 @@ impl Actor {
     }
 }
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn until(mut condition: impl AsyncFnMut() -> bool) {
     let polling = async {
@@ -115,7 +115,7 @@ async fn until(mut condition: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, polling)
+    tokio::time::timeout(WAIT_TIMEOUT, polling)
         .await
         .expect("the condition comes true");
 }

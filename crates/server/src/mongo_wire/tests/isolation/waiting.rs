@@ -8,7 +8,8 @@ async fn locking(server: &TestServer, database: &str, id: i32) -> Actor {
     holder
 }
 
-/// Some document is locked at every moment, as with continuously running transactions.
+/// The test keeps at least one of the write's documents locked at all times, as a stream of
+/// overlapping transactions would.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_of_many_documents_never_needs_them_all_unlocked() {
     let server = TestServer::start().await;
@@ -98,14 +99,16 @@ async fn a_result_inside_the_first_command_fixes_the_snapshot() {
     server.stop().await;
 }
 
-/// The lock splits the write into halves, and the first half is too costly for one log entry.
+/// The lock splits the write into halves. Below feature level 9, where apply evaluates statements,
+/// the first half is too costly for one log entry.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_split_write_that_apply_suspends_updates_each_document_once() {
     let server = TestServer::start().await;
     let mut writer = Actor::seeding(&server, "test", 20).await;
     let mut reader = Actor::new(&server, "-", "test").await;
     let mut holder = locking(&server, "test", 20).await;
-    // This expression reads 256 MiB for each document, a quarter of a log entry's step budget.
+    // This expression reads 256 MiB for each document, a quarter of a log entry's step budget
+    // below feature level 9.
     let text = "x".repeat(1 << 20);
     let costly = doc! {"$map": {"input": {"$range": [0, 256]}, "in": {"$strLenBytes": text}}};
     let set = doc! {"$set": {"marks": {"$sum": ["$marks", 1]}, "sizes": costly}};

@@ -23,7 +23,7 @@ pub use builder::Builder;
 /// The size of the time and the record id at the end of a key.
 const POSITION_BYTES: usize = 16;
 const ROWS_MAX: usize = 1024;
-/// The limit on a block's unencoded keys and values, all of which a point read decodes.
+/// The limit on a block's unencoded keys and values, all of which a point read may have to decode.
 const PLAIN_BYTES_MAX: usize = 192 << 10;
 const COLUMNS_MAX: usize = 256;
 

@@ -58,7 +58,7 @@ fn builder(rows: impl IntoIterator<Item = Document>) -> Builder {
 
 proptest! {
     #[test]
-    fn lists_are_restored(values in prop::collection::vec(any::<i64>(), 1..300), shift in 0..64) {
+    fn integer_lists_round_trip(values in prop::collection::vec(any::<i64>(), 1..300), shift in 0..64) {
         let values: Vec<i64> = values.iter().map(|it| it >> shift).collect();
         let sums = values.iter().scan(0_i64, |sum, it| { *sum = sum.wrapping_add(*it); Some(*sum) });
         for values in [sums.collect(), values] {
@@ -69,7 +69,7 @@ proptest! {
     }
 
     #[test]
-    fn entries_and_columns_are_those_that_were_added(rows in rows()) {
+    fn entries_and_columns_round_trip(rows in rows()) {
         let builder = builder(rows);
         let block = Block::parse(builder.encode().unwrap()).unwrap();
         let mut expected = builder.entries();
@@ -132,7 +132,7 @@ fn a_sensor_reading_takes_a_few_bytes() {
 }
 
 #[test]
-fn documents_that_columns_cannot_restore_are_left_as_they_are() {
+fn documents_that_cannot_round_trip_are_not_encoded_as_columns() {
     let mut twice = bson::rawdoc! { "t": DateTime::from_millis(9_000), "a": 1 };
     twice.append(bson::raw::cstr!("a"), 1.5);
     let renamed = bson::rawdoc! { "u": DateTime::from_millis(9_000) };

@@ -288,7 +288,7 @@ impl<D: Disk> DisasterRecovery<D> {
             self.bootstrap_cluster(entropy, &mut done)?;
         }
         let alone = self.alone(&membership, given_up);
-        self.begin_anew(&machine, alone, now_ms, &mut done)?;
+        self.write_membership_and_term(&machine, alone, now_ms, &mut done)?;
         if given_up.other_members {
             // Recovery has dropped the replica set configuration. If this marker stayed, the member
             // that initiated the set would wait for `replSetInitiate` again.
@@ -348,7 +348,7 @@ impl<D: Disk> DisasterRecovery<D> {
     }
 
     /// Writes the new membership and term to the WAL.
-    fn begin_anew(
+    fn write_membership_and_term(
         &self,
         machine: &StateMachine,
         alone: Membership,

@@ -104,7 +104,7 @@ impl BulkLoader {
     }
 
     /// Makes the directory durable; reads as of `version` or later see every entry, and a restart
-    /// replays from there.
+    /// replays the WAL after `version`.
     pub fn finish(self, version: Version) -> Result<(), StorageFault> {
         let store = &self.store;
         let finish = || {

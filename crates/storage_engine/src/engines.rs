@@ -11,7 +11,7 @@ use crate::{BulkLoader, Engine, LsmEngine, Options, StorageFault, TableFormat, V
 pub type OnFlushing = Box<dyn Fn(Version) + Send + Sync>;
 /// Called after each flush with the new durable version.
 pub type OnFlushed = Box<dyn Fn(Version) + Send + Sync>;
-/// Called once, if flush or compaction fails.
+/// Called once, at the first fault of a read, a flush, a compaction or the background verification.
 pub type OnFault = Box<dyn Fn(StorageFault) + Send + Sync>;
 
 /// Called with a message when a flush finds the disk full, and with `None` once a flush succeeds

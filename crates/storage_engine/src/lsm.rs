@@ -230,8 +230,8 @@ impl LsmEngine {
     }
 
     /// Opens a *stepped* engine, which has no background threads, on any disk. It flushes and
-    /// compacts only in [`LsmEngine::flush_step`], [`LsmEngine::compaction_step`] and
-    /// [`Engine::flush_all`], which must not be called concurrently.
+    /// compacts only in [`LsmEngine::flush_step`], [`LsmEngine::compaction_step`], `compact_all`
+    /// and [`Engine::flush_all`], which must not be called concurrently.
     pub fn open_stepped(
         disk: impl Disk,
         dir: &Path,

@@ -41,7 +41,7 @@ impl VersionedMap {
         as_of: Version,
     ) -> impl DoubleEndedIterator<Item = (Slice, Slice)> + use<'a> {
         self.check_readable(as_of);
-        let keys = (!is_void(from, to)).then(|| self.keys.range::<[u8], _>((from, to)));
+        let keys = (!is_empty_range(from, to)).then(|| self.keys.range::<[u8], _>((from, to)));
         let keys = keys.into_iter().flatten();
         keys.filter_map(move |(key, versions)| {
             let value = visible(versions, as_of)?.clone();
@@ -154,7 +154,7 @@ fn prune(versions: &mut Versions, readers: &Readers, restart_version: Option<Ver
 }
 
 /// Whether the bounds are empty or inverted, on which `BTreeMap::range` can panic.
-fn is_void(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
+fn is_empty_range(from: Bound<&[u8]>, to: Bound<&[u8]>) -> bool {
     match (from, to) {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(a), Bound::Included(b)) => a > b,
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "under a deleted prefix")]
-    fn a_deleted_prefix_is_not_written() {
+    fn a_write_under_a_deleted_prefix_panics() {
         let mut map = VersionedMap::default();
         map.delete_prefix(1, b"a");
         put(&mut map, 2);
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "version 3 is declared again")]
-    fn a_released_version_is_not_declared_again() {
+    fn declaring_a_released_version_readable_again_panics() {
         let mut map = VersionedMap::default();
         map.set_readers(Readers::new(8, [2]));
         map.set_readers(Readers::new(9, [2, 3]));

@@ -16,7 +16,7 @@ use storage_engine::{Engine, LsmEngine, Options, StorageFault, verify};
 
 const DISK_MIB: u64 = 8;
 const VALUE_BYTES: usize = 4 << 10;
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A tmpfs mount; unmounted when dropped.
 struct SmallDisk(PathBuf);
@@ -66,20 +66,20 @@ impl Drop for SmallDisk {
     }
 }
 
-enum Told {
+enum Event {
     Full(Option<String>),
     Fault(StorageFault),
 }
 
-fn open(disk: &SmallDisk) -> (Arc<LsmEngine>, Receiver<Told>) {
+fn open(disk: &SmallDisk) -> (Arc<LsmEngine>, Receiver<Event>) {
     let (told, hears) = mpsc::channel();
     let (full, fault) = (told.clone(), told);
     let options = Options {
         memtable_bytes: 1 << 20,
         table_bytes: 256 << 10,
         level_0_tables_max: 2,
-        on_full: Box::new(move |what| drop(full.send(Told::Full(what.map(str::to_owned))))),
-        on_fault: Box::new(move |what| drop(fault.send(Told::Fault(what)))),
+        on_full: Box::new(move |what| drop(full.send(Event::Full(what.map(str::to_owned))))),
+        on_fault: Box::new(move |what| drop(fault.send(Event::Fault(what)))),
         ..Options::default()
     };
     (LsmEngine::open(&disk.engine(), options).unwrap(), hears)
@@ -107,10 +107,10 @@ fn expect(engine: &LsmEngine, versions: std::ops::RangeInclusive<u64>) {
     }
 }
 
-fn hear(hears: &Receiver<Told>) -> Option<String> {
-    match hears.recv_timeout(PATIENCE).unwrap() {
-        Told::Full(what) => what,
-        Told::Fault(fault) => panic!("{fault}"),
+fn next_on_full_event(hears: &Receiver<Event>) -> Option<String> {
+    match hears.recv_timeout(TIMEOUT).unwrap() {
+        Event::Full(what) => what,
+        Event::Fault(fault) => panic!("{fault}"),
     }
 }
 
@@ -118,13 +118,13 @@ fn hear(hears: &Receiver<Told>) -> Option<String> {
 fn wait_flushed(engine: &LsmEngine, version: u64) {
     let start = std::time::Instant::now();
     while engine.durable_version() != Some(version) {
-        assert!(start.elapsed() < PATIENCE, "{:?}", engine.stats());
+        assert!(start.elapsed() < TIMEOUT, "{:?}", engine.stats());
         std::thread::yield_now();
     }
 }
 
 #[test]
-fn a_flush_that_finds_the_disk_full_is_repeated_and_leaves_nothing_behind() {
+fn a_flush_on_a_full_disk_is_retried_and_leaks_no_files() {
     let directory = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(directory.path()) else {
         return;
@@ -134,7 +134,7 @@ fn a_flush_that_finds_the_disk_full_is_repeated_and_leaves_nothing_behind() {
     engine.flush_all().unwrap();
     disk.fill(300 << 10);
     write(&engine, 2);
-    let what = hear(&hears).expect("the disk is full");
+    let what = next_on_full_event(&hears).expect("the disk is full");
     assert!(what.contains("No space left on device"), "{what}");
     let fault = engine.flush_all().unwrap_err();
     assert!(fault.is_disk_full(), "{fault}");
@@ -143,7 +143,7 @@ fn a_flush_that_finds_the_disk_full_is_repeated_and_leaves_nothing_behind() {
     assert_eq!(engine.durable_version(), Some(1));
     // The flush is retried, and failed attempts must not leak space.
     disk.free_space();
-    assert_eq!(hear(&hears), None);
+    assert_eq!(next_on_full_event(&hears), None);
     wait_flushed(&engine, 3);
     expect(&engine, 1..=3);
     engine.compact_all().unwrap();
@@ -157,7 +157,7 @@ fn a_flush_that_finds_the_disk_full_is_repeated_and_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_crash_while_the_disk_is_full_leaves_what_was_durable() {
+fn a_crash_on_a_full_disk_preserves_the_durable_state() {
     let directory = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(directory.path()) else {
         return;
@@ -167,14 +167,14 @@ fn a_crash_while_the_disk_is_full_leaves_what_was_durable() {
     engine.flush_all().unwrap();
     disk.fill(100 << 10);
     write(&engine, 2);
-    assert!(hear(&hears).is_some());
+    assert!(next_on_full_event(&hears).is_some());
     // Sealed but unflushed memtables are lost, as after `kill -9`.
     drop(engine);
     let (engine, hears) = open(&disk);
     assert_eq!(engine.durable_version(), Some(1));
     expect(&engine, 1..=1);
     write(&engine, 2);
-    assert!(hear(&hears).is_some(), "it is still full");
+    assert!(next_on_full_event(&hears).is_some(), "it is still full");
     disk.free_space();
     wait_flushed(&engine, 2);
     expect(&engine, 1..=2);
@@ -182,7 +182,7 @@ fn a_crash_while_the_disk_is_full_leaves_what_was_durable() {
 }
 
 #[test]
-fn a_compaction_that_finds_the_disk_full_loses_nothing_and_holds_up_no_flush() {
+fn a_compaction_on_a_full_disk_loses_nothing_and_blocks_no_flush() {
     let directory = tempfile::tempdir().unwrap();
     let Some(disk) = SmallDisk::mount(directory.path()) else {
         return;
@@ -202,7 +202,7 @@ fn a_compaction_that_finds_the_disk_full_loses_nothing_and_holds_up_no_flush() {
     wait_flushed(&engine, 3);
     engine.compact_all().unwrap();
     expect(&engine, 1..=3);
-    assert!(hears.try_iter().all(|told| matches!(told, Told::Full(_))));
+    assert!(hears.try_iter().all(|told| matches!(told, Event::Full(_))));
     drop(engine);
     verify(&disk.engine()).unwrap();
 }

@@ -165,7 +165,7 @@ pub fn restore<D: Disk, R: Read>(
     now_ms: i64,
     watch: impl Fn(RestoreStep) + Sync,
 ) -> Result<RestoreSummary, RestoreError> {
-    refuse_used(disk, data_dir)?;
+    require_empty_directory(disk, data_dir)?;
     let head = backup.head().clone();
     let (mut replay, mut ends_before_time) = (None, false);
     // Nothing is written until the archive is known to hold the requested entries.
@@ -206,7 +206,7 @@ pub fn restore_from<D: Disk>(
     now_ms: i64,
     watch: impl Fn(RestoreStep) + Sync,
 ) -> Result<RestoreSummary, RestoreError> {
-    refuse_used(disk, data_dir)?;
+    require_empty_directory(disk, data_dir)?;
     let lock = take_directory(disk, data_dir)?;
     let work = Work {
         disk,
@@ -223,7 +223,7 @@ pub fn restore_from<D: Disk>(
 }
 
 /// Fails unless the directory is absent, or empty apart from system files such as `lost+found`.
-fn refuse_used<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
+fn require_empty_directory<D: Disk>(disk: &D, data_dir: &Path) -> Result<(), RestoreError> {
     let fail = |source| StartError::io("list", data_dir, source);
     if !disk.exists(data_dir).map_err(fail)? {
         return Ok(());

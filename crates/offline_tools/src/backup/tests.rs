@@ -89,7 +89,7 @@ fn restore_into(
 }
 
 #[test]
-fn what_was_written_is_read_and_hashed_alike() {
+fn a_backup_verifies_and_has_the_collection_hash_of_its_source() {
     let machine = machine(3_000);
     let summary = verify(&backup(&machine)).expect("whole");
     assert!(summary.chunks > 3);
@@ -101,7 +101,7 @@ fn what_was_written_is_read_and_hashed_alike() {
 
 /// Covers corruption and truncation throughout the file.
 #[test]
-fn damage_and_cuts_are_named_with_chunk_and_offset() {
+fn corruption_and_truncation_are_reported_with_chunk_and_offset() {
     let whole = backup(&machine(1_000));
     let error = |bytes: &[u8]| verify(bytes).expect_err("not whole").to_string();
     for end in (0..whole.len()).step_by(97) {
@@ -186,7 +186,7 @@ fn a_restored_directory_with_level_7_formats_cannot_be_held_at_level_6() {
 }
 
 #[test]
-fn a_backup_taken_during_an_index_build_needs_the_level_of_its_record() {
+fn a_backup_taken_during_an_index_build_needs_the_feature_level_of_the_build() {
     for level in [8, 9] {
         let mut machine = machine_at_level(8, 2);
         let Command::Write(WriteCommand { namespace, .. }) = insert(0) else {
@@ -312,7 +312,7 @@ fn a_failed_restore_leaves_nothing_behind() {
 }
 
 #[test]
-fn an_interrupted_restore_is_not_started() {
+fn a_member_refuses_to_start_on_an_interrupted_restore() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     std::fs::write(directory.path().join(RESTORING), "").expect("writable");
     let config = crate::tests::config(directory.path(), &[]);

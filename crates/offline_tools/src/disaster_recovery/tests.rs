@@ -52,7 +52,7 @@ fn check_serves(config: &NodeConfig, expected: u64) -> Node {
 }
 
 #[test]
-fn one_of_three_goes_on_alone_as_another_cluster() {
+fn one_of_three_members_is_recovered_as_a_new_cluster() {
     let (_directories, configs) = stopped(3);
     let before = DisasterRecovery::open(OsDisk, &configs[1].data_dir)
         .expect("opens")
@@ -82,7 +82,7 @@ fn one_of_three_goes_on_alone_as_another_cluster() {
 }
 
 #[test]
-fn a_hidden_non_voting_member_goes_on_alone_and_leads() {
+fn a_recovered_hidden_non_voting_member_becomes_the_leader() {
     let (_directories, configs) = stopped(1);
     let leader = check_serves(&configs[0], 30);
     let directory = tempfile::tempdir().expect("temporary directory");
@@ -97,8 +97,9 @@ fn a_hidden_non_voting_member_goes_on_alone_and_leads() {
     node.stop();
     leader.stop();
     recover(&replica, FORCE).expect("goes on");
-    // The only voter cannot return to priority 0. That must not block other updates of its record,
-    // such as a new tag.
+    // Recovery has made this member the only voter and raised its priority, so the `priority: 0`
+    // that is still in its configuration cannot take effect. That must not block other updates of
+    // its member record, such as a new tag.
     replica.tags.add("region=eu").expect("valid");
     let node = check_serves(&replica, 31);
     let is_tagged = |it: &node::NodeStatus| it.members().all(|(_, it)| !it.tags.is_empty());
@@ -107,7 +108,7 @@ fn a_hidden_non_voting_member_goes_on_alone_and_leads() {
 }
 
 #[test]
-fn a_damaged_lone_member_goes_on_with_what_stands_before_the_damage() {
+fn a_single_member_with_a_corrupt_wal_recovers_the_data_before_the_corruption() {
     let (_directories, configs) = stopped(1);
     let config = &configs[0];
     let segment = config.data_dir.join("wal/0000000000000001.wal");
@@ -158,7 +159,7 @@ fn a_running_or_missing_directory_is_refused() {
 
 /// A missing index entry passes all checksums; only the comparison with the documents detects it.
 #[test]
-fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
+fn the_offline_check_detects_a_missing_index_entry() {
     let directory = tempfile::tempdir().expect("temporary directory");
     let config = config(directory.path(), &[]);
     let node = start(config.clone()).expect("starts");
@@ -241,7 +242,7 @@ fn an_index_that_lacks_an_entry_is_found_in_a_stopped_directory() {
 /// A check must delete nothing, because the salvageable data of a corrupt member may be in files
 /// that no manifest lists any more.
 #[test]
-fn looking_at_a_directory_changes_no_byte_of_it() {
+fn a_check_or_a_refused_recovery_leaves_the_directory_unchanged() {
     let (_directories, configs) = stopped(3);
     let data_dir = &configs[1].data_dir;
     let current = engine_dirs::current(&OsDisk, &engine_root(data_dir)).expect("readable");

@@ -80,7 +80,7 @@ fn read_all(engine: &Arc<LsmEngine>) -> Result<Pairs, StorageFault> {
 }
 
 #[test]
-fn an_engine_as_it_was_written_verifies_and_a_fresh_one_too() {
+fn empty_and_intact_engines_pass_verification() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(verify(dir.path()).unwrap(), VerifiedTables::default());
     filled(dir.path());
@@ -148,7 +148,7 @@ fn a_refused_open_changes_nothing() {
 }
 
 #[test]
-fn a_cut_or_missing_table_is_named() {
+fn a_truncated_or_missing_table_is_reported_with_its_path() {
     let formats = [TableFormat::Legacy, TableFormat::Current];
     for (format, remove) in formats.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let dir = tempfile::tempdir().unwrap();
@@ -172,7 +172,7 @@ fn a_cut_or_missing_table_is_named() {
 
 /// Writes a table of many blocks and corrupts one in the middle, because opening the engine reads
 /// the first block and the index.
-fn with_a_bad_block(dir: &Path) {
+fn write_corrupt_table(dir: &Path) {
     let engine = LsmEngine::open(dir, Options::default()).unwrap();
     let noise = |version: u64| -> Vec<u8> {
         let mixed = |at: u64| (version * 1000 + at).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -190,7 +190,7 @@ fn with_a_bad_block(dir: &Path) {
     }
 }
 
-fn open_listening(dir: &Path) -> (Arc<LsmEngine>, std::sync::mpsc::Receiver<StorageFault>) {
+fn open_with_fault_channel(dir: &Path) -> (Arc<LsmEngine>, std::sync::mpsc::Receiver<StorageFault>) {
     let (told, faults) = std::sync::mpsc::channel();
     let options = Options {
         on_fault: Box::new(move |fault| told.send(fault).unwrap()),
@@ -200,10 +200,10 @@ fn open_listening(dir: &Path) -> (Arc<LsmEngine>, std::sync::mpsc::Receiver<Stor
 }
 
 #[test]
-fn damage_met_by_a_read_is_told_once_with_the_file() {
+fn corruption_found_by_a_read_is_reported_once_with_the_file_path() {
     let dir = tempfile::tempdir().unwrap();
-    with_a_bad_block(dir.path());
-    let (engine, faults) = open_listening(dir.path());
+    write_corrupt_table(dir.path());
+    let (engine, faults) = open_with_fault_channel(dir.path());
     let read = |version: u64| engine.get(format!("key {version:03}").as_bytes(), 200);
     let met = (1..=200).find_map(|version| read(version).err()).unwrap();
     assert!(
@@ -220,10 +220,10 @@ fn damage_met_by_a_read_is_told_once_with_the_file() {
 }
 
 #[test]
-fn the_verification_after_a_start_finds_what_nobody_reads() {
+fn background_verification_finds_corruption_in_unread_blocks() {
     let dir = tempfile::tempdir().unwrap();
-    with_a_bad_block(dir.path());
-    let (_engine, faults) = open_listening(dir.path());
+    write_corrupt_table(dir.path());
+    let (_engine, faults) = open_with_fault_channel(dir.path());
     let fault = faults.recv_timeout(Duration::from_secs(60)).unwrap();
     assert!(fault.to_string().contains("verification"), "{fault}");
     assert!(fault.is_damage(), "{fault}");
@@ -232,9 +232,9 @@ fn the_verification_after_a_start_finds_what_nobody_reads() {
 /// A loop of symbolic links makes the open fail. Provoking `EMFILE` instead would affect the other
 /// tests in the process.
 #[test]
-fn a_table_that_cannot_be_opened_is_not_called_corrupt() {
+fn a_failure_to_open_a_table_is_an_io_error_not_corruption() {
     let dir = tempfile::tempdir().unwrap();
-    with_a_bad_block(dir.path());
+    write_corrupt_table(dir.path());
     let table = files(&dir.path().join("tables")).remove(0);
     std::fs::remove_file(&table).unwrap();
     std::os::unix::fs::symlink(&table, &table).unwrap();
@@ -250,7 +250,7 @@ fn a_table_under_the_name_of_another_is_reported_and_nothing_is_removed() {
     let manifest = manifest::read(&store).unwrap().unwrap();
     let listed = &store.path(manifest.tables().next().unwrap().id);
     let other = tempfile::tempdir().unwrap();
-    with_a_bad_block(other.path());
+    write_corrupt_table(other.path());
     let foreign = files(&other.path().join("tables")).remove(0);
     assert_ne!(foreign.file_name(), listed.file_name());
     std::fs::copy(foreign, listed).unwrap();

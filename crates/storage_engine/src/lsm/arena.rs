@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_has_its_own_element_and_little_is_unused() {
+    fn each_index_has_its_own_element_and_at_most_an_eighth_is_unused() {
         const COUNT: u32 = 70_000;
         let arena = Arena::<AtomicU32>::new();
         (0..COUNT).for_each(|number| arena.get(number).store(number, Ordering::Relaxed));

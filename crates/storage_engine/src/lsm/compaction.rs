@@ -31,17 +31,17 @@ use picker::{Compaction, Picker, Reason};
 /// Level 0 compaction is deferred until the window of readable versions (`Readers::since`) passes
 /// the flushed versions, so that it can drop more of them. It stops waiting once level 0 has this
 /// multiple of `level_0_trigger` runs.
-const READERS_AWAITED: usize = 2;
+const LEVEL_0_DEFERRAL_FACTOR: usize = 2;
 /// Compaction is fully throttled while level 0 has at most this multiple of `level_0_trigger` runs.
 /// With more runs, its pauses shorten.
-const FULL_REST: usize = 1;
+const FULL_THROTTLE_FACTOR: usize = 1;
 /// Compaction is unthrottled once level 0 has this multiple of `level_0_trigger` runs. The write
 /// stall deliberately begins earlier, because unthrottled compaction on all members makes clients
 /// wait for the CPU.
-const NO_REST: usize = 5;
+const NO_THROTTLE_FACTOR: usize = 5;
 /// The factor by which pauses are shortened when the upper runs (those between level 0 and the last
 /// level) are far over their size budget.
-const REST_WHEN_URGENT: f64 = 0.1;
+const URGENT_PAUSE_FACTOR: f64 = 0.1;
 /// The nice value of the compaction thread. It is small because reads slow down and writes stall
 /// when compaction falls behind. At 8, CPU-bound processes starve compaction, and with it the
 /// writers.
@@ -49,7 +49,7 @@ pub(crate) const COMPACTION_NICENESS: i32 = 2;
 /// The backoff after a full disk: each attempt temporarily takes space that other writers need.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(20);
 
-const _: () = assert!(FULL_REST < READERS_AWAITED && READERS_AWAITED < NO_REST);
+const _: () = assert!(FULL_THROTTLE_FACTOR < LEVEL_0_DEFERRAL_FACTOR && LEVEL_0_DEFERRAL_FACTOR < NO_THROTTLE_FACTOR);
 
 /// The compactions in progress.
 #[derive(Default)]
@@ -96,7 +96,7 @@ pub(crate) fn run_compactions(shared: &Shared) {
         maintenance.free(&mut retired);
         match outcome {
             Ok(true) => {
-                let part = part_of_rest(shared).min(1.0 - urgency * (1.0 - REST_WHEN_URGENT));
+                let part = pause_fraction(shared).min(1.0 - urgency * (1.0 - URGENT_PAUSE_FACTOR));
                 is_urgent = part == 0.0;
                 if !is_urgent {
                     maintenance.pause(piece.rest().mul_f64(part));
@@ -115,11 +115,11 @@ pub(crate) fn run_compactions(shared: &Shared) {
 
 /// The fraction of the full throttling pause to sleep: 1 while level 0 has few runs, falling to 0
 /// as they accumulate.
-fn part_of_rest(shared: &Shared) -> f64 {
+fn pause_fraction(shared: &Shared) -> f64 {
     let trigger = usize::from(shared.options.level_0_tables_max);
     let runs = shared.views.current().tables.level_0_runs;
-    let left = (NO_REST * trigger).saturating_sub(runs) as f64;
-    (left / ((NO_REST - FULL_REST) * trigger) as f64).min(1.0)
+    let left = (NO_THROTTLE_FACTOR * trigger).saturating_sub(runs) as f64;
+    (left / ((NO_THROTTLE_FACTOR - FULL_THROTTLE_FACTOR) * trigger) as f64).min(1.0)
 }
 
 impl Compactor {
@@ -221,7 +221,7 @@ impl Compactor {
         }
         let running: Vec<&Compaction> = self.turns.iter().map(|turn| &turn.job.plan).collect();
         let waits_for_window = |plan: &Compaction| {
-            let runs_max = picker.options.level_0_trigger * READERS_AWAITED;
+            let runs_max = picker.options.level_0_trigger * LEVEL_0_DEFERRAL_FACTOR;
             plan.reason == Reason::Level0
                 && running.is_empty()
                 && list.tier(Tier::Level0).len() < runs_max

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_name_goes_at_once_and_the_space_in_pieces() {
+    fn a_file_is_unlinked_immediately_and_truncated_incrementally() {
         let directory = tempfile::tempdir().unwrap();
         let paths = ["1", "2"].map(|name| directory.path().join(name));
         let (kept, deletions) = (paths.each_ref().map(|path| file(path)), Deletions::new(2));

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_between_kinds_or_behind_the_last_of_one_is_ruled_out() {
+    fn keys_outside_the_range_of_every_kind_are_ruled_out() {
         let extent = of(&[b"kind1b", b"kind1d", b"kind2b", b"kind4"]);
         for inside in [&b"kind1b"[..], b"kind1c", b"kind1d", b"kind2b", b"kind4"] {
             assert!(extent.may_contain(inside));
@@ -141,7 +141,7 @@ mod tests {
         }
 
         #[test]
-        fn no_key_within_bounds_is_beyond_those_that_are_told(
+        fn within_returns_bounds_that_cover_every_key_in_the_range(
             keys in prop::collection::btree_set(prop::collection::vec(0u8..4, 0..8), 0..400),
             low in any_key(), high in prop::option::of(any_key()),
         ) {

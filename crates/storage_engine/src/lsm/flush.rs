@@ -22,9 +22,9 @@ use crate::lsm::view::{RetiredViews, SealedMemtable};
 use crate::lsm::{MARKER_KEY, Shared};
 
 const FLUSH_NICENESS: i32 = 2;
-/// A flush pauses this many times less than compaction does, because unflushed writes must be
-/// replayed after a crash.
-const FLUSH_HURRY: u32 = 2;
+/// A flush divides the full throttling pause by this, because unflushed writes must be replayed
+/// after a crash.
+const FLUSH_PAUSE_DIVISOR: u32 = 2;
 /// Bounds of the backoff before retrying a flush that found the disk full.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -138,7 +138,7 @@ fn write_table(shared: &Shared, sealed: &SealedMemtable) -> io::Result<(Table, E
                 // recovery.
                 let is_urgent = !shared.has_threads || shared.views.current().sealed.len() > 1;
                 if !is_urgent {
-                    shared.maintenance.pause(piece.rest() / FLUSH_HURRY);
+                    shared.maintenance.pause(piece.rest() / FLUSH_PAUSE_DIVISOR);
                 }
                 (piece, bytes) = (Piece::begin(is_urgent), 0);
             }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_so_many_th_key_stands_for_the_others() {
+    fn superseded_values_are_extrapolated_from_sampled_keys() {
         let mut sampler = Sampler::default();
         let mut looked_up = 0;
         for number in 0..640_u64 {

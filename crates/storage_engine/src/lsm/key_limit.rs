@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_range_holds_the_same_keys() {
+    fn truncated_bounds_include_the_same_storable_keys() {
         let within = |key: &[u8], from: Bound<&[u8]>, to: Bound<&[u8]>| {
             std::ops::RangeBounds::<[u8]>::contains(&(from, to), key)
         };

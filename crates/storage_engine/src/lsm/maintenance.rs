@@ -313,7 +313,7 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
                 if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
                     let panicked = io::Error::other("a background thread panicked");
                     let context = FaultContext::new(&shared.store.dir);
-                    tell(&shared, context.io("maintenance", panicked));
+                    report_fault(&shared, context.io("maintenance", panicked));
                 }
             })
     };
@@ -343,13 +343,13 @@ pub(crate) fn start(shared: &Arc<Shared>) -> io::Result<Vec<JoinHandle<()>>> {
 
 /// Converts an error into a fault. The engine's first fault is also passed to `on_fault`.
 pub(crate) fn report(shared: &Shared, action: &'static str, error: io::Error) -> StorageFault {
-    tell(
+    report_fault(
         shared,
         FaultContext::new(&shared.store.dir).fault(action, error),
     )
 }
 
-fn tell(shared: &Shared, fault: StorageFault) -> StorageFault {
+fn report_fault(shared: &Shared, fault: StorageFault) -> StorageFault {
     if shared.maintenance.fail(fault.to_string()) {
         (shared.options.on_fault)(fault.copy());
     }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::lsm::order::Versioned;
 
 /// The number of slots: enough for several write batches.
-const PLACES: usize = 1024;
+const SLOTS: usize = 1024;
 /// The largest value that is cached. An entry pins its table block, which is a few KiB larger than
 /// the value.
 const VALUE_BYTES_MAX: usize = 8 << 10;
@@ -31,14 +31,14 @@ pub(crate) struct PrefetchCache {
 impl Default for PrefetchCache {
     fn default() -> Self {
         Self {
-            places: (0..PLACES).map(|_| Mutex::default()).collect(),
+            places: (0..SLOTS).map(|_| Mutex::default()).collect(),
         }
     }
 }
 
 impl PrefetchCache {
     fn place(&self, hash: u64) -> &Mutex<Option<PrefetchedEntry>> {
-        &self.places[hash as usize % PLACES]
+        &self.places[hash as usize % SLOTS]
     }
 
     pub fn keep(&self, hash: u64, found: PrefetchedEntry) {
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn each_is_handed_out_once_and_only_for_its_key_and_tables() {
+    fn an_entry_is_returned_once_and_only_for_its_key_and_table_generation() {
         let cache = PrefetchCache::default();
         cache.keep(7, found(1, b"a", 5));
         assert!(cache.take(7, b"b", 1).is_none());
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_not_kept() {
+    fn large_values_are_not_cached() {
         let cache = PrefetchCache::default();
         let mut long = found(1, b"a", 5);
         let value = vec![0; VALUE_BYTES_MAX + 1];
@@ -99,10 +99,10 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_one_takes_the_place_of_an_older_one() {
+    fn a_collision_evicts_the_older_entry() {
         let cache = PrefetchCache::default();
         cache.keep(7, found(1, b"a", 5));
-        cache.keep(7 + PLACES as u64, found(1, b"b", 6));
+        cache.keep(7 + SLOTS as u64, found(1, b"b", 6));
         assert!(cache.take(7, b"a", 1).is_none());
         assert!(cache.take(7, b"b", 1).is_some());
     }

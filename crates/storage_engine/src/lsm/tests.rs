@@ -364,7 +364,7 @@ fn the_durable_version_survives_deletion_and_compaction_of_everything() {
 }
 
 #[test]
-fn a_reader_below_newer_tables_keeps_its_versions_through_compaction() {
+fn compaction_keeps_the_versions_that_an_old_reader_needs() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     engine.set_oldest_reader(1);
@@ -388,7 +388,7 @@ fn a_reader_below_newer_tables_keeps_its_versions_through_compaction() {
 }
 
 #[test]
-fn a_scan_goes_over_many_tables_of_several_runs_from_both_ends() {
+fn a_scan_merges_many_tables_of_several_runs_from_both_ends() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     let model = MemoryEngine::new();
@@ -464,7 +464,7 @@ fn an_open_range_outlives_flush_compaction_and_later_writes() {
 }
 
 #[test]
-fn the_flush_callback_names_each_durable_version() {
+fn the_flush_callback_receives_each_durable_version() {
     let dir = tempfile::tempdir().unwrap();
     let (sender, receiver) = mpsc::channel();
     let options = Options {
@@ -486,7 +486,7 @@ fn the_flush_callback_names_each_durable_version() {
 }
 
 #[test]
-fn readers_see_whole_versions_while_writes_flushes_and_compactions_go_on() {
+fn readers_see_atomic_batches_during_writes_flushes_and_compactions() {
     const KEYS: u8 = 30;
     const VERSIONS: Version = 1500;
     let dir = tempfile::tempdir().unwrap();
@@ -555,7 +555,7 @@ fn compaction_waits_for_old_readers_and_resumes_when_they_are_gone() {
 }
 
 #[test]
-fn a_damaged_directory_is_named() {
+fn a_missing_current_file_is_reported_as_corruption_with_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     put(&*engine, 1, b"key", b"1");
@@ -571,7 +571,7 @@ fn a_damaged_directory_is_named() {
 }
 
 #[test]
-fn a_missing_table_is_damage() {
+fn a_missing_table_is_reported_as_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     put(&*engine, 1, b"key", b"1");
@@ -604,7 +604,7 @@ fn a_failing_flush_is_reported_once_and_stops_the_engine() {
 
 /// The space of deleted and overwritten values is reclaimed without a request or further writes.
 #[test]
-fn space_of_deleted_and_overwritten_values_comes_back_by_itself() {
+fn space_of_deleted_and_overwritten_values_is_reclaimed_automatically() {
     const KEYS: u64 = 4_000;
     let key = |number: u64| number.to_be_bytes().to_vec();
     for deleting in [true, false] {
@@ -664,7 +664,7 @@ fn space_of_deleted_and_overwritten_values_comes_back_by_itself() {
 
 /// The garbage ends up in the last level, where no later write causes it to be compacted.
 #[test]
-fn what_was_merged_while_readers_needed_it_goes_when_they_have_gone() {
+fn garbage_in_the_last_level_is_reclaimed_once_old_readers_are_gone() {
     const KEYS: u64 = 2_000;
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());
@@ -699,7 +699,7 @@ fn what_was_merged_while_readers_needed_it_goes_when_they_have_gone() {
 /// A client may search for a value of any length. Keys near the length limit are read from a
 /// memtable, then from a table.
 #[test]
-fn questions_about_keys_longer_than_any_are_answered() {
+fn lookups_and_range_bounds_accept_keys_over_the_length_limit() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, model) = (open(dir.path()), MemoryEngine::new());
     let keys: Vec<Vec<u8>> = [1, 100, 65_534, 65_535]

@@ -1,8 +1,8 @@
 //! Throttles flush and compaction to limit their impact on clients: they work in pieces, start
 //! writeback after each piece, and pause in between. Pauses shorten as the backlog grows.
 //!
-//! Otherwise, the sync at the end of a table would write tens of megabytes and delay the WAL's next
-//! sync.
+//! Without the early writeback, the sync at the end of a table would write tens of megabytes and
+//! delay the WAL's next sync.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,8 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// The piece size when unthrottled: larger pieces spend less time waiting for the disk.
 const URGENT_PIECE_BYTES: u64 = 1 << 20;
 /// The ratio of pause time to work time.
-const REST_RATIO: u32 = 3;
-const REST_MAX: Duration = Duration::from_millis(50);
+const PAUSE_RATIO: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// One unit of flush or compaction work between two pauses.
 pub(crate) struct Piece {
@@ -35,6 +35,6 @@ impl Piece {
 
     /// The full pause that is due if the piece ends now.
     pub fn rest(&self) -> Duration {
-        (self.began.elapsed() * REST_RATIO).min(REST_MAX)
+        (self.began.elapsed() * PAUSE_RATIO).min(PAUSE_MAX)
     }
 }

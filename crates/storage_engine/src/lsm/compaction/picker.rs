@@ -25,7 +25,7 @@ use crate::lsm::table::{Table, TableId};
 /// The size budget of the upper runs is the size of the last level divided by this.
 const BUDGET_DIVISOR: u64 = 3;
 /// The target number of tables in the last level. The table size grows with the tree to meet it.
-const TABLES_AIM: u64 = 1024;
+const LAST_LEVEL_TABLES_TARGET: u64 = 1024;
 /// Tables grow to at most this multiple of their initial size.
 const TABLE_GROWTH_MAX: u64 = 16;
 /// A table smaller than the target size divided by this is merged instead of moved, so that small
@@ -93,7 +93,7 @@ impl CompactionOptions {
     pub fn table_bytes_at(&self, last_bytes: u64) -> u64 {
         match self.format {
             TableFormat::Legacy => self.table_bytes,
-            TableFormat::Current => (last_bytes / TABLES_AIM).clamp(
+            TableFormat::Current => (last_bytes / LAST_LEVEL_TABLES_TARGET).clamp(
                 self.table_bytes,
                 self.table_bytes.saturating_mul(TABLE_GROWTH_MAX),
             ),
@@ -252,7 +252,7 @@ impl Picker<'_> {
         }
         let (mut count, mut bytes) = (2, runs[0].bytes + runs[1].bytes);
         // Also merge each older run that is at most `ratio` times the total size of the newer runs.
-        // That size suggests that it has been merged no more often than they have.
+        // A run that small has probably been merged no more often than the newer runs.
         let ratio = |position: usize| 0.5 + limit as f64 * 0.5 / position as f64;
         while runs
             .get(count)
@@ -305,8 +305,8 @@ impl Picker<'_> {
     }
 
     /// Plans a merge of `runs` (newest first) into `target`, which is the oldest of them or the
-    /// next older run. The inputs include the target's tables that overlap `runs` and, if the
-    /// target is an upper run, its small tables.
+    /// next older run. The inputs include the target's tables that overlap `runs`, plus its small
+    /// tables if it is an upper run, or all its tables if it is in level 0.
     fn merge(&self, runs: &[Run], target: RunId, tier: Tier, reason: Reason) -> Compaction {
         let mut inputs = BTreeSet::new();
         let receiving = self.list.run(target);

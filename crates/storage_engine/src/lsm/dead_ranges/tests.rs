@@ -36,7 +36,7 @@ fn reach(known: &DeadRanges, from: u64, as_of: Version) -> u64 {
 }
 
 #[test]
-fn a_growing_run_keeps_a_short_chain_that_serves_old_snapshots() {
+fn a_growing_dead_range_stays_a_short_chain_that_old_snapshots_can_use() {
     const END: u64 = 50_000;
     let known = DeadRanges::default();
     (0..=END).step_by(10).for_each(|end| walk(&known, 0..end));
@@ -52,7 +52,7 @@ fn a_growing_run_keeps_a_short_chain_that_serves_old_snapshots() {
 }
 
 #[test]
-fn puts_at_one_place_cut_a_range_once() {
+fn adjacent_puts_split_a_range_only_once() {
     let known = DeadRanges::default();
     walk(&known, 0..10_000);
     for number in 5_000..5_050 {
@@ -64,7 +64,7 @@ fn puts_at_one_place_cut_a_range_once() {
 }
 
 #[test]
-fn many_short_runs_do_not_evict_a_long_one_that_is_in_use() {
+fn many_short_ranges_do_not_evict_a_long_one() {
     let known = DeadRanges::default();
     walk(&known, 0..10_000);
     for start in (20_000..200_000).step_by(100) {

@@ -40,13 +40,13 @@ fn write(fences: Fences, entries: &[Entry]) -> Vec<Table> {
     tables
 }
 
-fn reaches(tables: &[Table]) -> Vec<(Vec<u8>, Vec<u8>)> {
+fn key_ranges(tables: &[Table]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let reach = |table: &Table| (table.first().to_vec(), table.last().to_vec());
     tables.iter().map(reach).collect()
 }
 
 #[test]
-fn little_of_several_kinds_stands_together_and_much_of_one_by_itself() {
+fn small_kinds_share_a_table_and_a_large_kind_gets_its_own() {
     let entries = [
         entry(b"kind1-a", 1, 10),
         entry(b"kind2-a", 1, 10),
@@ -60,11 +60,11 @@ fn little_of_several_kinds_stands_together_and_much_of_one_by_itself() {
         (b"kind3-a".to_vec(), b"kind3-b".to_vec()),
         (b"kind4-a".to_vec(), b"kind5-a".to_vec()),
     ];
-    assert_eq!(reaches(&write(Fences::default(), &entries)), expected);
+    assert_eq!(key_ranges(&write(Fences::default(), &entries)), expected);
 }
 
 #[test]
-fn little_of_two_kinds_does_not_span_what_lies_between_them_below() {
+fn small_kinds_do_not_share_a_table_across_a_table_of_an_older_run() {
     let entries = [entry(b"kind1-a", 1, 10), entry(b"kind3-a", 1, 10)];
     let between = Slice::from(b"kind2-a");
     let fences = Fences {
@@ -77,7 +77,7 @@ fn little_of_two_kinds_does_not_span_what_lies_between_them_below() {
 
 proptest! {
     #[test]
-    fn no_table_reaches_over_one_that_stays_and_nothing_is_left_out(
+    fn no_new_table_spans_a_remaining_table_and_every_entry_is_written(
         keys in prop::collection::btree_map((0_u8..6, 0_u8..60), (1_u64..4, 0_usize..400), 1..150),
         staying in prop::collection::btree_set((0_u8..6, 0_u8..60), 0..8),
     ) {
@@ -91,7 +91,7 @@ proptest! {
             same_run: staying.iter().map(|key| Slice::from(&key[..])).collect(),
             ..Fences::default()
         };
-        for (first, last) in reaches(&write(fences, &entries)) {
+        for (first, last) in key_ranges(&write(fences, &entries)) {
             prop_assert!(!staying.iter().any(|key| first < *key && *key < last), "{first:?} to {last:?}");
         }
     }

@@ -1,4 +1,5 @@
-//! Recognizes the wrong checksum that earlier releases listed for a table after a short `write`.
+//! Recognizes the wrong checksum that earlier releases recorded in the manifest for a table after a
+//! short `write`.
 //!
 //! Their writer hashed a whole buffer even if the system accepted only a part, and hashed the rest
 //! again when it was retried. Only large writes were affected, because small ones went through a

@@ -14,7 +14,7 @@ use crate::lsm::order::{Direction, Versioned};
 type Entry = (Vec<u8>, Versioned);
 
 #[derive(Clone, Debug)]
-struct Writing {
+struct WriteOptions {
     /// The style with which our own builder writes the table. If `None`, `lsm-tree` writes it, with
     /// the following options.
     own: Option<TableStyle>,
@@ -77,12 +77,12 @@ impl Table {
     }
 }
 
-fn any_layout() -> impl Strategy<Value = Writing> {
+fn any_layout() -> impl Strategy<Value = WriteOptions> {
     // The largest blocks have 32-bit restart offsets.
     let block_bytes = prop_oneof![Just(40), Just(700), Just(1 << 20)];
     let own = prop::option::of(prop::sample::select(styles()));
     (own, block_bytes, 1..18_u8, any::<[bool; 4]>()).prop_map(
-        |(own, block_bytes, interval, flags)| Writing {
+        |(own, block_bytes, interval, flags)| WriteOptions {
             own,
             block_bytes,
             restart_interval: interval,
@@ -101,7 +101,7 @@ fn any_key() -> impl Strategy<Value = Vec<u8>> {
     prop::collection::vec(part, 0..5).prop_map(|parts| [&b"kind"[..], &parts.concat()].concat())
 }
 
-fn write(directory: &std::path::Path, layout: &Writing, entries: &[Entry]) -> Table {
+fn write(directory: &std::path::Path, layout: &WriteOptions, entries: &[Entry]) -> Table {
     let store = store(platform::OsDisk, directory);
     while !layout.is_pinned && store.cache.pin(1 << 20) {}
     if let Some(style) = layout.own {

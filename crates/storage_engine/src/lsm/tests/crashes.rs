@@ -30,7 +30,7 @@ struct Run {
     log: Vec<Change>,
     since: Version,
     snapshots: Vec<Version>,
-    /// The last bytes of the key prefixes that are not deleted, oldest first.
+    /// The last byte of each key prefix that is not deleted, oldest first.
     kinds: Vec<u8>,
     is_upgraded: bool,
 }

@@ -68,7 +68,7 @@ fn an_engine_with_held_files_can_be_closed() {
 }
 
 #[test]
-fn a_compaction_that_is_asked_for_drops_what_nobody_sees() {
+fn a_requested_full_compaction_drops_all_garbage() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(dir.path());
     write(&engine, 1..2_000);

@@ -21,7 +21,7 @@ fn wait_merged(engine: &LsmEngine) {
 /// A table that spanned from the last appended key to the next key prefix would have to be merged
 /// with all later appends.
 #[test]
-fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
+fn ascending_keys_get_their_own_tables_and_are_rarely_rewritten() {
     const DOCUMENTS: u64 = 40_000;
     let directory = tempfile::tempdir().unwrap();
     let options = Options {
@@ -96,7 +96,7 @@ fn new_keys_in_order_are_written_twice_and_stand_in_tables_of_their_own() {
 
 /// Uses a tree of several levels, where long compactions interleave with short ones.
 #[test]
-fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_merged() {
+fn random_overwrites_and_deletes_are_read_correctly_during_compaction() {
     const KEYS: u64 = 12_000;
     const WRITES: u64 = 90_000;
     let directory = tempfile::tempdir().unwrap();
@@ -157,7 +157,7 @@ fn keys_overwritten_and_deleted_at_random_are_read_as_written_while_levels_are_m
 
 /// Covers directories written by releases that used `lsm-tree`, including snapshot loads.
 #[test]
-fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
+fn a_directory_written_by_lsm_tree_can_be_read_and_compacted() {
     let directory = tempfile::tempdir().unwrap();
     let numbers = lsm_tree::SequenceNumberCounter::default;
     let config = lsm_tree::Config::new(directory.path(), numbers(), numbers());
@@ -216,9 +216,10 @@ fn what_lsm_tree_has_written_and_merged_is_read_and_merged_on() {
     assert_eq!(all(&*engine, 3), expected(3));
 }
 
-/// Counters and sessions are written by nearly every command, and old readers pin their versions.
+/// Counters and sessions are written by nearly every command, and old readers keep the versions of
+/// those keys from being dropped.
 #[test]
-fn keys_with_hundreds_of_versions_are_read_from_either_end_as_of_any() {
+fn keys_with_hundreds_of_versions_are_scanned_from_either_end_at_any_version() {
     const VERSIONS: Version = 600;
     let directory = tempfile::tempdir().unwrap();
     let engine = open(directory.path());

@@ -63,7 +63,7 @@ fn lsm_tree_reads_a_directory_that_was_never_upgraded() {
 }
 
 #[test]
-fn an_upgrade_is_kept_and_compaction_converts_the_old_tables() {
+fn a_format_upgrade_survives_a_restart_and_compaction_converts_old_tables() {
     let directory = tempfile::tempdir().unwrap();
     let open = || LsmEngine::open(directory.path(), Options::default()).unwrap();
     let formats = |engine: &LsmEngine| -> Vec<_> {

@@ -99,7 +99,7 @@ fn a_put_behind_a_running_scan_is_not_recorded_as_dead() {
 }
 
 #[test]
-fn old_and_new_versions_are_passed_by_seeking() {
+fn scans_skip_invisible_versions_by_seeking() {
     const VERSIONS: Version = 3_000;
     let dir = tempfile::tempdir().unwrap();
     let engine = open_with_cache(dir.path(), 0);
@@ -217,7 +217,7 @@ fn scans_and_lookups_in_order_load_each_block_once_and_read_ahead() {
 }
 
 #[test]
-fn a_restart_finds_the_extents_that_flushes_had_noted() {
+fn a_restart_rebuilds_the_extents_that_flushes_recorded() {
     let dir = tempfile::tempdir().unwrap();
     let engine = open_with_cache(dir.path(), 0);
     for version in 1..=4 {

@@ -157,7 +157,7 @@ fn list_of(maker: &mut Maker, shape: &Shape, last_factor: u64) -> TableList {
 
 proptest! {
     #[test]
-    fn concurrent_compactions_keep_the_order_of_versions_and_come_to_an_end(
+    fn concurrent_compactions_preserve_version_order_and_terminate(
         shape in any_shape(),
         last_factor in 0_u64..40,
         is_legacy: bool,
@@ -225,7 +225,7 @@ fn a_large_table_that_overlaps_nothing_is_moved_unless_it_has_tombstones() {
 }
 
 #[test]
-fn flushed_tables_take_along_only_what_their_own_kinds_overlap() {
+fn level_0_compaction_includes_only_tables_that_overlap_the_flushed_extents() {
     for knows_kinds in [true, false] {
         let mut maker = Maker::new();
         let last = [0, 1 << 40, 2 << 40].map(|kind| maker.table(kind, kind + 10, 100));
@@ -243,7 +243,7 @@ fn flushed_tables_take_along_only_what_their_own_kinds_overlap() {
 }
 
 #[test]
-fn level_0_and_new_upper_runs_are_compacted_beside_a_sweep() {
+fn level_0_and_new_upper_runs_are_compacted_during_a_sweep() {
     let mut maker = Maker::new();
     let mut list = maker.tree(&[500, 3_000, 9_000]);
     let sweep = picker(&list).pick(&[]).unwrap();
@@ -282,7 +282,7 @@ fn a_sweep_in_format_3_is_bounded() {
 }
 
 #[test]
-fn the_fuller_the_upper_runs_the_more_urgent_it_is() {
+fn urgency_grows_with_the_size_of_the_upper_runs() {
     let at = |bytes| picker(&Maker::new().tree(&[bytes, 9_000])).urgency();
     assert_eq!((at(2_900), at(4_500), at(9_000)), (0.0, 1.0, 1.0));
     assert!(at(3_300) > 0.1 && at(3_300) < at(4_000), "{}", at(3_300));
@@ -290,7 +290,7 @@ fn the_fuller_the_upper_runs_the_more_urgent_it_is() {
 
 #[test]
 #[should_panic(expected = "would move below older versions")]
-fn a_compaction_that_skips_an_overlapping_run_is_stopped() {
+fn a_compaction_that_skips_an_overlapping_run_panics() {
     let list = Maker::new().tree(&[100, 100, 100]);
     let skipping = Compaction {
         inputs: ids(list.runs[0].tables.iter().chain(&*list.runs[2].tables)),

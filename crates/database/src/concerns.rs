@@ -23,7 +23,7 @@ pub enum ReadLevel {
     Local,
     /// The same as `Local`.
     Available,
-    /// The same as `Linearizable`.
+    /// Reads like `Linearizable`, but does not make a transaction strictly serializable.
     Majority,
     /// At a read index that the leader has confirmed. Makes a transaction strictly serializable.
     Linearizable,

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn consecutive_queries_draw_different_numbers() {
+    fn consecutive_queries_get_different_random_numbers() {
         let documents: RawArrayBuf = (0..64).map(|n| rawdoc! { "n": n }).collect();
         for stage in [
             rawdoc! { "$sample": { "size": 12 } },

@@ -37,8 +37,8 @@ use crate::limits::{DOCUMENT_BYTES_MAX, DOCUMENT_OVERHEAD_BYTES};
 use crate::spool::Spooled;
 use crate::{Database, Error, ErrorKind, OperationContext, Principal, Runtime};
 
-/// How long a batch of a tailable cursor searches for a matching change. After that the client gets
-/// an empty batch, and the next batch continues the search.
+/// How long a batch of an `awaitData` cursor searches for a matching change. After that the client
+/// gets an empty batch, and the next batch continues the search.
 const SEARCH_TIME: Duration = Duration::from_millis(500);
 /// The nesting limit of a row. Stages can nest deeper than stored documents.
 const NESTING_MAX: usize = 1_000;
@@ -270,7 +270,7 @@ impl OpenCursor {
             let row = match self.pending.take() {
                 Some(row) => row.load(&self.control.runtime)?,
                 None => match self.source.next(&self.control, began)? {
-                    Some(row) => sound(row, &self.namespace)?,
+                    Some(row) => check_well_formed(row, &self.namespace)?,
                     None => return Ok(self.goes_on()),
                 },
             };
@@ -409,7 +409,7 @@ impl OpenCursor {
 
 /// Checks that the row is well-formed BSON. If an invalid row were sent, the connection would be
 /// closed without an error that identifies the document.
-fn sound(row: Row, namespace: &str) -> Result<Row, Error> {
+fn check_well_formed(row: Row, namespace: &str) -> Result<Row, Error> {
     let Err(error) = validate::well_formed(&row, NESTING_MAX) else {
         return Ok(row);
     };

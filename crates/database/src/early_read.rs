@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_round_that_succeeds_through_the_next_leader_confirms_nothing() {
+    fn a_read_index_from_a_later_term_does_not_confirm_the_snapshot() {
         with_cluster(|members| {
             let database = members.all[0].database.clone();
             let term = database.node.status().term;

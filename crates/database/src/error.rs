@@ -258,7 +258,7 @@ impl Error {
         Error::invalid(document::ErrorKind::InvalidOptions, message)
     }
 
-    /// An error for an invalid request, for which MongoDB has a numeric code but no code name.
+    /// An error for an invalid request, with MongoDB's numeric error code.
     pub(crate) fn numbered(number: i32, message: impl Into<String>) -> Self {
         DocumentError::location(number, message).into()
     }

@@ -18,8 +18,8 @@ use crate::runtime::ask;
 use crate::{Database, Error, ErrorKind, containment};
 
 /// How often a blocked write checks whether it should stop waiting.
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
-const FLUSH_LOOK_PERIOD: Duration = Duration::from_millis(10);
+const POLL_PERIOD: Duration = Duration::from_millis(100);
+const FLUSH_POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// The fsync lock of one member.
 #[derive(Default)]
@@ -69,7 +69,7 @@ impl FsyncLock {
         loop {
             if let Ok(admitted) = database
                 .runtime
-                .timeout(LOOK_PERIOD, self.gate.read())
+                .timeout(POLL_PERIOD, self.gate.read())
                 .await
             {
                 return Ok(Some(admitted));
@@ -144,7 +144,7 @@ pub async fn flush(database: &Database) -> Result<(), Error> {
         if let Some(what) = &database.node.status().disk_full {
             return Err(ErrorKind::DiskFull(what.clone()).into());
         }
-        database.runtime.sleep(FLUSH_LOOK_PERIOD).await;
+        database.runtime.sleep(FLUSH_POLL_PERIOD).await;
     }
     Ok(())
 }

@@ -14,8 +14,8 @@ use crate::{Error, ErrorKind, OperationContext, catalog, index_build, read_point
 const VIOLATION_BYTES_MAX: usize = 8 << 20;
 /// An upper bound on the BSON framing of one group of violations.
 const GROUP_BYTES: usize = 32;
-/// How often a conversion to a unique index is attempted. It is retried if it fails on duplicates
-/// that are gone by the time they are listed.
+/// The maximum number of attempts to convert an index to a unique one. The conversion is retried if
+/// it fails on duplicates that are gone by the time they are listed.
 const ATTEMPTS_MAX: u32 = 3;
 /// The number of index entries that are scanned between two checks for an interruption.
 const ENTRIES_PER_CHECK: u64 = 1024;

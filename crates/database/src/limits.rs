@@ -21,8 +21,9 @@ pub const CURSOR_TIMEOUT: Duration = Duration::from_secs(600);
 /// `transactionLifetimeLimitSeconds`.
 pub const TRANSACTION_LIFETIME: Duration = Duration::from_secs(60);
 /// The longest time that a transaction's first statement waits for a document lock. This is enough
-/// for a lock holder that is about to commit. Any other holder may be waiting for this same client,
-/// so a longer wait would not help. Also the default of `maxTransactionLockRequestTimeoutMillis`.
+/// for a lock holder that is about to commit. Any other holder may be a transaction that the
+/// waiting client itself must continue, so a longer wait would not help. Also the default of
+/// `maxTransactionLockRequestTimeoutMillis`.
 pub const DOCUMENT_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The limit on open transactions.
 pub const OPEN_TRANSACTIONS_MAX: usize = 10_000;

@@ -4,7 +4,7 @@
 //! ([`query_language::resources::Overdraft`]). The other operations block their threads, because a
 //! query cannot be suspended in the middle of a stage. The holder never waits for memory, but its
 //! `$merge` may wait for a lock that a waiter's transaction holds. To break that deadlock, a waiter
-//! gives up if the permit does not change hands for [`PATIENCE`].
+//! gives up if the permit does not change hands for [`WAIT_TIMEOUT`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use query_language::resources::{MemoryPool, Overdraft, Permit};
 
 use crate::Runtime;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a waiter checks for interruption and for room in the pool.
 const POLL_PERIOD: Duration = Duration::from_millis(20);
 
@@ -49,7 +49,7 @@ impl OverdraftQueue {
         OverdraftQueue {
             pool,
             runtime,
-            patience: PATIENCE,
+            patience: WAIT_TIMEOUT,
             queue: Arc::default(),
         }
     }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_waiter_gives_up_when_interrupted_or_out_of_patience() {
+    async fn a_waiter_fails_when_interrupted_or_timed_out() {
         let (mut queue, _share) = overdrawn();
         let permit = queue.acquire().expect("the queue is empty");
         let killed = interruption::during(Arc::new(Killed), || outcome(&queue));

@@ -470,7 +470,7 @@ async fn fill(
     }
     let mut insert = |row: Row| Ok(BulkStatement::Insert(row.into_document()).into());
     let check = |outcome: &StatementOutcome| match outcome {
-        StatementOutcome::Failed(error) => Err(as_of_target(error.clone(), target).into()),
+        StatementOutcome::Failed(error) => Err(with_target_namespace(error.clone(), target).into()),
         _ => Ok(()),
     };
     let mode = Mode {
@@ -494,7 +494,7 @@ async fn fill(
 }
 
 /// Rewrites an error to name the target instead of the temporary collection.
-fn as_of_target(error: CommandError, target: &Namespace) -> CommandError {
+fn with_target_namespace(error: CommandError, target: &Namespace) -> CommandError {
     match error {
         CommandError::DuplicateKey {
             index,

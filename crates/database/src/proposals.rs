@@ -53,7 +53,7 @@ const EVALUATED_OVERLOADS_MAX: u32 = 100;
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const ANNOUNCEMENT_PERIOD: Duration = Duration::from_millis(5);
 /// How long a write waits for a lock holder before it checks the lock again.
-pub(crate) const HOLDER_PATIENCE: Duration = Duration::from_millis(100);
+pub(crate) const LOCK_RECHECK_PERIOD: Duration = Duration::from_millis(100);
 /// How long a write is retried while the node rejects it but the topology still shows a primary.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -184,7 +184,7 @@ pub(crate) async fn propose_blocked(
             // wait in the node's core. Wait here, and then evaluate it again.
             Attempt::Blocked(Some((holder, documents))) => {
                 let left = context.and_then(OperationContext::remaining);
-                let timeout = left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE));
+                let timeout = left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD));
                 waiter.wait(database, holder, documents, timeout).await;
             }
         }
@@ -219,7 +219,7 @@ pub(crate) fn replicates_results(database: &Database) -> bool {
 pub(crate) enum OnLock {
     /// Returns at once. Only such a proposal can be restricted to a term.
     Return { term: Option<Term> },
-    /// Waits up to [`HOLDER_PATIENCE`] for the lock, unless the command is a no-op.
+    /// Waits up to [`LOCK_RECHECK_PERIOD`] for the lock, unless the command is a no-op.
     Wait,
 }
 
@@ -257,7 +257,7 @@ pub(crate) async fn propose_noting(
             Command::Write(write) if evaluation.is_some() => write.approximate_bytes(),
             _ => encoded.len(),
         };
-        take_turn(database, bytes).await;
+        apply_backpressure(database, bytes).await;
         let passed = gates.pass().await?;
         cluster_time::catch_up(database).await;
         if changes_catalog(command) {
@@ -356,7 +356,7 @@ fn blocked_write(
     Ok(Some(BlockedWrite {
         written: WriteSet::of(command),
         no_op: database.runtime.blocking(true, prove)?,
-        timeout: left.map_or(HOLDER_PATIENCE, |left| left.min(HOLDER_PATIENCE)),
+        timeout: left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD)),
     }))
 }
 
@@ -390,7 +390,7 @@ pub(crate) fn ended_before(context: &OperationContext<'_>) -> Option<Error> {
 }
 
 /// Applies backpressure: while the engine is behind, writes are delayed instead of rejected.
-pub(crate) async fn take_turn(database: &Database, bytes: usize) {
+pub(crate) async fn apply_backpressure(database: &Database, bytes: usize) {
     let delay = database.node.write_delay(bytes, database.runtime.now());
     if delay.is_zero() {
         return;

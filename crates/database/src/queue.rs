@@ -15,12 +15,12 @@ pub struct Queued<'a>(&'a AtomicUsize);
 impl Queue {
     /// Counts a read that waits for a leader.
     pub fn reader(&self) -> Queued<'_> {
-        Queued::in_line(&self.readers)
+        Queued::counted_in(&self.readers)
     }
 
     /// Counts a write that waits for a lock, a transaction or engine backpressure.
     pub fn writer(&self) -> Queued<'_> {
-        Queued::in_line(&self.writers)
+        Queued::counted_in(&self.writers)
     }
 
     /// The numbers of waiting reads and writes.
@@ -31,7 +31,7 @@ impl Queue {
 }
 
 impl<'a> Queued<'a> {
-    fn in_line(counter: &'a AtomicUsize) -> Self {
+    fn counted_in(counter: &'a AtomicUsize) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Queued(counter)
     }

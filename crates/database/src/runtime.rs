@@ -1,7 +1,7 @@
 //! Everything that this crate needs from its environment: clocks, timers, tasks and threads.
 //!
-//! No other module reads a clock or starts a task. The `tokio::sync` types used elsewhere work
-//! under any executor.
+//! Only `tokio_executor`, which implements `Executor`, reads a clock or starts a task; `backups`
+//! starts its own threads. The `tokio::sync` types used elsewhere work under any executor.
 
 use std::future::poll_fn;
 use std::ops::Deref;

@@ -22,7 +22,7 @@ const DISK_SHARE_DIVISOR: u64 = 10;
 /// Free space reserved for the WAL and SSTables: a node whose disk is full rejects writes.
 const LEFT_FREE_BYTES: u64 = 512 << 20;
 /// The number of bytes written to a spill file (a run) between two checks of the free space.
-const LOOK_INTERVAL_BYTES: u64 = 16 << 20;
+const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 << 20;
 /// The size of each run's read or write buffer.
 const BUFFER_BYTES: usize = 16 * 1024;
 
@@ -106,7 +106,7 @@ impl Spill {
     }
 
     /// Fails if the free disk space is below the reserve.
-    fn look_at_free_space(&self) -> Result<(), DocumentError> {
+    fn check_free_space(&self) -> Result<(), DocumentError> {
         match platform::file_system_space(&self.dir) {
             Ok(space) if space.available_bytes < self.left_free_bytes => Err(no_space(format!(
                 "the file system of {} has less than the {} MiB reserved for writes",
@@ -166,7 +166,7 @@ impl SpillSpace for Spill {
         }
         let descriptor = self.reserve_descriptor().ok_or_else(no_descriptor)?;
         let file = self.file().map_err(failed)?;
-        self.look_at_free_space()?;
+        self.check_free_space()?;
         Ok(Box::new(Run::new(self.clone(), file, descriptor)))
     }
 }
@@ -181,13 +181,13 @@ struct DiskShare {
 impl DiskShare {
     fn take(&mut self, bytes: u64) -> Result<(), DocumentError> {
         let before = self.spill.used.fetch_add(bytes, Ordering::Relaxed);
-        let looked = self.bytes / LOOK_INTERVAL_BYTES;
+        let looked = self.bytes / SPACE_CHECK_INTERVAL_BYTES;
         self.bytes += bytes;
         if before + bytes > self.spill.bytes_max {
             return Err(self.spill.quota_exceeded());
         }
-        if self.bytes / LOOK_INTERVAL_BYTES > looked {
-            self.spill.look_at_free_space()?;
+        if self.bytes / SPACE_CHECK_INTERVAL_BYTES > looked {
+            self.spill.check_free_space()?;
         }
         Ok(())
     }
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_reads_back_and_leaves_nothing() {
+    fn a_run_round_trips_and_frees_its_disk_space() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let spill = Spill::new(dir.path().join("spill"));
         let records: Vec<Vec<u8>> = (0..1000usize).map(|n| vec![n as u8; n]).collect();
@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_crash_left_is_removed() {
+    fn spill_files_left_by_a_crash_are_removed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let place = dir.path().join("spill");
         std::fs::create_dir(&place).expect("made");
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_a_node_may_have_is_refused_and_given_back() {
+    fn a_run_over_the_spill_quota_is_rejected_and_its_space_is_released() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut spill = Spill::new(dir.path().join("spill"));
         spill.bytes_max = 10_000;
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_for_writes_is_not_taken() {
+    fn spilling_does_not_use_the_disk_space_reserved_for_writes() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut spill = Spill::new(dir.path().join("spill"));
         spill.left_free_bytes = u64::MAX;

@@ -60,11 +60,11 @@ impl Clock for ManualClock {
 }
 
 /// An executor whose sleeps complete at their second poll, and which runs no background tasks.
-struct Impatient {
+struct NoWaitExecutor {
     skipped_ms: Arc<AtomicU64>,
 }
 
-impl Executor for Impatient {
+impl Executor for NoWaitExecutor {
     fn now(&self) -> Instant {
         Instant::now() + Duration::from_millis(self.skipped_ms.load(Ordering::Relaxed))
     }
@@ -245,7 +245,7 @@ pub fn with_cluster(test: impl FnOnce(&mut Members)) {
 pub fn with_cluster_at(level: u32, test: impl FnOnce(&mut Members)) {
     let members = Arc::new(Mutex::new(Members::default()));
     let skipped_ms = members.lock().skipped_ms.clone();
-    let runtime = Runtime::new(Impatient { skipped_ms });
+    let runtime = Runtime::new(NoWaitExecutor { skipped_ms });
     for number in 0..3 {
         let member = start(&members, &runtime, number, level);
         let mut members = members.lock();

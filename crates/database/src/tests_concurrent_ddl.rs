@@ -176,7 +176,7 @@ fn a_multi_document_write_fails_when_its_collection_is_renamed_or_replaced() {
 }
 
 #[test]
-fn a_write_that_has_changed_nothing_starts_again_on_the_replacement() {
+fn a_write_that_has_changed_nothing_restarts_on_the_replacement_collection() {
     at_both_levels(|members, database| {
         for (before, after) in [(3, 5), (200, 300)] {
             fill(members, "a", before);
@@ -276,7 +276,7 @@ fn out_fails_when_its_target_gains_an_index_or_a_validator() {
 }
 
 #[test]
-fn out_keeps_the_collations_of_indexes_so_that_a_concurrent_one_succeeds() {
+fn out_keeps_index_collations_so_that_a_concurrent_out_succeeds() {
     with_cluster_at(FEATURE_LEVEL_IDENTITIES, |members| {
         let database = &members.all[0].database.clone();
         let create = Command::CreateCollection {
@@ -303,7 +303,7 @@ fn out_keeps_the_collations_of_indexes_so_that_a_concurrent_one_succeeds() {
 }
 
 #[test]
-fn out_keeps_a_search_index_that_is_created_while_it_runs_and_older_levels_reject_one() {
+fn out_keeps_a_concurrently_created_search_index_and_older_levels_reject_one() {
     at_both_levels(|members, database| {
         fill(members, "a", 1);
         let mut out = pin!(output(database, rawdoc! { "$out": "a" }));
@@ -417,7 +417,7 @@ fn assert_duplicate(result: Result<IndexesCreated, Error>) {
 }
 
 #[test]
-fn a_build_fails_as_a_whole_whichever_client_meets_the_error() {
+fn a_build_fails_as_a_whole_whether_the_request_or_housekeeping_drives_it() {
     at_both_levels(|members, database| {
         fill(members, "a", DOCUMENTS);
         let has_begun = || !indexes(database, "a").is_empty();

@@ -97,7 +97,7 @@ pub struct Topology {
 /// Why maintenance mode cannot be changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MaintenanceRefusal {
-    /// This member is the primary, or is not ready to serve reads anyway.
+    /// This member is the primary, a learner, or not in the replica set.
     NotSecondary(Kind),
     /// This member is not in maintenance mode.
     NotEntered,
@@ -426,7 +426,7 @@ mod tests {
 
     /// A single-threaded driver asks only once, so a reply during an election would make it fail.
     #[tokio::test]
-    async fn an_answer_waits_for_the_end_of_an_election() {
+    async fn await_leader_waits_for_an_election_but_not_for_an_outage() {
         let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
         let mut context = Context::from_waker(Waker::noop());
         topology.update(&follower(1, Some(2)));
@@ -449,7 +449,7 @@ mod tests {
     /// Drivers remember the greatest (term, set version) pair, and reject a primary with a smaller
     /// pair. Some compare the term first, and others the version.
     #[tokio::test]
-    async fn a_restored_cluster_is_newer_to_drivers_whatever_they_compare_first() {
+    async fn a_restored_cluster_has_a_greater_term_and_set_version() {
         let topology = Topology::new("h:1".to_owned(), false, runtime());
         let mut old = status(RoleName::Leader, 90, true);
         old.membership.next_node_id = 40;

@@ -96,7 +96,7 @@ pub async fn run(database: Arc<Database>) {
         if database.topology.view().is_primary() {
             // A failed pass is not retried: the next pass finds the remaining documents again.
             if let Err(failure) = pass(&database).await {
-                tell(&database, &failure);
+                log_failure(&database, &failure);
             }
         }
         last = database.runtime.now();
@@ -104,7 +104,7 @@ pub async fn run(database: Arc<Database>) {
 }
 
 /// Logs a failed pass, unless this member has lost the leadership.
-fn tell(database: &Database, failure: &Error) {
+fn log_failure(database: &Database, failure: &Error) {
     if database.topology.view().is_primary() {
         let sentence = format!("TTL monitor cannot delete expired documents: {failure}");
         database.notices.warn(Part::Storage, sentence);

@@ -1,4 +1,5 @@
-//! Checks a collection's options, indexes and documents without a cluster, for `cstore restore`.
+//! Checks a collection's options, indexes and documents without a cluster, for restore and
+//! migration.
 //!
 //! The commands run through the server's own validation and an empty in-memory state machine, so
 //! the verdicts follow the server's rules. Documents are evaluated one at a time and not retained:

@@ -20,7 +20,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two iterations of the backfill task.
 const PERIOD: Duration = Duration::from_millis(250);
 /// The pause between two requests for history, which leaves disk and network bandwidth for clients.
-const REST: Duration = Duration::from_millis(20);
+const REQUEST_PAUSE: Duration = Duration::from_millis(20);
 /// After this long without progress the backfill is abandoned, and the streams that wait for it
 /// fail with `ChangeStreamHistoryLost` (286).
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -119,7 +119,7 @@ async fn fetch(database: &Arc<Database>, donor: &mut Donor) -> Option<()> {
     let fetched_until = database.node.change_history().fetched_until;
     let mut at = HistoryPosition::after(fetched_until.unwrap_or(0).max(donor.since));
     while database.node.change_history().is_partial {
-        database.runtime.sleep(REST).await;
+        database.runtime.sleep(REQUEST_PAUSE).await;
         let reply = request(database, &donor.peer, donor.version, at, PART_TIMEOUT).await?;
         let reply = Reply::decode(donor.version, database.node.status().cluster_id, &reply)?;
         if reply.part.is_none() && reply.since > at.after {

@@ -22,8 +22,8 @@ const CACHE_BYTES_MAX: usize = 16 << 20;
 const LOADS_MAX: usize = 2;
 
 /// The pause that each open stream adds to `ChangeFeed::rest`. All streams together then make at
-/// most one scan without a result per this interval.
-const LOOK_SHARE: Duration = Duration::from_micros(50);
+/// most one scan that finds no event in each such interval.
+const PAUSE_PER_STREAM: Duration = Duration::from_micros(50);
 /// Shorter pauses are skipped, because they are below the timer resolution.
 const REST_MIN: Duration = Duration::from_millis(1);
 const REST_MAX: Duration = Duration::from_millis(100);
@@ -76,7 +76,7 @@ impl ChangeFeed {
     /// How long a stream pauses after it was woken for changes that it filters out, so that many
     /// such streams do not take the CPU from writers. Zero while few streams are open.
     pub fn rest(&self) -> Duration {
-        let rest = LOOK_SHARE * u32::try_from(self.streams()).unwrap_or(u32::MAX);
+        let rest = PAUSE_PER_STREAM * u32::try_from(self.streams()).unwrap_or(u32::MAX);
         if rest < REST_MIN {
             Duration::ZERO
         } else {

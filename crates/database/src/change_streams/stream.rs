@@ -188,7 +188,7 @@ impl ChangeStream {
             };
             let changes = entry.changed.changes.iter().enumerate();
             for (offset, change) in changes.skip(current.saturating_sub(entry.first_place)) {
-                if !self.tell(database, entry, entry.first_place + offset, change)? {
+                if !self.emit_events(database, entry, entry.first_place + offset, change)? {
                     return Ok(Look::Throttled);
                 }
                 if self.has_result() {
@@ -210,7 +210,7 @@ impl ChangeStream {
 
     /// Emits the events of one change. Returns false, without advancing, if the event is large and
     /// no `LargeEventPermit` is free.
-    fn tell(
+    fn emit_events(
         &mut self,
         database: &Database,
         entry: &FedEntry,
@@ -222,7 +222,7 @@ impl ChangeStream {
         let position = Position::after_event(entry.index, event);
         let time = entry.cluster_time(place);
         let is_due = time >= self.not_before || !is_wall_time(time);
-        if is_due && position > self.read_up_to && self.is_about(change) {
+        if is_due && position > self.read_up_to && self.is_watched(change) {
             let token = self.token(time, position);
             // The lookup skips a large document if no permit is free, which leaves the event
             // incomplete. Such an event can be discarded, because events with a lookup are never
@@ -243,7 +243,7 @@ impl ChangeStream {
             }
         }
         let end = Position::after_event(entry.index, event + 1);
-        if is_due && end > self.read_up_to && self.ends_with(change) {
+        if is_due && end > self.read_up_to && self.is_invalidated_by(change) {
             let token = Token {
                 is_invalidation: true,
                 ..self.token(time, end)
@@ -256,7 +256,7 @@ impl ChangeStream {
         Ok(true)
     }
 
-    fn is_about(&self, change: &Change) -> bool {
+    fn is_watched(&self, change: &Change) -> bool {
         let scope = &self.options.scope;
         let is_in_scope = match (&change.kind, scope) {
             (ChangeKind::DropDatabase, Scope::Collection(_)) => false,
@@ -268,7 +268,7 @@ impl ChangeStream {
     }
 
     /// Whether this change invalidates the stream.
-    fn ends_with(&self, change: &Change) -> bool {
+    fn is_invalidated_by(&self, change: &Change) -> bool {
         match (&self.options.scope, &change.kind) {
             (Scope::Collection(own), ChangeKind::Drop) => *own == change.namespace,
             (Scope::Collection(own), ChangeKind::Rename { to, .. }) => {

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_come_back_and_are_in_the_order_of_the_log() {
+    fn tokens_round_trip_and_sort_in_log_order() {
         let tokens = [
             token(1, 0, 1),
             token(1, 0, Position::WHOLE),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn a_malformed_resume_token_is_rejected() {
         for document in [
             rawdoc! {},
             rawdoc! {"_data": 5},

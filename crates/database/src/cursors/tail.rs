@@ -27,7 +27,7 @@ pub enum Look {
 
 /// Rows of a tailable cursor, which later writes extend.
 pub trait Tail: Send {
-    /// Searches a bounded part of the history for the next row.
+    /// Searches a bounded part of the source for the next row.
     fn look(&mut self) -> Result<Look, Error>;
 
     /// Takes the row that [`Tail::look`] has found.
@@ -152,7 +152,7 @@ mod tests {
     use crate::{Caller, ErrorKind, OperationContext, Uninterrupted};
 
     #[test]
-    fn a_tail_ends_when_its_member_is_removed() {
+    fn a_tailable_cursor_fails_when_its_member_is_removed() {
         with_cluster(|members| {
             let database = members.all[2].database.clone();
             members.tick_until(|_| database.topology.view().is_readable().then_some(()));

@@ -1,9 +1,9 @@
 //! Writes outside transactions that wait for a transaction's lock.
 //!
-//! Such a write is evaluated again once the lock is released. Until then, other transactions may
-//! not lock its documents, so a series of transactions cannot starve it. This reservation takes
-//! effect only when the lock holder ends or starts to commit. Each connection has at most one
-//! waiting write.
+//! Such a write is evaluated again once the lock is released. From the time when the lock holder
+//! ends or starts to commit, the write has a reservation: other transactions may not lock its
+//! documents, so a series of transactions cannot starve it. Each connection has at most one waiting
+//! write.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

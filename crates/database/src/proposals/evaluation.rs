@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use super::blocked_writers::Waiter;
 use super::gates::{Gates, Passed};
 use super::proposal::{Outcome, Proposal, Proposed};
-use super::{HOLDER_PATIENCE, OVERLOAD_PERIOD, OnLock, ended_before};
+use super::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OnLock, ended_before};
 use crate::topology::View;
 use crate::{Error, ErrorKind, OperationContext, Runtime};
 
@@ -25,7 +25,7 @@ const CLAIM_EVALUATIONS_MAX: u32 = 8;
 
 /// After this many wasted evaluations, a write protects the next one: it holds the `Gates` while it
 /// is evaluated, or reserves its documents against transactions.
-const SETBACKS_MAX: u32 = 2;
+const WASTED_EVALUATIONS_MAX: u32 = 2;
 /// The minimum of the memory limit for pending writes: enough for two documents of the maximum
 /// size.
 const PENDING_BYTES_MIN: usize = 2 * DOCUMENT_BYTES_MAX;
@@ -90,7 +90,7 @@ impl<'a> Attempts<'a> {
         let database = self.gates.database;
         // Normally release the gates during the evaluation. A slow evaluation that held them would
         // delay a claim's pause, and with it every writer that queues behind that pause.
-        let mut passed = Some(passed).filter(|_| self.denied >= SETBACKS_MAX);
+        let mut passed = Some(passed).filter(|_| self.denied >= WASTED_EVALUATIONS_MAX);
         let bytes_max = PENDING_BYTES_MIN.max(database.config.memory.query_bytes() / 2);
         let mut writer = database.pending_writes.writer();
         loop {
@@ -168,7 +168,7 @@ impl<'a> Attempts<'a> {
         writer.await_latch(latch, Box::new(move || sender.send(()).unwrap_or(())));
         let runtime = &self.gates.database.runtime;
         while runtime
-            .timeout(HOLDER_PATIENCE, &mut granted)
+            .timeout(LOCK_RECHECK_PERIOD, &mut granted)
             .await
             .is_err()
         {
@@ -194,7 +194,7 @@ impl<'a> Attempts<'a> {
         let warning = outcomes.take_warning();
         let reply = outcomes.resolve(reply);
         self.invalidated += u32::from(reply.is_none());
-        if reply.is_none() && self.invalidated >= SETBACKS_MAX {
+        if reply.is_none() && self.invalidated >= WASTED_EVALUATIONS_MAX {
             // Transactions take no latches, so their commits could invalidate a slow write forever.
             let writers = &self.gates.database.blocked_writers;
             let reservation = self.reservation.get_or_insert_with(|| writers.waiter());

@@ -18,7 +18,7 @@ async fn is_settled(topology: &Topology, asked_in: &View) -> bool {
 /// A write that was rejected just before this member's election must not wait for the new primary
 /// to be deposed.
 #[tokio::test]
-async fn a_refusal_from_before_an_election_is_not_waited_on() {
+async fn a_write_rejected_before_an_election_does_not_wait_for_a_step_down() {
     let topology = Topology::new("127.0.0.1:1".to_owned(), false, runtime());
     topology.update(&status(RoleName::Candidate, 6, false));
     let asked_in = topology.view();
@@ -31,7 +31,7 @@ async fn a_refusal_from_before_an_election_is_not_waited_on() {
 }
 
 #[tokio::test]
-async fn only_what_was_proposed_is_finished_after_its_time() {
+async fn only_a_proposed_write_is_awaited_past_its_deadline() {
     let progress = WriteProgress::default();
     let running = async { 1 };
     let failure = finish_late(&runtime(), &progress, running)
@@ -47,7 +47,7 @@ async fn only_what_was_proposed_is_finished_after_its_time() {
 }
 
 #[test]
-fn a_majority_that_answers_after_wtimeout_is_told() {
+fn an_acknowledgement_after_wtimeout_is_overdue_unless_w_is_1() {
     let concern = |w, timeout_ms| WriteConcern { w, timeout_ms };
     let taken = Duration::from_millis(20);
     for (w, timeout_ms, expected) in [

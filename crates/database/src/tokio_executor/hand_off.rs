@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn work_without_a_late_checkpoint_keeps_its_worker() {
+    fn short_work_does_not_hand_off() {
         assert_eq!(trace(&HandOff::default(), |note| note("all")), ["all"]);
     }
 

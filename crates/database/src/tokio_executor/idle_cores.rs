@@ -12,7 +12,7 @@ use state_machine::limits::STACK_BYTES;
 const RANGE_DOCUMENTS: u64 = 2_048;
 /// A worker exits if the query consumes no range for this long, because the query is then the
 /// bottleneck rather than the scan.
-const PATIENCE: Duration = Duration::from_millis(20);
+const WORKER_IDLE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The [`Workers`] of a server.
 pub(super) struct ScanWorkers(IdleCores);
@@ -41,6 +41,6 @@ impl Workers for ScanWorkers {
     }
 
     fn wait(&self, taken: &Condvar, guard: &mut MutexGuard<'_, ()>) -> bool {
-        !taken.wait_for(guard, PATIENCE).timed_out()
+        !taken.wait_for(guard, WORKER_IDLE_TIMEOUT).timed_out()
     }
 }

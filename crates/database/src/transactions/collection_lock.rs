@@ -10,7 +10,7 @@ use state_machine::{Command, Namespace, Reply, Snapshot, TransactionReads, Write
 
 use super::session_transaction::start;
 use super::statement::hold;
-use crate::proposals::{HOLDER_PATIENCE, OVERLOAD_PERIOD, ended_before};
+use crate::proposals::{LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, ended_before};
 use crate::read_point::wait_applied_as_leader;
 use crate::runtime::ask;
 use crate::{Error, ErrorKind, OperationContext, cluster_time};
@@ -44,7 +44,7 @@ impl<'a> CollectionLock<'a> {
                     return Ok(lock);
                 }
                 HoldOutcome::HeldBy(holder) => {
-                    transactions.await_end(holder, HOLDER_PATIENCE).await;
+                    transactions.await_end(holder, LOCK_RECHECK_PERIOD).await;
                 }
                 _ => return Err(ErrorKind::NotLeader.into()),
             }

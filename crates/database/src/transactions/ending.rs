@@ -16,7 +16,7 @@ use super::{
     Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, too_old, write_conflict,
 };
 use crate::proposals::{
-    HOLDER_PATIENCE, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, take_turn, unexpected,
+    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure, unexpected,
 };
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
@@ -94,14 +94,14 @@ async fn recorded(
     let latest = snapshot.latest_transaction(session)?;
     let view = database.topology.view();
     let has_led = view.is_primary() && view.term == asked_in.term;
-    fate(latest, number, has_led)
+    recorded_outcome(latest, number, has_led)
 }
 
 /// Derives the outcome of transaction `number` from `latest`: the session's latest transaction
 /// number, and whether that transaction committed. If no commit is recorded, only a member that was
 /// the leader throughout the lookup (`has_led`) knows that there will be none. A deposed leader got
 /// its read index from its successor, where the commit may still be in flight.
-fn fate(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
+fn recorded_outcome(latest: Option<(i64, bool)>, number: i64, has_led: bool) -> Result<(), Error> {
     match latest {
         Some((latest, true)) if latest == number => Ok(()),
         Some((latest, _)) if latest > number => Err(too_old(number, latest)),
@@ -203,7 +203,7 @@ async fn write(
     let mut reads = Reads::of(&work.transaction);
     let start = database.runtime.now();
     loop {
-        take_turn(database, encoded.len()).await;
+        apply_backpressure(database, encoded.len()).await;
         let asked_in = database.topology.view();
         let condition = reads.as_ref().map(Reads::condition);
         let unpaused = database.claims.admit(&namespaces).await;
@@ -235,7 +235,7 @@ async fn write(
             // Another transaction holds the collection exclusively while it commits.
             ProposeOutcome::HeldBy(holder) => {
                 let transactions = &database.transactions;
-                transactions.await_end(holder, HOLDER_PATIENCE).await;
+                transactions.await_end(holder, LOCK_RECHECK_PERIOD).await;
             }
             ProposeOutcome::CheckAgain { log_end } => {
                 if let Some(reads) = &mut reads
@@ -275,8 +275,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_has_led_all_the_while_denies_a_commit() {
-        let refused = |latest, has_led| fate(latest, 7, has_led).err().map(|it| it.to_string());
+    fn only_an_uninterrupted_leader_reports_that_a_transaction_did_not_commit() {
+        let refused = |latest, has_led| recorded_outcome(latest, 7, has_led).err().map(|it| it.to_string());
         for (latest, has_led, expected) in [
             (Some((7, true)), true, None),
             (Some((7, true)), false, None),

@@ -9,6 +9,7 @@
 //! - `savepoint`: partial rollback.
 //! - `ending`: commit and abort.
 //! - `strict`: read validation for strict serializability.
+//! - `collection_lock`: an exclusive lock on a whole collection.
 //! - `report`: monitoring data.
 
 mod collection_lock;
@@ -31,7 +32,7 @@ use crate::limits::{
     DOCUMENT_LOCK_TIMEOUT, ENDED_TRANSACTION_KEPT, FEW_TRANSACTIONS, OPEN_TRANSACTIONS_MAX,
     RESERVED_TRANSACTIONS, TRANSACTION_LIFETIME,
 };
-use crate::proposals::HOLDER_PATIENCE;
+use crate::proposals::LOCK_RECHECK_PERIOD;
 use crate::{
     ClientId, Database, Error, ErrorKind, MissingTransaction, OperationContext, Principal,
     Resource, Runtime,
@@ -129,8 +130,9 @@ impl Transactions {
         self.lifetime_s.store(lifetime.as_secs(), Ordering::Relaxed);
     }
 
-    /// How long a transaction's first statement waits for a lock, in milliseconds. If the value is
-    /// negative, the limit is the transaction's lifetime.
+    /// How long a transaction's first statement waits for a lock, in milliseconds. A negative value
+    /// means the maximum: the transaction's lifetime for a collection lock, and
+    /// `DOCUMENT_LOCK_TIMEOUT` for a document lock.
     pub fn lock_timeout_ms(&self) -> i32 {
         self.lock_timeout_ms.load(Ordering::Relaxed)
     }
@@ -167,7 +169,7 @@ impl Transactions {
     }
 
     /// The memory in bytes that the same client's other open transactions hold.
-    fn bytes_beside(&self, transaction: &SessionTransaction) -> usize {
+    fn other_transactions_bytes(&self, transaction: &SessionTransaction) -> usize {
         let table = self.table.lock();
         let own = table.open_of(transaction.client);
         let others = own.filter(|it| it.id != transaction.id);
@@ -221,7 +223,7 @@ impl Transactions {
         match found {
             Some(open) => self.runtime.timeout(patience, open.ended()).await.is_ok(),
             None if self.is_collection_lock(id) => {
-                self.runtime.sleep(patience.min(HOLDER_PATIENCE)).await;
+                self.runtime.sleep(patience.min(LOCK_RECHECK_PERIOD)).await;
                 !self.is_collection_lock(id)
             }
             None => true,

@@ -50,14 +50,14 @@ pub struct SessionTransaction {
     pub owner: Option<Principal>,
     /// The client whose limits it counts against.
     pub(super) client: ClientId,
-    /// True until a statement has a result. Until then, the first statement may restart on a newer
-    /// snapshot.
+    /// Whether the first statement may restart on a newer snapshot. False once a statement has a
+    /// result, and from the start if the read concern has `atClusterTime`.
     may_restart: AtomicBool,
     stage: watch::Sender<(Stage, Option<Instant>)>,
     /// The log index of its commit, if it has written anything.
     pub(super) commit_index: OnceLock<u64>,
-    /// The snapshot and buffered writes; `None` once the transaction has ended. The running
-    /// statement holds the lock.
+    /// The snapshot and buffered writes; `None` once the transaction has aborted or its commit has
+    /// taken them. The running statement holds the lock.
     pub(super) work: Mutex<Option<Work>>,
 }
 

@@ -370,5 +370,5 @@ fn fits_client_quota(database: &Database, transaction: &SessionTransaction, byte
     // The pool's total includes this client's memory, so the first check usually avoids the scan of
     // the open transactions.
     database.query_memory.held_bytes() + bytes <= quota
-        || database.transactions.bytes_beside(transaction) + bytes <= quota
+        || database.transactions.other_transactions_bytes(transaction) + bytes <= quota
 }

@@ -20,9 +20,9 @@ use crate::read_point::wait_applied_as_leader;
 use crate::{Database, Error, ErrorKind};
 
 /// The number of bytes of change history that are validated at once.
-const LOOK_BYTES: usize = 1 << 20;
+const VALIDATION_BATCH_BYTES: usize = 1 << 20;
 /// The number of validation attempts before the scanned collections are locked.
-const LOOKS_MAX: u32 = 3;
+const UNLOCKED_VALIDATIONS_MAX: u32 = 3;
 
 /// The read set of a strict transaction, and the progress of its validation.
 pub(super) struct Reads {
@@ -61,7 +61,7 @@ impl Reads {
         mut log_end: u64,
     ) -> Result<(), Error> {
         self.looks += 1;
-        if self.looks > LOOKS_MAX {
+        if self.looks > UNLOCKED_VALIDATIONS_MAX {
             let places = WriteSet {
                 documents: self.reads.places.clone(),
                 ..WriteSet::default()
@@ -78,7 +78,7 @@ impl Reads {
         }
         wait_applied_as_leader(database, log_end).await?;
         while self.checked < log_end && !self.reads.places.is_empty() {
-            let batch = database.node.changes_after(self.checked, LOOK_BYTES);
+            let batch = database.node.changes_after(self.checked, VALIDATION_BATCH_BYTES);
             // If the history no longer reaches back that far, the reads cannot be validated, so
             // report a conflict.
             let batch = batch.map_err(|_| write_conflict())?;

@@ -74,7 +74,7 @@ async fn run_steps(
         // An interrupted search may have missed matches.
         if searching && context.caller.is_cut_short() {
             return Err(match anything_applied {
-                true => after_a_part(ErrorKind::Interrupted.into(), at_most_once),
+                true => after_partial_write(ErrorKind::Interrupted.into(), at_most_once),
                 false => ErrorKind::Interrupted.into(),
             });
         }
@@ -132,7 +132,7 @@ async fn run_steps(
                 planner.give_up(&error.into());
                 return Ok(planner.outcome());
             }
-            Err(failure) if anything_applied => return Err(after_a_part(failure, at_most_once)),
+            Err(failure) if anything_applied => return Err(after_partial_write(failure, at_most_once)),
             Err(failure) => return Err(failure),
         }
     }
@@ -141,7 +141,7 @@ async fn run_steps(
 /// Adjusts an error that occurred after part of the command was applied. A retry is safe only if
 /// the session has recorded that part (`at_most_once`), so otherwise the error is not marked
 /// retryable.
-pub(super) fn after_a_part(mut failure: Error, at_most_once: bool) -> Error {
+pub(super) fn after_partial_write(mut failure: Error, at_most_once: bool) -> Error {
     failure.nothing_written = false;
     if !at_most_once {
         failure.retry = None;

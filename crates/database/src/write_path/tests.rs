@@ -4,17 +4,17 @@ use bson::rawdoc;
 use query::write::{InsertRequest, WriteOptions, WritePlanner};
 use state_machine::SessionStamp;
 
-use super::steps::after_a_part;
+use super::steps::after_partial_write;
 use crate::Resource;
 use crate::tests_cluster::{options, with_cluster};
 
 /// If the second chunk of an `updateMany` is rejected, a retry would apply the first chunk twice.
 #[test]
-fn an_overload_after_a_part_was_applied_does_not_invite_a_retry() {
-    let failure = after_a_part(Resource::Queue.into(), false);
+fn an_overload_after_a_partial_write_is_retryable_only_for_retryable_writes() {
+    let failure = after_partial_write(Resource::Queue.into(), false);
     assert_eq!(failure.retry, None);
     assert!(!failure.nothing_written);
-    let remembered = after_a_part(Resource::Queue.into(), true);
+    let remembered = after_partial_write(Resource::Queue.into(), true);
     assert_eq!(remembered.retry, Some(crate::Retry::Operation));
     assert!(!remembered.nothing_written);
 }

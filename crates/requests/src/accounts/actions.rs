@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_hold_what_was_put_in() {
+    fn action_sets_support_containment_parsing_and_difference() {
         assert!(NAMES.is_sorted());
         let some = Actions::of(&["find", "viewUser"]);
         assert!(some.hold(Actions::of(&["find"])) && !some.hold(Actions::of(&["find", "insert"])));

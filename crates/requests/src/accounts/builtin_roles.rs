@@ -1,4 +1,4 @@
-//! The built-in roles. `tests/authorization` compares their privileges with MongoDB 8.0.
+//! The built-in roles. The server's authorization tests compare their privileges with MongoDB 8.0.
 
 use super::actions;
 use super::actions::Actions;
@@ -340,7 +340,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_that_are_named_are_there() {
+    fn every_listed_built_in_role_exists_and_admin_roles_only_in_admin() {
         assert!(
             OF_DATABASES
                 .iter()

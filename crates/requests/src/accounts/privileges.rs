@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_name_is_any_collection_but_those_of_the_system() {
+    fn an_empty_collection_name_matches_all_but_system_collections() {
         let shop = || Resource::database("shop");
         assert!(allows(shop(), Target::collection("shop", "orders")));
         assert!(!allows(shop(), Target::collection("shop", "system.views")));

@@ -65,7 +65,7 @@ impl Credentials {
     }
 
     /// Mock credentials for an unknown user; deterministic for a given name.
-    fn of_nobody(mechanism: Mechanism, user: &str, secret: &[u8]) -> Credentials {
+    fn mock_for_unknown_user(mechanism: Mechanism, user: &str, secret: &[u8]) -> Credentials {
         let (salt_bytes, iterations) = defaults(mechanism);
         let mut salt = Mechanism::Sha256.hmac(secret, user.as_bytes());
         salt.truncate(salt_bytes);
@@ -132,7 +132,7 @@ impl Exchange {
         random(&mut ours);
         let nonce = format!("{theirs}{}", BASE64.encode(ours));
         let credentials =
-            credentials.unwrap_or_else(|| Credentials::of_nobody(mechanism, &user, secret));
+            credentials.unwrap_or_else(|| Credentials::mock_for_unknown_user(mechanism, &user, secret));
         let answer = format!(
             "r={nonce},s={},i={}",
             BASE64.encode(&credentials.salt),
@@ -184,7 +184,7 @@ mod tests {
 
     /// The example exchange of RFC 7677, section 3, with its salt and nonces.
     #[test]
-    fn the_exchange_of_the_rfc_succeeds_and_a_wrong_proof_does_not() {
+    fn the_rfc_example_exchange_succeeds_and_a_wrong_proof_fails() {
         let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").expect("base64");
         let mechanism = Mechanism::Sha256;
         let keys = mechanism.derive_keys("pencil", &salt, 4096);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_told_from_somebody_only_at_the_end() {
+    fn an_unknown_user_is_rejected_only_at_the_final_message() {
         let random = |bytes: &mut [u8]| bytes.fill(7);
         let begin = || {
             Exchange::begin(

@@ -11,14 +11,14 @@ use database::values;
 use crate::failure::Failure;
 
 /// The collation version of every MongoDB release that has collations.
-const THEIR_VERSION: &str = "57.1";
+const MONGODB_ICU_VERSION: &str = "57.1";
 
 /// Normalizes a collation, and removes its `version` field if that is MongoDB's ICU version.
 pub(super) fn adopted(collation: &RawDocument) -> Result<RawDocumentBuf, Failure> {
     let mut adopted = RawDocumentBuf::new();
     for field in &normalized_collation(collation)? {
         let (name, value) = field?;
-        if name != "version" || value != RawBsonRef::String(THEIR_VERSION) {
+        if name != "version" || value != RawBsonRef::String(MONGODB_ICU_VERSION) {
             adopted.append(CString::from(name), value);
         }
     }

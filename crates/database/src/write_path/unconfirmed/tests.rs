@@ -26,7 +26,7 @@ fn update(k: i32) -> WritePlanner {
 }
 
 #[test]
-fn only_a_search_without_a_command_needs_a_read_round() {
+fn only_a_write_that_proposes_nothing_needs_a_read_index_round() {
     with_cluster(|members| {
         members.heartbeats = 0;
         assert_eq!((members.write(0, update(1)), members.heartbeats), (1, 0));

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn names_what_is_new_and_what_is_gone() {
+    fn reports_updated_and_removed_fields() {
         let before = doc! {"_id": 1, "a": 1, "b": {"c": 1, "d": 2}, "e": 5};
         let after = doc! {"_id": 1, "a": 1, "b": {"c": 3}, "f": {"g": 1}};
         let told = between(before, after);
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn tells_arrays_by_their_members_where_that_is_shorter() {
+    fn arrays_are_reported_by_element_where_that_is_shorter() {
         let told = |old: Vec<i32>, new: Vec<i32>| between(doc! {"a": old}, doc! {"a": new});
         let pushed = told(vec![1, 2], vec![1, 2, 3]);
         assert_eq!(pushed, (doc! {"a.2": 3}, vec![], vec![]));
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_told_of_paths_that_have_two_meanings() {
+    fn ambiguous_paths_are_reported_with_their_components() {
         let (before, after) = (
             doc! {"a": {"0": 1}, "b": [1], "c": [{"1": 1}]},
             doc! {"a": {"0": 2}, "b": [1, 2], "c": [{"1": 2}]},
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_over_budget_give_way_to_whole_top_level_fields() {
+    fn paths_over_budget_fall_back_to_whole_top_level_fields() {
         let name = "n".repeat(1_000);
         let map = |value: i32| -> Document {
             (0..100)
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_alone_is_no_difference_of_fields() {
+    fn reordered_fields_cannot_be_expressed_as_a_difference() {
         let (one, other) = (raw(&doc! {"a": 1, "b": 2}), raw(&doc! {"b": 2, "a": 1}));
         assert_eq!(Difference::between(&one, &other), None);
         assert_eq!(Difference::between(&one, &one), Some(Difference::default()));

@@ -360,7 +360,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2_000))]
         #[test]
-        fn sound_and_corrupt_documents_read_as_in_the_library(
+        fn valid_and_corrupt_documents_are_read_as_by_the_bson_library(
             document in any_document(),
             damage in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 0..3),
         ) {
@@ -392,7 +392,7 @@ mod tests {
         }
 
         #[test]
-        fn names_are_measured_as_byte_by_byte(
+        fn measure_name_agrees_with_a_bytewise_scan(
             bytes in prop::collection::vec(prop::sample::select(vec![0, 1, 1, b'a', b'a', b'a', 0x7f, 0x80, 0xff]), 0..24),
         ) {
             let length = bytes.iter().position(|byte| *byte == 0);

@@ -159,7 +159,7 @@ impl ErrorKind {
 }
 
 /// The error of an operation on documents. Every replica produces the same error, except for
-/// [`ErrorKind::OutOfDiskSpace`], which only occurs in reads.
+/// [`ErrorKind::OutOfDiskSpace`] and `ErrorKind::Interrupted`, which never occur in apply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct DocumentError {
@@ -201,7 +201,8 @@ impl DocumentError {
         Self::new(ErrorKind::TypeMismatch, message)
     }
 
-    /// An error with this code: the named kind if there is one, otherwise `Location`.
+    /// An error with this code: the named kind if there is one, otherwise `Location`. Codes 55, 111
+    /// and 11601 become `Location` although they have a named kind.
     pub fn location(code: i32, message: impl Into<String>) -> Self {
         Self::new(ErrorKind::of_code(code), message)
     }

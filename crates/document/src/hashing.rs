@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_numbers_have_one_hash_and_other_values_others() {
+    fn equal_numbers_share_a_hash_and_distinct_values_do_not() {
         assert_eq!(hash(7), hash(7.0));
         assert_eq!(hash(7), hash(7i64));
         let decimal: bson::Decimal128 = "7.00".parse().expect("a decimal");

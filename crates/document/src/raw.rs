@@ -272,7 +272,7 @@ mod tests {
 
         /// `first_values` agrees with `field`, even on corrupt documents.
         #[test]
-        fn several_values_are_those_that_are_found_one_by_one(
+        fn first_values_agrees_with_single_field_lookups(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(), is_damaged in any::<bool>(),
             names in prop::collection::btree_set("[a-d]{0,1}", 0..4),
         ) {
@@ -293,7 +293,7 @@ mod tests {
 
         /// On arbitrary corruption, the search stays in bounds and terminates.
         #[test]
-        fn damage_is_survived(
+        fn field_lookup_does_not_panic_on_corrupt_bytes(
             document in any_document(), at in any::<prop::sample::Index>(), byte in any::<u8>(), name in "[a-c]{0,2}",
         ) {
             let mut bytes = document.as_bytes().to_vec();

@@ -100,7 +100,7 @@ mod tests {
     use crate::display;
 
     #[test]
-    fn every_type_has_the_name_that_messages_give_it_and_a_number() {
+    fn every_type_parses_from_its_display_name_and_its_number() {
         for (name, number, kind) in TYPES {
             assert_eq!(display::type_name(*kind), *name);
             let by_name = element_type(RawBsonRef::String(name));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_type_is_refused() {
+    fn invalid_type_names_and_numbers_are_rejected() {
         for (value, code) in [
             // "number" stands for several types, but a single type is required.
             (RawBson::from("number"), 2),

@@ -31,7 +31,7 @@ impl ValueOrder {
         self.collation.is_none()
     }
 
-    fn seen<'v>(&self, value: RawBsonRef<'v>) -> CollatedValue<'v> {
+    fn collate<'v>(&self, value: RawBsonRef<'v>) -> CollatedValue<'v> {
         collated(self.collation.as_ref(), value)
     }
 
@@ -40,14 +40,14 @@ impl ValueOrder {
     pub fn compare(&self, left: RawBsonRef<'_>, right: RawBsonRef<'_>) -> Ordering {
         match self.collation {
             None => order::compare(left, right),
-            Some(_) => order::compare(self.seen(left).as_ref(), self.seen(right).as_ref()),
+            Some(_) => order::compare(self.collate(left).as_ref(), self.collate(right).as_ref()),
         }
     }
 
     /// Appends an order-preserving key; equal values have equal keys.
     #[inline]
     pub fn encode(&self, value: RawBsonRef<'_>, key: &mut Vec<u8>) {
-        key_encoding::encode(self.seen(value).as_ref(), Direction::Ascending, key);
+        key_encoding::encode(self.collate(value).as_ref(), Direction::Ascending, key);
     }
 
     /// Like `encode`, but returns the key in a new buffer.
@@ -63,15 +63,15 @@ impl ValueOrder {
         mut values: impl Iterator<Item = RawBsonRef<'v>>,
         sought: RawBsonRef<'_>,
     ) -> Option<usize> {
-        let sought = self.seen(sought);
-        values.position(|value| order::compare(self.seen(value).as_ref(), sought.as_ref()).is_eq())
+        let sought = self.collate(sought);
+        values.position(|value| order::compare(self.collate(value).as_ref(), sought.as_ref()).is_eq())
     }
 
     /// Sorts values; the sort is stable.
     pub fn sort(&self, values: &mut [RawBsonRef<'_>], direction: Direction) {
         let key = |value: &RawBsonRef<'_>| {
             let mut key = Vec::new();
-            key_encoding::encode(self.seen(*value).as_ref(), direction, &mut key);
+            key_encoding::encode(self.collate(*value).as_ref(), direction, &mut key);
             key
         };
         match (&self.collation, direction) {
@@ -150,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_finds_what_looking_at_each_member_finds(
+        fn set_lookup_agrees_with_a_linear_search(
             members in prop::collection::vec(any_value(), 0..12), sought in any_value(),
         ) {
             for order in orders() {

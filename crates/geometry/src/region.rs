@@ -117,8 +117,9 @@ impl Region {
         }
     }
 
-    /// Whether every part of `other` is contained in a polygon of this region, so that any geometry
-    /// that matches `other` also matches this region. False if either is not a `$geometry`.
+    /// Whether every part of `other` is a polygon (not a big polygon) that is contained in a
+    /// polygon of this region, so that any geometry that matches `other` also matches this region.
+    /// False if either is not a `$geometry`.
     pub fn encloses(&self, other: &Region) -> bool {
         let (Area::Shapes(own), Area::Shapes(other)) = (&self.0, &other.0) else {
             return false;

@@ -25,8 +25,8 @@ pub enum Location {
 impl Location {
     /// Parses `s3://bucket[/prefix]`, `file:///path` or a path.
     ///
-    /// # Errors Fails for any other URL (see [`Location::is_url`]), an empty text, or an invalid
-    /// bucket or prefix.
+    /// # Errors
+    /// For any other URL (see [`Location::is_url`]), an empty text, or an invalid bucket or prefix.
     pub fn parse(text: &str) -> Result<Location, Error> {
         match Url::of(text) {
             None if text.is_empty() => Err(invalid(format!("it is empty; {FORMS}"))),

@@ -15,7 +15,7 @@ fn store_in(path: &Path) -> Arc<dyn Store> {
 }
 
 #[test]
-fn the_root_must_exist_and_all_that_is_written_is_private() {
+fn the_root_must_exist_and_written_files_are_owner_only() {
     let directory = tempfile::tempdir().expect("a directory");
     let root = directory.path().join("root");
     let store = store_in(&root);

@@ -75,7 +75,7 @@ fn errors_name_the_wrong_setting() {
 }
 
 #[test]
-fn create_is_exact_despite_lost_replies_and_conflicts() {
+fn create_reports_the_right_outcome_despite_lost_replies_and_conflicts() {
     let Some(minio) = Minio::start() else { return };
     let create = |key, faults| {
         open(&minio.url(""), &proxy::environment(&minio, faults)).create(key, vec![1])

@@ -314,7 +314,7 @@ impl<'d> Options<'d> {
     }
 
     /// Whether the locale compares accents backwards by default.
-    fn is_backwards_by_nature(&self) -> bool {
+    fn is_backwards_by_default(&self) -> bool {
         self.locale.starts_with("fr_CA")
     }
 
@@ -329,7 +329,7 @@ impl<'d> Options<'d> {
             ))
         };
         if let Some(backwards) = self.backwards
-            && backwards != self.is_backwards_by_nature()
+            && backwards != self.is_backwards_by_default()
         {
             return Err(DocumentError::new(
                 ErrorKind::CommandNotSupported,
@@ -414,7 +414,7 @@ impl<'d> Options<'d> {
         document.append(cstr!("alternate"), self.alternate);
         document.append(cstr!("maxVariable"), self.max_variable);
         document.append(cstr!("normalization"), self.normalization);
-        document.append(cstr!("backwards"), self.is_backwards_by_nature());
+        document.append(cstr!("backwards"), self.is_backwards_by_default());
         document.append(cstr!("version"), VERSION);
         document
     }

@@ -22,7 +22,7 @@ fn order_of(collation: &Collation, left: &str, right: &str) -> std::cmp::Orderin
 }
 
 #[test]
-fn strength_says_which_differences_count() {
+fn strength_selects_accent_and_case_sensitivity() {
     for (strength, accents, case) in [(1, true, true), (2, false, true), (3, false, false)] {
         let collation = collation(doc! { "locale": "en", "strength": strength });
         assert_eq!(
@@ -43,7 +43,7 @@ fn strength_says_which_differences_count() {
 }
 
 #[test]
-fn languages_and_options_have_their_orders() {
+fn locale_and_options_determine_the_sort_order() {
     let numeric = collation(doc! { "locale": "en", "numericOrdering": true });
     assert!(order_of(&numeric, "a2", "a10").is_lt());
     assert!(order_of(&collation(doc! { "locale": "en" }), "a2", "a10").is_gt());
@@ -64,7 +64,7 @@ fn languages_and_options_have_their_orders() {
 /// A respelled collation must sort as in MongoDB 8.0. The original spelling must keep its order,
 /// because existing indexes depend on it.
 #[test]
-fn thai_and_posix_need_another_spelling() {
+fn respelled_thai_and_posix_collations_sort_as_in_mongodb() {
     for (given, stored, mongodb) in [
         (doc! { "locale": "th" }, "ก ข|กก|a b|aa", "กก|ก ข|aa|a b"),
         (
@@ -91,7 +91,7 @@ fn thai_and_posix_need_another_spelling() {
 }
 
 #[test]
-fn a_portable_collation_has_the_name_that_mongodb_knows() {
+fn a_portable_collation_uses_the_mongodb_locale_name() {
     let new = respelled(&raw(doc! { "locale": "en_US_POSIX" })).expect("respelled");
     let new = collation(Document::try_from(&*new).expect("sound"));
     let mut listed = Document::try_from(new.document()).expect("sound");
@@ -109,7 +109,7 @@ fn the_simple_collation_is_none() {
 }
 
 #[test]
-fn what_is_no_collation_is_refused() {
+fn invalid_collations_are_rejected() {
     for (specification, code) in [
         (doc! { "strength": 2 }, 40414),
         (doc! { "locale": "xx" }, 2),
@@ -130,7 +130,7 @@ fn what_is_no_collation_is_refused() {
 }
 
 #[test]
-fn all_options_are_shown() {
+fn the_collation_document_includes_default_options() {
     let shown = collation(doc! { "locale": "en", "strength": 2.0 });
     let shown = Document::try_from(shown.document()).expect("sound");
     assert_eq!(shown.get("strength"), Some(&bson!(2)));

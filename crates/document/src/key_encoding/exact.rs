@@ -12,7 +12,8 @@ use bson::{Binary, DateTime, Timestamp};
 
 use super::{Direction, END, ESCAPE, tag};
 
-/// Decodes `key`, which must be exactly one value; `None` if it is ambiguous or invalid.
+/// Decodes `key`, which must be exactly one value; `None` if it is ambiguous or invalid. Only
+/// strings, binary data, ObjectIds, booleans, dates, timestamps, MinKey and MaxKey are decoded.
 pub fn exact(key: &[u8], direction: Direction) -> Option<RawBson> {
     match direction {
         Direction::Ascending => exact_ascending(key),

@@ -82,7 +82,7 @@ fn numbers_outside_the_range_of_doubles_keep_their_order() {
 }
 
 #[test]
-fn truncated_keys_are_not_whole() {
+fn skip_rejects_truncated_keys() {
     let value = raw_value(
         bson!({ "a": [1, "text", { "b": 1.5 }], "c": decimal_text("0.1").as_raw_bson_ref().to_bson() }),
     );
@@ -96,7 +96,7 @@ fn truncated_keys_are_not_whole() {
 }
 
 #[test]
-fn what_a_key_tells_exactly_comes_back() {
+fn exact_decodes_lossless_keys_only() {
     let exact_ones = [
         RawBson::String("a\0b\x01c\u{e4}".to_owned()),
         RawBson::String(String::new()),
@@ -193,7 +193,7 @@ proptest! {
     }
 
     #[test]
-    fn a_value_ends_where_skip_says(value in any_value(), direction in any_direction(), rest in any::<Vec<u8>>()) {
+    fn skip_returns_the_encoded_length(value in any_value(), direction in any_direction(), rest in any::<Vec<u8>>()) {
         let mut bytes = key(&value, direction);
         let length = bytes.len();
         bytes.extend_from_slice(&rest);
@@ -201,7 +201,7 @@ proptest! {
     }
 
     #[test]
-    fn a_value_comes_back_as_it_was_or_not_at_all(value in any_value(), direction in any_direction()) {
+    fn exact_returns_the_original_value_or_none(value in any_value(), direction in any_direction()) {
         // A symbol (deprecated) decodes as the equal string.
         let expected = match &value {
             RawBson::Symbol(text) => RawBson::String(text.clone()),

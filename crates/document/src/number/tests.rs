@@ -54,7 +54,7 @@ proptest! {
     }
 
     #[test]
-    fn bits_survive(coefficient in 0u128..10u128.pow(34), exponent in -6176i32..=6111, negative: bool) {
+    fn decimal_encoding_round_trips(coefficient in 0u128..10u128.pow(34), exponent in -6176i32..=6111, negative: bool) {
         let decimal = Decimal::Finite { negative, coefficient, exponent };
         prop_assert_eq!(Decimal::from_bits(decimal::to_bits(decimal)), decimal);
     }
@@ -128,7 +128,7 @@ fn an_inexact_quotient_keeps_its_trailing_zeros_except_in_frozen_editions() {
 }
 
 #[test]
-fn the_edges_of_decimals() {
+fn decimal_overflow_underflow_and_special_values() {
     let greatest = parse("9.999999999999999999999999999999999E+6144");
     assert_eq!(show(decimal::add(greatest, greatest)), "Infinity");
     assert_eq!(show(decimal::multiply(greatest, parse("-10"))), "-Infinity");
@@ -226,7 +226,7 @@ proptest! {
     }
 
     #[test]
-    fn roots_multiply_back(root in 1i64..1_000_000_000, exponent in -40i32..40) {
+    fn the_square_root_of_a_perfect_square_is_exact(root in 1i64..1_000_000_000, exponent in -40i32..40) {
         let root = finite(root.into(), exponent);
         let found = decimal::square_root(decimal::multiply(root, root));
         prop_assert_eq!(found.compare(&root), std::cmp::Ordering::Equal);
@@ -234,7 +234,7 @@ proptest! {
 }
 
 #[test]
-fn an_operator_that_takes_an_integer_takes_it_in_any_type() {
+fn integer_arguments_may_have_any_numeric_type() {
     let decimal = |text: &str| RawBson::Decimal128(text.parse().expect("a decimal"));
     for (value, expected) in [
         (RawBson::from(-7), Ok(-7)),

@@ -354,14 +354,14 @@ proptest! {
     }
 
     #[test]
-    fn decimals_order_like_their_digits_beside_doubles(left in any_decimal(), right in any_double()) {
+    fn decimals_and_doubles_compare_by_exact_value(left in any_decimal(), right in any_double()) {
         let (left, right) = (RawBson::Decimal128(left), RawBson::Double(right));
         prop_assume!(is_canonical(&left));
         prop_assert_eq!(order(&left, &right), Written::of(&left).compare(&Written::of(&right)));
     }
 
     #[test]
-    fn integers_order_like_their_digits_beside_doubles(left in any_integer(), right in any_double()) {
+    fn integers_and_doubles_compare_by_exact_value(left in any_integer(), right in any_double()) {
         let (left, right) = (RawBson::Int64(left), RawBson::Double(right));
         prop_assert_eq!(order(&left, &right), Written::of(&left).compare(&Written::of(&right)));
     }

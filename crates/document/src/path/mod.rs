@@ -36,7 +36,7 @@ pub enum LeafArrays {
 }
 
 impl Path {
-    /// Splits at the dots. Every string is a path; empty components name fields with empty names.
+    /// Every string is a valid path; empty components name fields with empty names.
     pub fn parse(text: impl Into<String>) -> Path {
         Path { text: text.into() }
     }

@@ -36,7 +36,7 @@ fn a_field_is_its_value_or_missing() {
 }
 
 #[test]
-fn an_array_at_the_end_shows_its_members_and_then_itself() {
+fn a_leaf_array_yields_its_elements_and_then_itself() {
     let document = doc! { "a": [1, [2]] };
     assert_eq!(
         traversed("a", document.clone()),
@@ -50,7 +50,7 @@ fn an_array_at_the_end_shows_its_members_and_then_itself() {
 }
 
 #[test]
-fn an_array_on_the_way_shows_its_documents_only() {
+fn an_intermediate_array_is_traversed_through_its_documents_only() {
     let document = doc! { "a": [{ "b": 1 }, 2, {}, { "b": [3, 4] }, [{ "b": 5 }]] };
     assert_eq!(
         traversed("a.b", document),
@@ -67,7 +67,7 @@ fn an_array_on_the_way_shows_its_documents_only() {
 }
 
 #[test]
-fn a_number_names_a_member_or_a_field() {
+fn a_numeric_component_is_an_array_index_or_a_field_name() {
     assert_eq!(traversed("a.1", doc! { "a": [5, 7] }), some([bson!(7)]));
     assert_eq!(traversed("a.01", doc! { "a": [5, 7] }), []);
     assert_eq!(traversed("a.2", doc! { "a": [5, 7] }), []);
@@ -121,7 +121,7 @@ fn tuples(paths: &[&str], document: bson::Document) -> (Vec<Vec<Bson>>, bool) {
 }
 
 #[test]
-fn an_index_holds_members_of_arrays() {
+fn array_elements_are_indexed_individually() {
     let one = |path, document| {
         let (tuples, multikey) = tuples(&[path], document);
         (tuples.concat(), multikey)
@@ -185,7 +185,7 @@ fn paths_through_one_array_expand_together() {
 }
 
 #[test]
-fn two_arrays_in_one_key_are_refused() {
+fn parallel_arrays_are_rejected() {
     let fields = [
         (Path::parse("a"), Direction::Ascending),
         (Path::parse("x.b"), Direction::Ascending),
@@ -204,14 +204,14 @@ fn two_arrays_in_one_key_are_refused() {
 }
 
 #[test]
-fn a_number_that_names_both_a_member_and_a_field_is_refused() {
+fn an_ambiguous_numeric_path_component_is_rejected() {
     let fields = [(Path::parse("a.0"), Direction::Ascending)];
     let error = index_keys(&raw(doc! { "a": [{ "0": 1 }] }), &fields, false).unwrap_err();
     assert_eq!(error.kind, ErrorKind::Location(16746));
 }
 
 #[test]
-fn keys_are_sorted_and_distinct_and_sparse_indexes_leave_out_the_absent() {
+fn keys_are_sorted_and_distinct_and_sparse_indexes_skip_missing_fields() {
     let fields = [
         (Path::parse("a"), Direction::Descending),
         (Path::parse("b"), Direction::Ascending),
@@ -237,7 +237,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 
     #[test]
-    fn compound_keys_hold_the_keys_of_their_parts(
+    fn compound_key_components_equal_the_single_field_keys(
         document in any_document(),
         paths in proptest::collection::vec(proptest::sample::select(vec!["a", "b", "a.b", "a.a", "b.0", "a.b.a"]), 1..4),
     ) {

@@ -147,7 +147,7 @@ impl Language {
     /// Whether stemming preserves the start of an ASCII word: the stem has the same first letter
     /// and, apart from its last two letters, is a prefix of the word. Words with a leading
     /// apostrophe are an exception.
-    pub(super) fn keeps_beginnings(self) -> bool {
+    pub(super) fn stemming_keeps_prefixes(self) -> bool {
         matches!(self.0.stemmer, None | Some(Algorithm::English))
     }
 

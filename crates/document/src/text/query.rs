@@ -225,7 +225,7 @@ impl Parts {
                         phrase.push(character);
                         is_single = false;
                     }
-                    if is_of_word(character) {
+                    if is_word_character(character) {
                         match (negates, is_single) {
                             (false, _) => parts.wanted.push(character),
                             (true, true) => parts.negated.push(character),
@@ -257,6 +257,6 @@ impl Parts {
     }
 }
 
-fn is_of_word(character: char) -> bool {
+fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || !character.is_ascii() || matches!(character, '_' | '\'')
 }

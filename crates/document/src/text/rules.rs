@@ -204,7 +204,7 @@ impl TextRules {
             let named = self.weights.get(path).copied();
             let weight = named.or(self.others);
             if (named.is_some() || element.name != self.language_field)
-                && (weight.is_some() || self.goes_below(path))
+                && (weight.is_some() || self.has_indexed_descendant(path))
             {
                 self.value(element.value(), path, weight, language, visit)?;
             }
@@ -228,7 +228,7 @@ impl TextRules {
                 }
                 Ok(())
             }
-            RawBsonRef::Document(embedded) if self.goes_below(path) => {
+            RawBsonRef::Document(embedded) if self.has_indexed_descendant(path) => {
                 self.fields(embedded, path, language, visit)
             }
             RawBsonRef::Array(array) => raw::members(array)
@@ -238,7 +238,7 @@ impl TextRules {
     }
 
     /// Whether some field below `path` is indexed.
-    fn goes_below(&self, path: &mut String) -> bool {
+    fn has_indexed_descendant(&self, path: &mut String) -> bool {
         if self.others.is_some() {
             return true;
         }
@@ -249,9 +249,9 @@ impl TextRules {
         }
         path.push('.');
         let next = self.weights.range::<String, _>(&*path..).next();
-        let goes_below = next.is_some_and(|(named, _)| named.starts_with(path.as_str()));
+        let has_indexed_descendant = next.is_some_and(|(named, _)| named.starts_with(path.as_str()));
         path.pop();
-        goes_below
+        has_indexed_descendant
     }
 
     /// The language override of a document, if any.

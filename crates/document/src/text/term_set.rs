@@ -67,7 +67,7 @@ impl TermSet {
         };
         let is_candidate = self.initials & 1 << initial.to_ascii_lowercase() != 0
             && (self.terms.len() > PREFIXES_MAX || self.terms.iter().any(begins_like));
-        !is_candidate && language.keeps_beginnings() && word.is_ascii()
+        !is_candidate && language.stemming_keeps_prefixes() && word.is_ascii()
     }
 }
 

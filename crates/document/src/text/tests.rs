@@ -60,7 +60,7 @@ fn found(operand: Document) -> Vec<i32> {
 }
 
 #[test]
-fn searches_of_the_manual_find_what_it_says() {
+fn the_example_searches_of_the_mongodb_manual_give_its_results() {
     assert_eq!(found(doc! { "$search": "coffee" }), [1, 2, 7]);
     assert_eq!(
         found(doc! { "$search": "bake coffee cake" }),
@@ -136,7 +136,7 @@ fn scores_follow_weight_frequency_and_share() {
 }
 
 #[test]
-fn documents_and_their_parts_name_their_languages() {
+fn documents_and_embedded_documents_can_override_the_language() {
     let rules = rules(&[("quote", 1.0), ("translation.quote", 1.0)], None);
     let document = doc! {
         "language": "portuguese",
@@ -167,7 +167,7 @@ fn documents_and_their_parts_name_their_languages() {
 }
 
 #[test]
-fn every_field_is_text_where_the_rules_say_so() {
+fn a_wildcard_text_index_covers_unlisted_fields() {
     let rules = rules(&[("title", 5.0)], Some(1.0));
     let document =
         doc! { "title": "tea", "deep": { "er": [{ "note": "cups" }] }, "language": "en", "n": 5 };
@@ -194,7 +194,7 @@ fn operands_are_checked() {
 }
 
 #[test]
-fn words_that_are_too_long_to_stem_are_found_as_they_are_written() {
+fn words_that_are_too_long_to_stem_match_unstemmed() {
     let rules = Arc::new(rules(&[("t", 1.0)], None));
     let search = |words: &str| {
         let operand = RawBson::Document(raw(doc! { "$search": words }));
@@ -229,7 +229,7 @@ fn words_that_are_too_long_to_stem_are_found_as_they_are_written() {
 }
 
 #[test]
-fn long_terms_have_short_keys_of_their_own() {
+fn long_terms_have_distinct_hashed_keys() {
     let long = "a".repeat(100);
     let longer = "a".repeat(101);
     assert_eq!(key_of("short"), "short");

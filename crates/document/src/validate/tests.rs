@@ -76,7 +76,7 @@ fn names_with_a_dollar_are_refused_in_ids_only() {
 }
 
 #[test]
-fn a_complete_reference_is_an_id_in_the_current_edition() {
+fn a_complete_dbref_is_a_valid_id_in_the_current_edition() {
     let code = |id: &Document, edition| {
         let checked = document_in(&raw(doc! { "_id": id }), edition);
         checked.err().map(|error| error.kind.code())
@@ -102,7 +102,7 @@ fn a_complete_reference_is_an_id_in_the_current_edition() {
 }
 
 #[test]
-fn a_measurement_has_any_id_in_the_current_edition() {
+fn a_measurement_may_have_any_id_in_the_current_edition() {
     for id in [Bson::from(vec![1, 2]), Bson::from(doc! { "$x": 1 })] {
         let measurement = raw(doc! { "_id": id });
         assert_eq!(measurement_in(&measurement, Edition::CURRENT), Ok(()));
@@ -112,7 +112,7 @@ fn a_measurement_has_any_id_in_the_current_edition() {
 }
 
 #[test]
-fn ids_that_cannot_identify_are_refused() {
+fn array_regex_and_undefined_ids_are_rejected() {
     let regex = Bson::RegularExpression(bson::Regex {
         pattern: "a".try_into().unwrap(),
         options: "".try_into().unwrap(),
@@ -161,10 +161,10 @@ fn nesting_is_bounded_without_recursion() {
 fn size_is_bounded() {
     let mut large = RawDocumentBuf::new();
     // Type byte, name "a" with NUL, string length, string NUL, and five bytes of framing.
-    const AROUND: usize = 1 + 2 + 4 + 1 + 5;
+    const OVERHEAD_BYTES: usize = 1 + 2 + 4 + 1 + 5;
     large.append(
         bson::raw::cstr!("a"),
-        "x".repeat(DOCUMENT_BYTES_MAX - AROUND),
+        "x".repeat(DOCUMENT_BYTES_MAX - OVERHEAD_BYTES),
     );
     assert_eq!(large.as_bytes().len(), DOCUMENT_BYTES_MAX);
     assert_eq!(document(&large), Ok(()));
@@ -236,14 +236,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn what_was_built_is_well_formed(document in any_document()) {
+    fn generated_documents_are_well_formed(document in any_document()) {
         prop_assert_eq!(well_formed(&document, NESTING_MAX), Ok(()));
     }
 
     /// The `bson` library can read every document that validates, and invalid bytes never cause a
     /// panic.
     #[test]
-    fn damaged_bytes_are_refused_or_harmless(
+    fn corrupt_documents_are_rejected_or_still_readable(
         document in any_document(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
@@ -262,7 +262,7 @@ proptest! {
 }
 
 #[test]
-fn names_that_come_as_strings_hold_no_zero_byte() {
+fn field_names_with_a_nul_byte_are_rejected() {
     for name in ["", "a", "a.b", "$a", "ä"] {
         assert_eq!(check_field_name(name), Ok(()), "{name:?}");
     }

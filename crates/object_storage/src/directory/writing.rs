@@ -139,8 +139,8 @@ impl Root {
         };
         let result = match (if_exists, error.kind()) {
             (IfExists::Replace, _) => Err(error),
-            // NFS can report this for our own link after a retransmitted request, so check whose
-            // file it is.
+            // After a retransmitted request, NFS can report `AlreadyExists` for the link that this
+            // call created, so check whether `path` is our temporary file.
             (_, ErrorKind::AlreadyExists) => is_same_file(file.as_file(), path),
             _ if is_unsupported(&error) => self.rename_under_lock(file.path(), path),
             _ => Err(error),

@@ -151,9 +151,9 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes(error).last().unwrap_or(error).to_string()
 }
 
-/// Whether the host is a loopback or link-local address. These must bypass any proxy: it would
-/// connect to that address on its own machine and return that machine's role credentials, or it
-/// would see ours.
+/// Whether the host is a loopback or link-local address. Requests to such a host must bypass any
+/// proxy. The proxy would either connect to that address on its own machine and return that
+/// machine's role credentials, or see this machine's credentials.
 pub(super) fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or("").trim_matches(['[', ']']);
     match host.parse().map(|address: IpAddr| address.to_canonical()) {

@@ -1,7 +1,7 @@
 //! Parses AWS's INI files, and environment files of `AWS_X=value` lines.
 //!
-//! Setting names from both formats are normalized to lower case, without the `aws_` prefix. Errors
-//! give the line number but never its text, which may be a secret.
+//! Setting names from both formats are normalized to lower case, without the `cstore_` and `aws_`
+//! prefixes. Errors give the line number but never its text, which may be a secret.
 
 use std::collections::BTreeMap;
 

@@ -26,7 +26,7 @@ fn sequence(name: &str, documents: &[&[u8]]) -> Vec<u8> {
 }
 
 #[test]
-fn what_is_written_is_read_back() {
+fn a_message_round_trips() {
     let mut out = Vec::new();
     write_message(&mut out, 9, 3, 0, PING);
     let header = Header::parse(&out).expect("sound header");
@@ -40,7 +40,7 @@ fn what_is_written_is_read_back() {
 }
 
 #[test]
-fn sequences_stand_before_or_after_the_body() {
+fn document_sequences_may_precede_or_follow_the_body() {
     let body = section(SECTION_BODY, PING);
     let documents = sequence("documents", &[PING, PING]);
     for sections in [
@@ -59,7 +59,7 @@ fn sequences_stand_before_or_after_the_body() {
 }
 
 #[test]
-fn lengths_that_lie_are_refused() {
+fn invalid_declared_lengths_are_rejected() {
     for length in [i32::MIN, -1, 0, 15, 48_000_001, i32::MAX] {
         let mut bytes = message(0, &section(SECTION_BODY, PING));
         bytes[..4].copy_from_slice(&length.to_le_bytes());
@@ -127,7 +127,7 @@ fn a_checksum_is_verified_when_present() {
 }
 
 #[test]
-fn the_old_handshake_is_read_and_answered() {
+fn the_op_query_handshake_is_parsed_and_answered_with_op_reply() {
     let mut bytes = Vec::new();
     let namespace = b"admin.$cmd\x00";
     write_header(
@@ -150,7 +150,7 @@ fn the_old_handshake_is_read_and_answered() {
 }
 
 #[test]
-fn a_compressed_shell_names_a_bounded_size() {
+fn an_excessive_declared_uncompressed_size_is_rejected() {
     let mut bytes = Vec::new();
     write_header(&mut bytes, HEADER_BYTES + 9, 1, 0, OP_COMPRESSED);
     bytes.extend_from_slice(&OP_MSG.to_le_bytes());

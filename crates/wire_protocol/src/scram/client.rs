@@ -40,7 +40,7 @@ pub enum ScramError {
     /// The server sent an error attribute.
     #[error("the server rejected the client proof: {0}")]
     Refused(String),
-    /// The server's signature is wrong, so it does not have the user's credentials.
+    /// The server's signature is wrong, so the server does not have the user's credentials.
     #[error("invalid SCRAM server signature: the server's identity could not be verified")]
     Impostor,
 }
@@ -162,7 +162,7 @@ mod tests {
 
     /// The example exchanges of the two RFCs: (mechanism, client nonce, server-first message,
     /// client-final message, server-final message).
-    const DIALOGUES: [(Mechanism, &str, &str, &str, &str); 2] = [
+    const RFC_EXCHANGES: [(Mechanism, &str, &str, &str, &str); 2] = [
         (
             Mechanism::Sha1,
             "fyko+d2lbbFgONRv9qkxdawL",
@@ -181,8 +181,8 @@ mod tests {
     ];
 
     #[test]
-    fn the_examples_of_the_rfcs_are_spoken_word_for_word() {
-        for (mechanism, nonce, challenge, proof, last) in DIALOGUES {
+    fn client_messages_match_the_rfc_examples() {
+        for (mechanism, nonce, challenge, proof, last) in RFC_EXCHANGES {
             let first = FirstMessage::new(mechanism, "user", nonce);
             assert_eq!(first.text(), format!("n,,n=user,r={nonce}"));
             let mut keys = None;
@@ -197,8 +197,8 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_does_not_know_the_password_is_found_out() {
-        let (mechanism, nonce, challenge, _, last) = DIALOGUES[1];
+    fn an_invalid_server_final_message_is_rejected() {
+        let (mechanism, nonce, challenge, _, last) = RFC_EXCHANGES[1];
         let first = FirstMessage::new(mechanism, "user", nonce);
         let answer = first.answer(challenge.as_bytes(), "pencil", &mut None);
         let answer = answer.expect("a sound challenge");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn challenges_that_are_not_sound_are_refused() {
+    fn invalid_challenges_are_rejected() {
         let first = FirstMessage::new(Mechanism::Sha256, "user", "abc");
         for (challenge, expected) in [
             ("r=abd1,s=AAAA,i=4096", ScramError::Nonce),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_passwords_are_prepared_as_each_mechanism_wants_them() {
+    fn user_names_are_escaped_and_passwords_are_prepared_per_mechanism() {
         let first = FirstMessage::new(Mechanism::Sha256, "a=b,c", "x");
         assert_eq!(first.text(), "n,,n=a=3Db=2Cc,r=x");
         // The MD5 hash of "user:mongo:pencil".

@@ -79,7 +79,7 @@ fn reads_carry_the_read_concern() {
 }
 
 #[test]
-fn what_mongodb_cannot_run_is_rejected_before_the_collection_is_dropped() {
+fn unsupported_workloads_are_rejected_before_the_collection_is_dropped() {
     for (is_replica_set, flags, advice) in [
         (
             true,

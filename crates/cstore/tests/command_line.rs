@@ -59,7 +59,7 @@ fn long_descriptions_are_shown() {
 }
 
 #[test]
-fn the_help_says_when_priority_0_leads() {
+fn the_help_explains_when_a_priority_0_member_becomes_leader() {
     let text = help(&["serve", "--help"]);
     assert!(
         text.contains("priority 0 becomes leader only if no other member can"),

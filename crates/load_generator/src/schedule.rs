@@ -26,7 +26,8 @@ pub enum Limit {
 pub enum Pace {
     /// A client starts an operation when its previous one ends.
     ClosedLoop,
-    /// Open loop. Any delay beyond the timer's granularity counts as latency.
+    /// Open loop. A start that is late by more than the timer's granularity counts its whole delay
+    /// as latency.
     Rate(f64),
     /// Open loop. Waiting for a free client counts as latency; a late timer does not.
     RateIgnoringTimer(f64),
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operations_are_due_at_fixed_times_and_late_ones_count_from_there() {
+    fn open_loop_latency_of_late_operations_is_measured_from_their_due_time() {
         let begin = Instant::now();
         let at = |ms| begin + Duration::from_millis(ms);
         let schedule = |pace| {

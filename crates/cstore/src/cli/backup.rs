@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_taken_from_a_follower_that_lacks_little() {
+    fn a_backup_is_taken_from_the_follower_with_the_least_lag() {
         let members = vec![
             member("leader:1", "leader", 0),
             member("far:1", "follower", 900),
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_written_as_they_are_read() {
+    fn formatted_times_parse_as_rfc_3339() {
         let text = format_time(1_700_000_000_123);
         let read = bson::DateTime::parse_rfc3339_str(&text).expect("a time");
         assert_eq!(read.timestamp_millis(), 1_700_000_000_123);

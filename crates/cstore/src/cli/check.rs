@@ -259,12 +259,12 @@ fn hash(
         .get_array("collections")
         .map_err(|_| malformed("the reply has no collections field".to_owned()))?;
     let mut hashes = Hashes::new();
-    let mut errors = said(&document, "");
+    let mut errors = error_messages(&document, "");
     for collection in collections {
         let (name, hash) = named_hash(collection)
             .ok_or_else(|| malformed("a collection in the reply lacks ns or hash".to_owned()))?;
         if let Some(collection) = collection.as_document() {
-            errors.extend(said(collection, &format!("{name}: ")));
+            errors.extend(error_messages(collection, &format!("{name}: ")));
         }
         hashes.insert(name, hash);
     }
@@ -272,7 +272,7 @@ fn hash(
 }
 
 /// The strings in the document's `errors` array, each with the prefix `of`.
-fn said(document: &Document, of: &str) -> Vec<String> {
+fn error_messages(document: &Document, of: &str) -> Vec<String> {
     let errors = document.get_array("errors").map(Vec::as_slice);
     let errors = errors.unwrap_or_default().iter().filter_map(Bson::as_str);
     errors.map(|error| format!("{of}{error}")).collect()
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn other_hashes_and_missing_collections_differ() {
+    fn hash_mismatches_and_missing_collections_are_reported() {
         let hashes = hashes(&[
             ("a:1", &[("d.c", "1"), ("d.e", "5")]),
             ("b:1", &[("d.c", "2")]),

@@ -94,7 +94,7 @@ fn ask(address: &str, path: &str, tls: Option<&ClientTls>) -> Result<String, Str
         }
         None => exchange(stream, &request),
     };
-    understand(&String::from_utf8_lossy(&response.map_err(failed)?))
+    parse_response(&String::from_utf8_lossy(&response.map_err(failed)?))
 }
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> std::io::Result<Vec<u8>> {
@@ -118,7 +118,7 @@ fn connect(address: &str) -> Result<TcpStream, String> {
     Err(last)
 }
 
-fn understand(answer: &str) -> Result<String, String> {
+fn parse_response(answer: &str) -> Result<String, String> {
     let unknown = || "unexpected response; is this the admin port of a node?".to_owned();
     let (head, body) = answer.split_once("\r\n\r\n").ok_or_else(unknown)?;
     let mut words = head.split(' ');
@@ -138,12 +138,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_told_apart() {
+    fn responses_are_classified_by_http_status() {
         let yes = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nlive\n";
-        assert_eq!(understand(yes), Ok("live".to_owned()));
+        assert_eq!(parse_response(yes), Ok("live".to_owned()));
         let no = "HTTP/1.1 503 Service Unavailable\r\n\r\nno primary is known\n";
         assert_eq!(
-            understand(no),
+            parse_response(no),
             Err("not ready: no primary is known".to_owned())
         );
         for other in [
@@ -152,12 +152,12 @@ mod tests {
             "HTTP/1.1 404 Not Found\r\n\r\n",
             "SSH 200 x\r\n\r\n",
         ] {
-            assert!(understand(other).is_err(), "{other}");
+            assert!(parse_response(other).is_err(), "{other}");
         }
     }
 
     #[test]
-    fn a_node_that_is_not_ready_yet_is_asked_again() {
+    fn the_check_is_retried_until_the_node_is_ready() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let answering = std::thread::spawn(move || {

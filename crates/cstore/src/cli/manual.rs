@@ -105,7 +105,7 @@ mod tests {
 
     /// Man pages are generated on the build machine, so they must not contain its CPU count.
     #[test]
-    fn nothing_of_this_machine_stands_in_them() {
+    fn man_pages_do_not_contain_the_cpu_count() {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
         for (name, page) in pages() {
             let page = String::from_utf8(page).expect("text");

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistyped_flag_is_answered_with_the_right_one() {
+    fn a_mistyped_flag_gets_a_suggestion() {
         let error = CommandLine::try_parse_from(["cstore", "status", "--jsno"])
             .err()
             .expect("unknown")
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_wrong_arguments_holds_no_password() {
+    fn usage_errors_do_not_contain_the_password() {
         for arguments in [
             &["status", "--uri", "mongodb://me:se/cret@h"][..],
             &["status", "mongodb://me:secret@h"],
@@ -314,13 +314,13 @@ mod tests {
         ] {
             let parsed = CommandLine::try_parse_from([&["cstore"], arguments].concat());
             let error = parsed.err().expect("not sound").to_string();
-            let said = uri_parser::without_users(&error);
+            let said = uri_parser::redact_credentials(&error);
             assert!(said.contains("error: ") && !said.contains("cret"), "{said}");
         }
     }
 
     #[test]
-    fn a_password_file_belongs_to_a_user_without_a_password() {
+    fn a_password_file_requires_a_uri_with_a_user_and_no_password() {
         for (uri, reason) in [
             ("mongodb://h", "specify a user"),
             ("mongodb://me:secret@h", "already contains a password"),

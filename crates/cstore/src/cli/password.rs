@@ -51,7 +51,7 @@ fn obtain(
 }
 
 /// Reads a user's new password from `file`, or else prompts for it twice.
-pub(super) fn new_one(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
+pub(super) fn read_new(user: &str, file: Option<&Path>) -> Result<Password, CliError> {
     if let Some(file) = file {
         return read(file);
     }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_holds_one_line() {
+    fn a_password_file_must_contain_exactly_one_line() {
         for text in ["p w", "p w\n", "p w\r\n"] {
             assert_eq!(line(text), Ok(Password::new("p w")), "{text:?}");
         }

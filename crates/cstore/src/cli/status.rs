@@ -324,7 +324,7 @@ pub(crate) fn backups<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Ve
 }
 
 /// Formats the state of continuous backup, and each member's warnings and snapshot transfers.
-fn troubles(members: &[MemberStatus]) -> String {
+fn member_notes(members: &[MemberStatus]) -> String {
     let backups = backups(members.iter()).into_iter();
     let mut text: String = backups.map(|line| format!("\n{line}\n")).collect();
     for member in members {
@@ -374,7 +374,7 @@ fn describe(document: &Document) -> Result<String, CliError> {
         member_table(document)?,
         space(document),
         notes(document),
-        troubles(&members(document)?)
+        member_notes(&members(document)?)
     ))
 }
 
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn members_are_read_whatever_the_numbers_are() {
+    fn members_are_parsed_from_int32_and_int64_fields() {
         let members = members(&status()).expect("sound");
         assert_eq!(
             (
@@ -505,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_of_those_who_say_are_shown() {
+    fn disk_usage_is_shown_for_members_that_report_it() {
         let mut document = status();
         assert_eq!(
             space(&document),
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_names_what_is_unknown_with_a_dash() {
+    fn unknown_values_are_shown_as_a_dash() {
         let text = describe(&status()).expect("sound");
         assert!(
             text.starts_with("cluster ab12  term 3  leader 2\n\nid  role"),

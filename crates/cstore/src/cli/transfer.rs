@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_named_as_mongoimport_has_them_and_foreign_flags_are_rejected() {
+    fn mongoimport_host_flags_are_parsed_and_unsupported_flags_rejected() {
         let taken = parse(&["--host", "rs/a:1,b", "--port", "5", "-d", "shop"]).expect("sound");
         let uri = taken.connection.cluster().expect("sound").uri;
         assert_eq!(uri.hosts, ["a:1", "b:5"]);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_login_may_be_named_as_mongoimport_has_it() {
+    fn mongoimport_login_flags_are_equivalent_to_a_connection_string() {
         let named = |flags: &[&str]| {
             let taken = parse(flags).expect("sound");
             taken.connection.cluster().expect("sound").uri

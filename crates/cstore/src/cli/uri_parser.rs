@@ -36,12 +36,12 @@ pub(crate) fn exit(error: &Error) -> ! {
     if !text.contains("://") || !text.contains('@') || !error.use_stderr() {
         error.exit();
     }
-    eprint!("{}", without_users(&text));
+    eprint!("{}", redact_credentials(&text));
     std::process::exit(error.exit_code());
 }
 
 /// Redacts the credentials of the connection strings in `text`.
-pub(super) fn without_users(text: &str) -> String {
+pub(super) fn redact_credentials(text: &str) -> String {
     let mut words = text.split("://");
     let mut kept = words.next().unwrap_or_default().to_owned();
     for word in words {

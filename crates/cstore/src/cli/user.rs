@@ -251,7 +251,7 @@ fn new_password(
             primary.address()
         );
     }
-    password::new_one(name, args.new_password_file.as_deref())
+    password::read_new(name, args.new_password_file.as_deref())
 }
 
 fn unknown(error: ClientError, name: &str) -> CliError {
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_are_held_for_the_users_database_unless_another_is_named() {
+    fn roles_default_to_the_users_database() {
         let roles = ["readWrite@shop", "read", "mine@x@stock"].map(str::to_owned);
         let command = create("app", &Password::new("s"), &roles, "shop");
         let command = Document::try_from(command).expect("sound");

@@ -75,7 +75,7 @@ impl Given {
         }
     }
 
-    /// Sets an option from its text, which may be empty only for the name of the replica set.
+    /// Sets an option from its text, which may be empty only for the replica set name or a secret.
     pub fn set(&mut self, row: &Row, name: &str, text: &str) -> Result<(), Error> {
         let value = match row.key() {
             "replication.replSet" | "replication.replSetName" => text.into(),

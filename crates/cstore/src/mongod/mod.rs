@@ -4,9 +4,10 @@
 //! `cstore serve`, and behaves as scripts and tools expect of mongod: its exit codes, its JSON log
 //! on standard output, `--fork` and the process ID files. `table` lists every option.
 //!
-//! All options are checked before anything is written. The data directory is checked before the log
-//! file is opened, because that file may be inside the directory or belong to a server that is
-//! still running.
+//! mongod's options are parsed and translated before anything is written; `serve::prepare` checks
+//! limits and loads certificates later, once the data directory is locked. The data directory is
+//! checked before the log file is opened, because that file may be inside the directory or belong
+//! to a server that is still running.
 
 mod command_line;
 mod config_file;

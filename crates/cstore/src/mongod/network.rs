@@ -3,7 +3,7 @@
 //!
 //! mongod's users expect a single port, and tools identify a server by the only port that its
 //! process listens on. A standalone therefore opens no peer port, and the admin port is opened only
-//! on request.
+//! on request or in a container.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};

@@ -117,7 +117,8 @@ fn authentication(given: &Given, options: &mut ServeOptions) -> Result<(), Error
         None => options.key_file.is_some(),
         Some("keyFile") if options.key_file.is_some() => true,
         Some("keyFile") => return Err(Error::usage(name, "keyFile requires --keyFile")),
-        // Anyone can get a certificate from a public CA, so it does not prove membership.
+        // Anyone can get a certificate from a public CA, so such a certificate does not prove
+        // membership.
         Some("x509") if options.tls_use_system_ca => {
             return Err(Error::usage(
                 name,

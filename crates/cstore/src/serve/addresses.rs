@@ -28,7 +28,7 @@ impl NodeAddresses {
         let derived = |flag, given: &Option<String>, offset| match given {
             Some(value) => socket_address(flag, value).map(Some),
             None if options.topology == Topology::Automatic => {
-                beside(flag, listen, offset).map(Some)
+                with_port_offset(flag, listen, offset).map(Some)
             }
             None => Ok(None),
         };
@@ -40,7 +40,7 @@ impl NodeAddresses {
                 require_loopback("listen", listen, "--auth")?;
             }
             if let Some(peer_listen) = peer_listen
-                && !knows_members(options)
+                && !authenticates_members(options)
             {
                 let protection = "--key-file FILE or --tls-mode require";
                 require_loopback("peer-listen", peer_listen, protection)?;
@@ -86,7 +86,7 @@ fn socket_address(flag: &'static str, value: &str) -> Result<SocketAddr, Setting
 }
 
 /// The same address, with a port that is higher by `offset`.
-fn beside(
+fn with_port_offset(
     flag: &'static str,
     client: SocketAddr,
     offset: u16,
@@ -100,7 +100,7 @@ fn beside(
 
 /// Whether the peer port authenticates members. TLS with the system's CAs does not count, because a
 /// certificate from a public CA does not prove membership.
-fn knows_members(options: &ServeOptions) -> bool {
+fn authenticates_members(options: &ServeOptions) -> bool {
     options.key_file.is_some()
         || (options.tls_mode == TlsMode::Require && !options.tls_use_system_ca)
 }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_needs_insecure_and_something_to_advertise() {
+    fn a_wildcard_address_without_auth_requires_insecure_and_advertise() {
         assert!(matches!(
             NodeAddresses::resolve(&options("0.0.0.0:27018")),
             Err(SettingsError::Insecure { flag: "listen", .. })
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_loopback_each_port_asks_who_is_there() {
+    fn each_non_loopback_port_requires_authentication() {
         let open = ServeOptions {
             advertise: Some("db1.example:27018".to_owned()),
             ..options("0.0.0.0:27018")
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_overflows_must_be_given() {
+    fn a_derived_port_above_65535_is_an_error() {
         assert!(matches!(
             NodeAddresses::resolve(&options("127.0.0.1:60000")),
             Err(SettingsError::PortOverflow {

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_created_below_what_may_be_a_mount_point() {
+    fn no_directory_is_created_in_a_possibly_unmounted_mount_point() {
         let parent = tempfile::tempdir().expect("a directory");
         let directory = parent.path().join("backups");
         create_directory(&directory, Path::new("/data"));

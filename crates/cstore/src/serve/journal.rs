@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_named_file_is_the_journal() {
+    fn the_journal_stream_is_matched_by_device_and_inode() {
         let (one, other) = (tempfile::tempfile(), tempfile::tempfile());
         let (one, other) = (one.expect("a file"), other.expect("a file"));
         let found = one.metadata().expect("its numbers");

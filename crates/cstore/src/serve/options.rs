@@ -1,5 +1,6 @@
 //! The options of `cstore serve`, each defined once: the field's name is the key in the
-//! configuration file and, with dashes, the flag; its doc comment is the flag's help.
+//! configuration file and, with dashes, the flag (unless `long` names another); its doc comment is
+//! the flag's help.
 //!
 //! Flags override the file, which overrides the defaults. An unknown key in the file is an error.
 

@@ -1,9 +1,9 @@
 //! One node's process: sockets, the node, the server, signals, and a clean stop.
 //!
-//! The ports are bound before the data directory is opened, so that a port conflict is reported at
-//! once. On a signal the server stops first, then the node, which flushes. When `rs.initiate` or
-//! `rs.add` invites this member to a replica set, the server and the node restart, while the client
-//! sockets stay open.
+//! The client and admin ports are bound before the data directory is opened, so that a port
+//! conflict is reported at once. On a signal the server stops first, then the node, which flushes.
+//! When `rs.initiate` or `rs.add` invites this member to a replica set, the server and the node
+//! restart, while the client sockets stay open.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use super::log_output;
 use super::settings::Settings;
 
 /// Backoff while waiting for the WAL disk to be mounted.
-const LOOK_PAUSE_MIN: Duration = Duration::from_secs(1);
-const LOOK_PAUSE_MAX: Duration = Duration::from_secs(30);
+const MOUNT_BACKOFF_MIN: Duration = Duration::from_secs(1);
+const MOUNT_BACKOFF_MAX: Duration = Duration::from_secs(30);
 
 /// A fatal error of the server process.
 #[derive(Debug, thiserror::Error)]
@@ -149,7 +149,7 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
         log_dir::check_owner(&config.data_dir)?;
         return Ok(Node::start(config.clone(), platform())?);
     };
-    let mut pause = LOOK_PAUSE_MIN;
+    let mut pause = MOUNT_BACKOFF_MIN;
     loop {
         log_dir::place(&config.data_dir, wanted, &config.notices)?;
         match Node::start(config.clone(), platform()) {
@@ -157,7 +157,7 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
                 let sentence = format!("waiting for the WAL disk: {missing}");
                 config.notices.warn(Part::Storage, sentence);
                 std::thread::sleep(pause);
-                pause = (pause * 2).min(LOOK_PAUSE_MAX);
+                pause = (pause * 2).min(MOUNT_BACKOFF_MAX);
             }
             // A repair created a new WAL in the data directory; move it before serving clients.
             Ok(node) if !log_dir::is_in(&config.data_dir, wanted) => match node.stop() {

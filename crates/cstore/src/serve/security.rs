@@ -42,8 +42,8 @@ impl Protection {
         let key_file = options.key_file.as_deref();
         let key_file = key_file
             .map(|path| match options.split_key_file {
-                Some(split) => KeyFile::load_split(path, split, tell(notices)),
-                None => KeyFile::load(path, tell(notices)),
+                Some(split) => KeyFile::load_split(path, split, access_logger(notices)),
+                None => KeyFile::load(path, access_logger(notices)),
             })
             .transpose()?;
         // A standalone has no peer port, so its certificate need not identify a member.
@@ -101,14 +101,14 @@ fn encryption(
         Topology::Standalone => Peers::None,
         Topology::Automatic | Topology::ReplicaSet => Peers::Members,
     };
-    let credentials = Credentials::load_for(peers, &certificate, trust, tell(notices))?;
+    let credentials = Credentials::load_for(peers, &certificate, trust, access_logger(notices))?;
     Ok(Some(Encryption {
         credentials: Arc::new(credentials),
         is_required: options.tls_mode == TlsMode::Require,
     }))
 }
 
-fn tell(notices: &Notices) -> Tell {
+fn access_logger(notices: &Notices) -> Tell {
     let notices = notices.clone();
     Arc::new(move |what| notices.say(Part::Access, what))
 }

@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_come_before_the_election_timeout() {
+    fn the_heartbeat_interval_must_be_less_than_the_election_timeout() {
         let slow = ServeOptions {
             data_dir: Some("d".into()),
             heartbeat_ms: 150,

@@ -457,7 +457,7 @@ fn requiring_tls_on_the_admin_port_needs_a_certificate() {
 }
 
 #[test]
-fn the_list_of_options_is_whole() {
+fn the_option_cases_cover_every_flag() {
     let listed: BTreeSet<&str> = OPTIONS
         .iter()
         .map(|(flag, ..)| {
@@ -466,7 +466,8 @@ fn the_list_of_options_is_whole() {
                 .next()
                 .expect("a name")
         })
-        // Not in `OPTIONS`. The audit log's debug output differs on each start.
+        // These flags have no case in `OPTIONS`. For `audit-log`, the reason is that its debug
+        // output differs on each start.
         .chain(["config", "insecure", "audit-log"])
         // These secrets have no debug output, so the next test covers them.
         .chain(["backup-key-file", "s3-credentials-file"])
@@ -484,7 +485,7 @@ fn the_list_of_options_is_whole() {
 }
 
 #[test]
-fn the_secrets_of_a_backup_are_read_from_the_file_that_the_flag_or_else_the_key_names() {
+fn flags_for_backup_secrets_override_the_configuration_file() {
     let base = ["--data-dir=d", "--backup-to=s3://bucket"];
     for key in ["backup_key_file", "s3_credentials_file"] {
         let flag = format!("--{}=FILES/by_flag", key.replace('_', "-"));
@@ -497,7 +498,7 @@ fn the_secrets_of_a_backup_are_read_from_the_file_that_the_flag_or_else_the_key_
 }
 
 #[test]
-fn beyond_loopback_the_file_may_say_insecure_too() {
+fn insecure_can_be_set_in_the_configuration_file() {
     let flags = ["--data-dir=d", "--listen=0.0.0.0:27017", "--advertise=a:1"];
     let refused = started_with(&flags, "insecure = false").expect_err("refused");
     assert!(
@@ -513,7 +514,7 @@ fn beyond_loopback_the_file_may_say_insecure_too() {
 }
 
 #[test]
-fn what_does_not_protect_is_refused_by_cause() {
+fn invalid_security_options_are_rejected_with_the_cause() {
     for (flags, expected) in [
         (
             &["--key-file=FILES/open_secret"][..],
@@ -556,7 +557,7 @@ fn what_does_not_protect_is_refused_by_cause() {
 }
 
 #[test]
-fn what_is_wrong_in_the_file_is_named() {
+fn configuration_file_errors_identify_the_problem() {
     let base = ["--data-dir=d"];
     let unknown = started_with(&base, "\nlistne = \"x\"").expect_err("an unknown key");
     assert!(

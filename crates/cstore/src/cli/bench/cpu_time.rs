@@ -37,13 +37,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_any_name() {
+    fn cpu_times_are_parsed_when_the_program_name_has_parentheses() {
         let stat = "77 (a) b (c)) S 1 77 77 0 -1 4194560 1 2 3 4 150 50 9 9 20 0 1 0";
         assert_eq!(in_stat(stat), Some(2.0));
     }
 
     #[test]
-    fn members_elsewhere_have_other_processes() {
+    fn cpu_time_is_unknown_for_remote_members() {
         let status = doc! { "members": [{ "listen": "10.0.0.7:27017", "pid": 1 }] };
         assert_eq!(seconds(&status), None);
     }

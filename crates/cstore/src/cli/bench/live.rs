@@ -8,7 +8,7 @@ use load_generator::Limit;
 
 use super::timeline::Timeline;
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REDRAW_EVERY: Duration = Duration::from_millis(500);
 
 /// The state that the progress line displays.
@@ -37,7 +37,7 @@ pub(super) fn show(view: &LiveView<'_>) {
     });
     let mut last = (Instant::now(), 0);
     while (view.running)() {
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(POLL_INTERVAL);
         let passed = last.0.elapsed();
         if bar.is_hidden() || passed < REDRAW_EVERY {
             continue;

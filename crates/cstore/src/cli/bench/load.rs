@@ -24,9 +24,9 @@ use super::{BenchArgs, Workload};
 pub(super) const LATENCY_US_MAX: u64 = 600_000_000;
 const LATENCY_DIGITS: u8 = 3;
 /// How long an operation is retried before its error aborts the run.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Delay before a retry.
-const REPEAT_PAUSE: Duration = Duration::from_millis(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Delay before retrying after a connection error or a failover. A conflict is retried at once.
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// The results of a run.
 pub(super) struct Outcome {
@@ -313,19 +313,19 @@ impl Worker {
             let attempt = async {
                 for (statement, account) in transfer.statements.iter_mut().zip(accounts) {
                     let statement = prepared::fill(statement, self.number, account);
-                    self.link.exchange(statement, judge).await?;
+                    self.link.exchange(statement, check_reply).await?;
                 }
                 let commit = prepared::fill(&mut transfer.commit, self.number, 0);
                 deliver(&mut self.link, commit, started, &mut done).await
             };
             match attempt.await {
                 Ok(()) => return Ok(done),
-                Err(error) if !error.is_transient() || started.elapsed() >= PATIENCE => {
+                Err(error) if !error.is_transient() || started.elapsed() >= RETRY_TIMEOUT => {
                     return Err(error);
                 }
                 Err(error) if error.is_retryable() => {
                     done.retries += 1;
-                    tokio::time::sleep(REPEAT_PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Err(_) => done.run_again += 1,
             }
@@ -343,7 +343,7 @@ impl Worker {
     }
 }
 
-/// Sends a message, retrying on retryable errors for up to `PATIENCE`.
+/// Sends a message, retrying on retryable errors for up to `RETRY_TIMEOUT`.
 async fn deliver(
     link: &mut Link,
     message: &[u8],
@@ -351,10 +351,10 @@ async fn deliver(
     done: &mut Completed,
 ) -> Result<(), ClientError> {
     loop {
-        match link.exchange(message, judge).await {
-            Err(error) if error.is_retryable() && started.elapsed() < PATIENCE => {
+        match link.exchange(message, check_reply).await {
+            Err(error) if error.is_retryable() && started.elapsed() < RETRY_TIMEOUT => {
                 done.retries += 1;
-                tokio::time::sleep(REPEAT_PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             decided => return decided,
         }
@@ -362,7 +362,7 @@ async fn deliver(
 }
 
 /// Fails if the reply has write errors, or if a read found no document.
-fn judge(reply: &RawDocument) -> Result<(), String> {
+fn check_reply(reply: &RawDocument) -> Result<(), String> {
     if let Ok(errors) = reply.get_array("writeErrors") {
         return Err(format!("write failed: {errors:?}"));
     }

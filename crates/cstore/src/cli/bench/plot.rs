@@ -48,8 +48,8 @@ pub(super) fn svg(title: &str, figures: &str, points: &[Point]) -> String {
     picture
 }
 
-/// One plotted sample, which covers one or more seconds: their highest max and p99 latency, and
-/// their mean p50 latency and throughput.
+/// One plotted sample, which covers one or more seconds: their highest max and p99 latency, their
+/// mean p50 latency weighted by operations, and their mean throughput.
 #[derive(Clone, Copy)]
 struct Column {
     second: f64,
@@ -286,7 +286,8 @@ fn text(picture: &mut String, at: (f64, f64), anchor: &str, size: u32, what: &st
     );
 }
 
-/// Formats a number with thousands separators and without trailing decimal zeros.
+/// Formats an axis label. A value below 1 gets up to three decimals; any other is rounded to an
+/// integer, with thousands separators.
 fn number(value: f64) -> String {
     if value.abs() < 1.0 && value != 0.0 {
         return format!("{value:.3}").trim_end_matches('0').to_owned();
@@ -317,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_breaks_the_lines_of_latency_and_not_that_of_throughput() {
+    fn an_idle_second_leaves_a_gap_in_latency_lines_but_not_in_throughput() {
         let points = [
             point(0, 10, 300),
             point(1, 0, 0),
@@ -339,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn many_seconds_become_fewer_columns_that_keep_the_worst() {
+    fn downsampling_keeps_the_maximum_latency() {
         let points: Vec<Point> = (0..1800)
             .map(|second| point(second, 5, 1 + second))
             .collect();

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_ids_are_written_over_in_place() {
+    fn transaction_numbers_and_ids_are_patched_in_place() {
         let mut messages = messages(
             &args(&["--workload", "insertMany", "--batch", "3"]),
             &new_session(),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn bulks_name_each_document_by_the_field_asked_for() {
+    fn bulk_workloads_have_one_filter_per_document() {
         for workload in ["bulkUpdate", "bulkUpsert", "bulkDelete"] {
             let flags = ["--workload", workload, "--by", "k", "--batch", "4"];
             let mut messages = messages(&args(&flags), &new_session());

@@ -72,7 +72,7 @@ impl Timeline {
         self.0.lock().points.clone()
     }
 
-    fn hand_over(&self, thread: usize, filled: (u64, &Histogram<u64>), next: Option<u64>) {
+    fn submit(&self, thread: usize, filled: (u64, &Histogram<u64>), next: Option<u64>) {
         let mut seconds = self.0.lock();
         if !filled.1.is_empty() {
             let all = seconds.open.entry(filled.0).or_insert_with(histogram);
@@ -122,7 +122,7 @@ impl Recorder {
     pub fn record(&mut self, second: u64, latency_us: u64) {
         if second > self.second {
             let filled = (self.second, &self.latency_us);
-            self.timeline.hand_over(self.thread, filled, Some(second));
+            self.timeline.submit(self.thread, filled, Some(second));
             self.latency_us.reset();
             self.second = second;
         }
@@ -133,7 +133,7 @@ impl Recorder {
 impl Drop for Recorder {
     fn drop(&mut self) {
         let filled = (self.second, &self.latency_us);
-        self.timeline.hand_over(self.thread, filled, None);
+        self.timeline.submit(self.thread, filled, None);
     }
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_is_a_point_once_every_thread_has_left_it() {
+    fn a_point_is_emitted_once_every_thread_has_passed_its_second() {
         let timeline = Arc::new(Timeline::new(2));
         {
             let (mut first, mut second) = (timeline.recorder(0), timeline.recorder(1));

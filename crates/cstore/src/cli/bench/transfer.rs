@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transfer_is_between_two_accounts_of_those_that_there_are() {
+    fn a_transfer_uses_two_distinct_existing_accounts() {
         let mut random = Random::new(3);
         let pairs: Vec<[i64; 2]> = (0..100).map(|_| accounts(&mut random, 3)).collect();
         assert!(pairs.iter().all(|[from, to]| from != to));

@@ -21,7 +21,7 @@ use processes::{Death, Node, Plan};
 const PEER_PORT_OFFSET: u16 = 10_000;
 const ADMIN_PORT_OFFSET: u16 = 1_000;
 /// Interval for polling the child processes; Ctrl-C interrupts the wait.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// A signal repeated within this time counts as a duplicate.
 const REPEATED_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
     let outcome = tokio::select! {
         biased;
         () = stop.asked() => None,
-        outcome = look_after(&mut nodes, &args) => Some(outcome),
+        outcome = monitor_nodes(&mut nodes, &args) => Some(outcome),
     };
     eprintln!("stopping {}", counted(nodes.len(), "node", "nodes"));
     // A second Ctrl-C kills the nodes immediately.
@@ -84,7 +84,7 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
 
 /// Waits until all nodes are ready and prints their addresses, then reports each node that exits.
 /// Returns only on error.
-async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
+async fn monitor_nodes(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliError> {
     let replica_set = wait_until_ready(nodes, args.auth).await?;
     super::print(&describe(nodes, &replica_set, args.auth))?;
     loop {
@@ -104,7 +104,7 @@ async fn look_after(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliErro
         if nodes.iter().all(|node| node.pid() == 0) {
             return Err(CliError::Failed("all nodes have exited".to_owned()));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -131,7 +131,7 @@ async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<String, C
         while at < nodes.len() {
             match nodes[at].has_died()? {
                 Some(Death::Died(how)) => {
-                    let last = nodes[at].last_words();
+                    let last = nodes[at].log_tail();
                     return Err(CliError::Failed(format!("{how}\n{last}")));
                 }
                 Some(Death::Removed(how)) => {
@@ -159,7 +159,7 @@ async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<String, C
                 READY_TIMEOUT.as_secs()
             )));
         }
-        tokio::time::sleep(LOOK_EVERY / 2).await;
+        tokio::time::sleep(POLL_INTERVAL / 2).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The child processes of `cstore dev`: start, watch, stop.
 //!
-//! Each child is in a process group of its own, so that Ctrl-C reaches only `dev`, which then stops
-//! the children in order.
+//! Each child is in a process group of its own, so that Ctrl-C reaches only `dev`, which then shuts
+//! the children down with SIGTERM.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -14,9 +14,9 @@ use super::super::CliError;
 
 /// How long a node may take to exit after SIGTERM before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// The number of log lines shown when a node dies.
-const LAST_WORDS_LINES: usize = 8;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of log lines shown when a node dies during startup.
+const LOG_TAIL_LINES: usize = 8;
 
 /// The text that a node logs when it exits because it was removed ([`node::removed_text`]).
 const REMOVED: &str = "was removed from the cluster";
@@ -157,7 +157,7 @@ impl Node {
         Ok(status.map(|status| {
             self.child = None;
             let (name, log) = (self.plan.name(), self.plan.log.display());
-            match status.success() && self.last_words().contains(REMOVED) {
+            match status.success() && self.log_tail().contains(REMOVED) {
                 true => Death::Removed(format!(
                     "{name} was removed from the cluster and will not be restarted; to add \
                      it again, delete {}",
@@ -169,11 +169,11 @@ impl Node {
     }
 
     /// The end of the node's log.
-    pub fn last_words(&self) -> String {
+    pub fn log_tail(&self) -> String {
         let log = std::fs::read(&self.plan.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LAST_WORDS_LINES)..].join("\n")
+        lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
     fn signal_stop(&self) {
@@ -212,7 +212,7 @@ pub(super) async fn stop_all(nodes: &mut [Node]) {
         if waiting == 0 {
             return;
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     kill_all(nodes);
 }

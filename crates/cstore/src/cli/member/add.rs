@@ -19,7 +19,7 @@ use super::super::status::MemberStatus;
 use super::{ChangeArgs, Cluster, Conversation, demote};
 
 /// Interval between status polls.
-const LOOK_PERIOD: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between progress lines when there is no terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -74,13 +74,13 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
             demote::demote(&mut conversation, id)?;
             continue;
         }
-        if let Some(member) = follower.look(&conversation, &cluster)? {
+        if let Some(member) = follower.report_progress(&conversation, &cluster)? {
             follower.bar.finish();
             let name = cluster.name(member);
             conversation.say(&if cluster.member(member).is_some_and(|it| it.non_voting) {
                 format!("{name} has caught up and serves reads as a non-voting member")
             } else {
-                format!("{name} is now a voter; {}", cluster.strength())
+                format!("{name} is now a voter; {}", cluster.describe_fault_tolerance())
             })?;
             return conversation.conclude(&doc! {
                 "added": member,
@@ -90,9 +90,9 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
         }
         if Instant::now() >= deadline {
             follower.bar.finish();
-            return Err(follower.gave_up(&cluster, args.timeout));
+            return Err(follower.timeout_error(&cluster, args.timeout));
         }
-        sleep(LOOK_PERIOD);
+        sleep(POLL_INTERVAL);
     }
 }
 
@@ -111,7 +111,7 @@ struct Follower {
 
 impl Follower {
     fn find<'a>(&self, cluster: &'a Cluster) -> Option<&'a MemberStatus> {
-        // Newest first: a dead member and its replacement may share an address.
+        // Search the newest members first: a dead member and its replacement may share an address.
         let mut candidates = cluster.members.iter().rev();
         match &self.peer {
             Some(peer) => candidates.find(|it| it.addresses().contains(&&**peer)),
@@ -120,7 +120,7 @@ impl Follower {
     }
 
     /// Reports progress. Returns the member's id once it votes or, if non-voting, serves reads.
-    fn look(
+    fn report_progress(
         &mut self,
         conversation: &Conversation,
         cluster: &Cluster,
@@ -198,7 +198,7 @@ impl Follower {
         Ok(())
     }
 
-    fn gave_up(&self, cluster: &Cluster, seconds: u64) -> CliError {
+    fn timeout_error(&self, cluster: &Cluster, seconds: u64) -> CliError {
         CliError::Failed(match self.find(cluster) {
             None => format!(
                 "no node asked to join within {seconds} s. {}",

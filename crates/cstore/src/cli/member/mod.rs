@@ -1,8 +1,8 @@
 //! `cstore member`: lists and changes the membership; one file per subcommand.
 //!
 //! A change is sent to the leader, follows leader changes, and is safe to repeat. Progress is
-//! printed as it happens or, with `--json`, as one document at the end. An error gives the reason
-//! and the remedy.
+//! printed as it happens; with `--json`, only the outcome is printed, as one document. An error
+//! gives the reason and the remedy.
 
 mod add;
 mod demote;
@@ -62,7 +62,7 @@ pub(crate) fn run(command: &MemberCommand) -> Result<ExitCode, CliError> {
 /// the current membership does not allow (103).
 const REFUSALS: [i32; 2] = [74, 103];
 /// The error code for a change that is still in progress; the command should be retried.
-const UNDER_WAY: i32 = 262;
+const CHANGE_IN_PROGRESS: i32 = 262;
 /// The timeout for one reply. A leader replies within this time even while the change is in
 /// progress, unless it is partitioned or hung.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -95,7 +95,7 @@ impl Conversation {
     }
 
     /// Discards the cached leader.
-    fn begin_again(&mut self) {
+    fn forget_leader(&mut self) {
         self.client = Client::new(&self.access).with_reply_timeout(REPLY_TIMEOUT);
     }
 
@@ -121,7 +121,7 @@ impl Conversation {
         loop {
             return match self.client.run("admin", command) {
                 Ok(reply) => Ok(reply),
-                Err(ClientError::Command { code, message, .. }) if code == UNDER_WAY => {
+                Err(ClientError::Command { code, message, .. }) if code == CHANGE_IN_PROGRESS => {
                     if Instant::now() < deadline {
                         continue;
                     }
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// Describes the number of voters and how many failures they tolerate.
-    fn strength(&self) -> String {
+    fn describe_fault_tolerance(&self) -> String {
         let voters = self.members.iter().filter(|member| member.voter).count();
         let losses = voters.saturating_sub(1) / 2;
         let (voters, losses) = (

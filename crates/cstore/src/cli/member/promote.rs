@@ -1,4 +1,4 @@
-//! `cstore member promote ID`: makes a learner a voter without waiting for automatic promotion.
+//! `cstore member promote ID`: makes a learner or a permanent non-voting member a voter.
 
 use std::process::ExitCode;
 
@@ -27,7 +27,7 @@ pub(super) fn run(args: &PromoteArgs) -> Result<ExitCode, CliError> {
     let name = after.name(id);
     match already {
         true => conversation.say(&format!("{name} is already a voter; nothing to do"))?,
-        false => conversation.say(&format!("{name} is now a voter; {}", after.strength()))?,
+        false => conversation.say(&format!("{name} is now a voter; {}", after.describe_fault_tolerance()))?,
     }
     conversation.conclude(&doc! { "promoted": id, "already": already, "leader": after.leader })
 }

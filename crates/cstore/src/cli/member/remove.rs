@@ -47,13 +47,13 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
             true => format!(
                 "{} was removed{}",
                 before.name(*id),
-                its_process(&before, *id)
+                process_exit_note(&before, *id)
             ),
             false => format!("member {id} was already removed; nothing to do"),
         })?;
     }
     let after = conversation.cluster()?;
-    conversation.say(&after.strength())?;
+    conversation.say(&after.describe_fault_tolerance())?;
     conversation.conclude(&doc! {
         "removed": named,
         "leader": after.leader,
@@ -61,7 +61,7 @@ pub(super) fn run(args: &RemoveArgs) -> Result<ExitCode, CliError> {
     })
 }
 
-fn its_process(before: &super::Cluster, id: i64) -> &'static str {
+fn process_exit_note(before: &super::Cluster, id: i64) -> &'static str {
     match before.member(id).is_some_and(|member| member.reachable) {
         true => "; its process will exit",
         false => "; if restarted, it will log its removal and exit",

@@ -31,9 +31,9 @@ fn a_member_is_named_by_id_or_by_any_of_its_addresses() {
 }
 
 #[test]
-fn the_strength_counts_voters_only() {
+fn fault_tolerance_counts_only_voters() {
     assert_eq!(
-        cluster().strength(),
+        cluster().describe_fault_tolerance(),
         "the cluster now has 2 voters and tolerates the loss of none of them"
     );
 }

@@ -40,7 +40,7 @@ pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, CliError> {
     }
     conversation.ask(&command)?;
     // Rediscover the leader.
-    conversation.begin_again();
+    conversation.forget_leader();
     let after = conversation.cluster()?;
     let leads = after
         .leader

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_leaves_out_what_can_be_spared_before_it_cuts() {
+    fn a_narrow_table_drops_optional_columns_before_truncating() {
         assert_eq!(
             plain(&table(columns(), 80)),
             "name                 n  plan\na                    1  COLLSCAN\n数据库.collection  200  IDHACK\n"
@@ -238,13 +238,13 @@ mod tests {
     }
 
     #[test]
-    fn names_move_no_cursor() {
+    fn control_and_bidi_characters_are_replaced() {
         let text = piece("a\u{1b}[2Jb\n\u{202e}c", Style::Plain).text;
         assert_eq!(text, "a·[2Jb··c");
     }
 
     #[test]
-    fn the_longest_section_gives_way() {
+    fn sections_are_truncated_to_fit_the_height() {
         let section = |rows: usize| vec![cells(&["x"]); rows];
         let size = |height| Size { width: 9, height };
         let count = |height| stack(vec![section(2), section(9), section(4)], 1, size(height)).len();

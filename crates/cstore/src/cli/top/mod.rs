@@ -70,13 +70,13 @@ pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
         super::print(&layout::plain(&page::lines(&first, PIPE)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let looks = look_on(source, args.interval);
+    let looks = spawn_poller(source, args.interval);
     screen::show(first, &looks)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// Polls on a dedicated thread until the receiver is dropped.
-fn look_on(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Activity, CliError>> {
+fn spawn_poller(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Activity, CliError>> {
     let (sender, looks) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         loop {
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_are_seconds_within_reason() {
+    fn invalid_or_out_of_range_intervals_are_rejected() {
         assert_eq!(interval("0.5"), Ok(Duration::from_millis(500)));
         for wrong in ["0", "-1", "nan", "1e9", "x", ""] {
             assert!(interval(wrong).is_err(), "{wrong}");

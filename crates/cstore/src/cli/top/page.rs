@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_tells_who_leads_who_is_lost_and_what_is_slow() {
+    fn the_page_shows_the_leader_unreachable_members_and_slow_operations() {
         let wide = plain(&lines(
             &activity(),
             Size {
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn every_rate_names_its_window() {
+    fn every_rate_is_labeled_with_its_averaging_window() {
         let mut busy = activity();
         busy.collections = vec![Default::default()];
         let text = plain(&lines(&busy, super::super::PIPE));
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn several_unreachable_members_are_a_plural() {
+    fn several_unreachable_members_are_listed_with_a_plural_noun() {
         let mut degraded = activity();
         degraded.members[0].status.reachable = false;
         let text = plain(&[state(&degraded)]);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_terminal_gets_what_is_urgent() {
+    fn the_page_fits_a_small_terminal_and_keeps_the_member_table() {
         for (width, height) in [(40, 12), (20, 4), (3, 1), (0, 0)] {
             let size = Size { width, height };
             let text = plain(&lines(&activity(), size));

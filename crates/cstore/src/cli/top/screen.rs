@@ -111,7 +111,7 @@ impl Screen {
         // hook.
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            give_back();
+            restore_terminal();
             before(panic);
         }));
         enable_raw_mode()?;
@@ -180,12 +180,12 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        give_back();
+        restore_terminal();
     }
 }
 
 /// Restores the terminal. Errors are ignored, because the terminal may have been closed.
-fn give_back() {
+fn restore_terminal() {
     let mut out = stdout();
     let _ = queue!(out, cursor::Show, EnableLineWrap, LeaveAlternateScreen);
     let _ = out.flush();

@@ -39,7 +39,7 @@ fn turning_authentication_off_is_an_opt_in() {
 }
 
 #[test]
-fn a_switch_at_its_default_is_no_opt_in() {
+fn legacy_auth_false_is_not_an_opt_in_but_noauth_true_is() {
     exposed("", "auth = false", &[]).expect_err("not an opt-in");
     exposed("", "noauth = true", &[]).expect("an opt-in");
 }

@@ -28,7 +28,7 @@ const NEW: &str = "wal.new";
 const OWNER: &str = "owner";
 const OWNER_NEW: &str = "owner.new";
 /// Prefixes of the numbered directories in which a repair or a join quarantines files.
-const ASIDE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
+const QUARANTINE_PREFIXES: [&str; 2] = ["damaged-", "former-"];
 /// The data directory's lock file.
 const LOCK: &str = "LOCK";
 /// A failure to place the WAL in `--log-dir`.
@@ -115,7 +115,7 @@ pub(super) fn place(data_dir: &Path, log_dir: &Path, notices: &Notices) -> Resul
     }
     if !is_in(&data_dir, &wanted) {
         if is_own {
-            put_damaged_log_aside(&data_dir, &wanted)?;
+            quarantine_log(&data_dir, &wanted)?;
         }
         move_log(&data_dir, &wanted, notices)?;
     }
@@ -182,9 +182,9 @@ fn is_unmounted(log: &Path) -> bool {
 /// Completes the quarantine of a WAL in `wanted`. A repair moves only the `wal` symlink aside, so
 /// this moves the WAL files into a directory of the same name on the WAL disk. Fails if `wanted`
 /// holds a WAL that no quarantine directory links to.
-fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
+fn quarantine_log(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
     let mut asides = all_names(data_dir)?;
-    asides.retain(|name| is_aside(name) && is_in(&data_dir.join(name), wanted));
+    asides.retain(|name| is_quarantine_name(name) && is_in(&data_dir.join(name), wanted));
     let files = names(wanted)?;
     if let Some(name) = asides.last() {
         let aside = wanted.join(name);
@@ -206,8 +206,8 @@ fn put_damaged_log_aside(data_dir: &Path, wanted: &Path) -> Result<(), LogDirErr
     disown(wanted)
 }
 
-fn is_aside(name: &str) -> bool {
-    let number = ASIDE_PREFIXES.iter().find_map(|it| name.strip_prefix(it));
+fn is_quarantine_name(name: &str) -> bool {
+    let number = QUARANTINE_PREFIXES.iter().find_map(|it| name.strip_prefix(it));
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
@@ -255,7 +255,7 @@ fn place_of(log: &Path) -> PathBuf {
 /// The names of the WAL's files.
 fn names(log_dir: &Path) -> Result<Vec<String>, LogDirError> {
     let mut names = all_names(log_dir)?;
-    names.retain(|name| ![OWNER, OWNER_NEW].contains(&&**name) && !is_aside(name));
+    names.retain(|name| ![OWNER, OWNER_NEW].contains(&&**name) && !is_quarantine_name(name));
     Ok(names)
 }
 

@@ -2,26 +2,26 @@
 
 use super::*;
 
-fn written(directory: &Path, files: &[(&str, &str)]) {
+fn write_files(directory: &Path, files: &[(&str, &str)]) {
     fs::create_dir_all(directory).expect("writable");
     for (name, text) in files {
         fs::write(directory.join(name), text).expect("writable");
     }
 }
 
-fn said(error: LogDirError) -> String {
+fn error_text(error: LogDirError) -> String {
     error.to_string()
 }
 
 #[test]
-fn a_log_is_moved_whole_and_back_again_to_another_disk() {
+fn a_wal_is_moved_completely_and_can_be_moved_again() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, first, second) = (
         disk.path().join("data"),
         disk.path().join("first"),
         disk.path().join("second"),
     );
-    written(&data.join(LOG), &[("1.wal", "one"), ("spare-2.wal", "two")]);
+    write_files(&data.join(LOG), &[("1.wal", "one"), ("spare-2.wal", "two")]);
     for wanted in [&first, &first, &second] {
         place(&data, wanted, &Notices::default()).expect("moved");
         assert_eq!(fs::read_link(data.join(LOG)).expect("a link"), **wanted);
@@ -33,12 +33,12 @@ fn a_log_is_moved_whole_and_back_again_to_another_disk() {
 }
 
 #[test]
-fn an_attempt_that_was_cut_short_is_made_again() {
+fn an_interrupted_move_is_restarted() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, wanted) = (disk.path().join("data"), disk.path().join("log"));
-    written(&data.join(LOG), &[("1.wal", "one"), ("prepare.tmp", "")]);
+    write_files(&data.join(LOG), &[("1.wal", "one"), ("prepare.tmp", "")]);
     // The partial copy includes a segment that the WAL no longer has.
-    written(
+    write_files(
         &wanted,
         &[("0.wal", "zero"), ("1.wal", "o"), ("prepare.tmp", "")],
     );
@@ -50,10 +50,10 @@ fn an_attempt_that_was_cut_short_is_made_again() {
 }
 
 #[test]
-fn the_same_place_by_another_name_is_the_same_place() {
+fn a_symlink_to_the_current_wal_directory_causes_no_move() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, first) = (disk.path().join("data"), disk.path().join("first"));
-    written(&data.join(LOG), &[("1.wal", "one")]);
+    write_files(&data.join(LOG), &[("1.wal", "one")]);
     place(&data, &first, &Notices::default()).expect("moved");
     let alias = disk.path().join("alias");
     symlink(&first, &alias).expect("writable");
@@ -62,15 +62,15 @@ fn the_same_place_by_another_name_is_the_same_place() {
 }
 
 #[test]
-fn a_strangers_directory_is_refused_and_nothing_moved() {
+fn a_non_empty_or_nested_destination_is_rejected_and_nothing_is_moved() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, wanted) = (disk.path().join("data"), disk.path().join("log"));
-    written(&data.join(LOG), &[("1.wal", "one")]);
-    written(&wanted, &[("1.wal", "another's")]);
+    write_files(&data.join(LOG), &[("1.wal", "one")]);
+    write_files(&wanted, &[("1.wal", "another's")]);
     let refused = place(&data, &wanted, &Notices::default()).expect_err("not empty");
-    assert!(said(refused).contains("contains \"1.wal\""));
+    assert!(error_text(refused).contains("contains \"1.wal\""));
     let inside = place(&data, &data.join("wal/x"), &Notices::default());
-    assert!(said(inside.expect_err("inside")).contains("must not be the data directory"));
+    assert!(error_text(inside.expect_err("inside")).contains("must not be the data directory"));
     assert_eq!(fs::read(data.join("wal/1.wal")).expect("there"), b"one");
     assert_eq!(fs::read(wanted.join("1.wal")).expect("there"), b"another's");
 }
@@ -78,24 +78,24 @@ fn a_strangers_directory_is_refused_and_nothing_moved() {
 /// Creates a data directory and moves its WAL. Returns the data directory and the WAL directory.
 fn moved(disk: &Path) -> (PathBuf, PathBuf) {
     let (data, log) = (disk.join("data"), disk.join("log"));
-    written(&data.join(LOG), &[("1.wal", "one")]);
+    write_files(&data.join(LOG), &[("1.wal", "one")]);
     place(&data, &log, &Notices::default()).expect("moved");
     (data, log)
 }
 
 #[test]
-fn a_copy_leaves_the_log_of_its_original_alone() {
+fn a_copied_data_directory_cannot_use_the_wal_of_the_original() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, log) = moved(disk.path());
     let copy = disk.path().join("copy");
-    written(&copy, &[]);
+    write_files(&copy, &[]);
     symlink(&log, copy.join(LOG)).expect("writable");
     for refused in [
         check_owner(&copy),
         place(&copy, &log, &Notices::default()),
         place(&copy, &disk.path().join("other"), &Notices::default()),
     ] {
-        assert!(said(refused.expect_err("a copy")).contains("cp -aL"));
+        assert!(error_text(refused.expect_err("a copy")).contains("cp -aL"));
     }
     assert_eq!(names(&log).expect("readable"), ["1.wal"]);
 
@@ -106,12 +106,12 @@ fn a_copy_leaves_the_log_of_its_original_alone() {
 }
 
 #[test]
-fn a_disk_that_is_mounted_elsewhere_is_found_and_a_bare_mount_point_stays_empty() {
+fn a_remounted_wal_is_relinked_and_an_empty_mount_point_stays_empty() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, log) = moved(disk.path());
     let elsewhere = disk.path().join("elsewhere");
     fs::rename(&log, &elsewhere).expect("renamed");
-    written(&log, &[]);
+    write_files(&log, &[]);
     place(&data, &log, &Notices::default()).expect("the node waits");
     assert_eq!(all_names(&log).expect("readable"), [""; 0]);
     place(&data, &elsewhere, &Notices::default()).expect("found");
@@ -119,21 +119,21 @@ fn a_disk_that_is_mounted_elsewhere_is_found_and_a_bare_mount_point_stays_empty(
 }
 
 #[test]
-fn a_log_is_kept_while_its_data_are_missing() {
+fn a_wal_is_kept_when_its_data_directory_is_missing() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let (data, log) = moved(disk.path());
     fs::remove_dir_all(&data).expect("removed");
     let refused = place(&data, &log, &Notices::default()).expect_err("no data");
-    assert!(said(refused).contains("check that the data disk is mounted"));
+    assert!(error_text(refused).contains("check that the data disk is mounted"));
     assert_eq!(all_names(&log).expect("readable"), ["1.wal", OWNER]);
 }
 
 #[test]
-fn the_log_of_another_program_is_not_moved() {
+fn the_wal_of_another_program_is_not_moved() {
     let disk = tempfile::tempdir().expect("a temporary directory");
     let data = disk.path().join("data");
-    written(&data.join(LOG), &[("00000001", "theirs")]);
-    written(&data, &[("queries.active", "")]);
+    write_files(&data.join(LOG), &[("00000001", "theirs")]);
+    write_files(&data, &[("queries.active", "")]);
     place(&data, &disk.path().join("log"), &Notices::default()).expect("the node refuses");
     assert_eq!(all_names(disk.path()).expect("readable"), ["data"]);
     assert_eq!(all_names(&data).expect("readable"), ["queries.active", LOG]);

@@ -15,7 +15,7 @@ fn mentioned(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn the_configuration_file_works_as_it_is_and_with_all_that_it_mentions() {
+fn the_shipped_configuration_is_valid_with_all_settings_uncommented() {
     let text = shipped("service/cstore.toml");
     let settings = started_with(&[], &text).expect("nothing has to be changed");
     assert!(
@@ -29,9 +29,9 @@ fn the_configuration_file_works_as_it_is_and_with_all_that_it_mentions() {
     assert!(options.auth && options.join.len() == 3, "{options:?}");
 }
 
-/// Uncommenting a numeric setting has no effect.
+/// Each commented-out numeric setting shows its default, so uncommenting it changes nothing.
 #[test]
-fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
+fn commented_out_numeric_settings_equal_the_defaults() {
     let text = shipped("service/cstore.toml");
     let numbers =
         mentioned(&text).filter(|line| line.ends_with(|last: char| last.is_ascii_digit()));
@@ -43,7 +43,7 @@ fn numbers_that_the_configuration_file_mentions_are_the_defaults() {
 }
 
 #[test]
-fn flags_in_kubernetes_are_understood() {
+fn the_flags_in_the_kubernetes_manifest_are_accepted() {
     let members = shipped("kubernetes/2-members.yaml");
     let items = members
         .lines()

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_missing_or_superfluous_key_is_named() {
+    fn a_wrong_missing_or_superfluous_key_gets_a_specific_error() {
         let (one, two) = (Key::derive(b"one"), Key::derive(b"two"));
         let encrypted = seal(Some(&one), "a", b"");
         assert!(error(Some(&two), "a", &encrypted).contains("a different key"));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_file_means_the_same_however_it_was_saved() {
+    fn a_key_does_not_depend_on_the_encoding_or_whitespace_of_its_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let load = |bytes: &[u8]| {
             std::fs::write(directory.path().join("key"), bytes).expect("writable");

@@ -3,11 +3,12 @@
 //!
 //! Guarantees: a backup is listed only once all of its objects are stored, because its manifest is
 //! written last. Every object is checksummed together with its name, and with a key it is also
-//! encrypted and authenticated. A restore either reaches its target or leaves nothing.
+//! encrypted and authenticated. A restore either completes or leaves nothing.
 //!
 //! Members coordinate through the repository alone, and only to avoid duplicate work. Two members
 //! may ship the same entries or take a backup at once without harm: segments may overlap, and each
-//! member stores its backups' data in its own directory and deletes only from there.
+//! member stores its backups' data in its own directory and never deletes from that of another
+//! current member.
 //!
 //! The store's listings must be strongly consistent: an object must appear as soon as its upload
 //! has succeeded.

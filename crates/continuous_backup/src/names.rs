@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn backup_and_segment_names_round_trip() {
         let backup = BackupName {
             index: 42,
             taken_ms: 1_700_000_000_000,

@@ -87,7 +87,7 @@ impl Backlog {
         }
     }
 
-    /// Records a change from before the backlog was started.
+    /// Marks a document as pending. Also used for changes from before the backlog was started.
     pub fn add_pending(&mut self, log_index: u64, key: &Key) {
         let changed = self.pending.entry(key.clone()).or_insert_with(|| {
             self.bytes += bytes_of(key);

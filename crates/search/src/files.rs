@@ -9,8 +9,8 @@ use platform::{Disk, DiskFile, OpenOptions};
 
 use crate::checkpoint::invalid;
 
-/// The extension of checkpoint files. This module and `node` only delete files in the directory
-/// whose names contain it.
+/// The extension of checkpoint files. When this module or `node` cleans up the directory, it
+/// deletes only files whose names contain this extension.
 pub(crate) const EXTENSION: &str = ".csindex";
 /// The chunk size for reads, writes and write-back. Syncing a large file all at once would delay
 /// the WAL's syncs.

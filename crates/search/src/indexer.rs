@@ -344,7 +344,7 @@ impl Step<'_> {
             index.measure(&contents);
             // The next batch must not overtake the waiting searches.
             RwLockWriteGuard::unlock_fair(contents);
-            self.make_way_for_writes();
+            self.yield_to_writes();
         }
         *index.held_up_for.lock() = None;
         Ok(true)
@@ -353,7 +353,7 @@ impl Step<'_> {
     /// Sleeps briefly if writes have been applied since the step began. Even at a low priority, a
     /// thread that never sleeps delays other threads by a scheduler tick, which more than doubles
     /// the tail latency of writes on two cores.
-    fn make_way_for_writes(&self) {
+    fn yield_to_writes(&self) {
         let host = &self.indexes.host;
         if self.driver == Driver::Background
             && host.snapshot().as_of() > self.documents.state.as_of()

@@ -44,12 +44,12 @@ pub struct SearchIndexes {
 pub enum Progress {
     /// Work was done and more may remain, so the next step should follow immediately.
     Worked,
-    /// Every index is up to date, or blocked by a search.
+    /// No index made progress: each is up to date, failed, or waiting for a search or for history.
     Idle,
 }
 
 impl SearchIndexes {
-    /// Creates the indexes' manager. Neither the catalog nor the checkpoints are read yet.
+    /// Creates an empty set of indexes. Neither the catalog nor the checkpoints are read yet.
     pub fn new(host: impl Host + 'static, directory: Directory, memory_bytes_max: u64) -> Self {
         SearchIndexes {
             host: Box::new(host),

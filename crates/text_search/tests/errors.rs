@@ -129,7 +129,7 @@ fn invalid_queries_name_the_cause() {
 }
 
 #[test]
-fn flags_of_search_have_their_own_code() {
+fn an_invalid_flag_has_different_error_codes_in_search_and_search_meta() {
     let code = |stage| {
         Query::parse(stage, &with(cstr!("scoreDetails"), rawbson!(1)))
             .unwrap_err()

@@ -35,7 +35,7 @@ fn relative_size(documents: &[RawDocumentBuf]) -> f64 {
 }
 
 #[test]
-fn memory_is_estimated_and_follows_the_data() {
+fn index_memory_is_estimated_accurately_and_is_proportional_to_the_data() {
     let random = &mut Random::new(1);
     let mixed: Vec<_> = (0..1000)
         .map(|id| Row::random(random, id).document())
@@ -99,7 +99,7 @@ fn selective_queries_allocate_nothing_per_document() {
 }
 
 #[test]
-fn long_work_can_be_stopped() {
+fn searches_and_compactions_can_be_interrupted() {
     let fixture = [dynamic(
         (0..300).map(|id| rawdoc! { "_id": id, "t": "a ".repeat(200) }),
     )];
@@ -180,7 +180,7 @@ fn assert_fails(fixture: &Fixture, specification: &RawDocumentBuf, message: &str
 }
 
 #[test]
-fn repeated_terms_do_not_multiply_positions() {
+fn repeated_query_terms_use_bounded_memory_for_positions() {
     let mut fixture = dynamic([rawdoc! { "_id": 1, "t": format!("b {}", "a ".repeat(20_000)) }]);
     let phrase = rawdoc! { "phrase": { "path": "t", "query": format!("{}b", "a ".repeat(300)) } };
     let measured = allocation_counter::measure(|| assert!(fixture.ids(&phrase).is_empty()));
@@ -226,7 +226,7 @@ fn copies_of_long_strings_are_limited() {
 }
 
 #[test]
-fn the_values_of_one_document_count_as_work() {
+fn a_search_can_be_interrupted_within_the_arrays_of_one_document() {
     let point = |x: f64| rawdoc! { "type": "Point", "coordinates": [x, 50.0] };
     let document = rawdoc! {
         "_id": 1,
@@ -255,7 +255,7 @@ fn the_values_of_one_document_count_as_work() {
 }
 
 #[test]
-fn the_fragments_of_a_document_are_limited() {
+fn the_number_of_ngrams_per_document_is_limited() {
     let grams =
         rawdoc! { "type": "autocomplete", "tokenization": "nGram", "minGrams": 1, "maxGrams": 2 };
     let definition = rawdoc! {

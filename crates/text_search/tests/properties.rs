@@ -166,7 +166,7 @@ fn results_do_not_depend_on_parts_removals_masks_compaction_or_files() {
 }
 
 #[test]
-fn the_best_hits_are_the_same_without_a_count() {
+fn pruning_does_not_change_the_top_hits() {
     let random = &mut Random::new(150);
     let rows = rows(random, 2);
     let parts = scattered(random, &rows);
@@ -191,7 +191,7 @@ fn the_best_hits_are_the_same_without_a_count() {
 }
 
 #[test]
-fn sums_are_the_same_in_all_windows_of_a_large_index() {
+fn the_windowed_union_gives_the_same_scores_as_the_general_path() {
     let text = |id: i32| ["a b", "b c c", "d", "a", "c b a"][id as usize % 5];
     let fixture = Fixture::new(
         &definition(),

@@ -571,7 +571,7 @@ fn stored_source() {
 }
 
 #[test]
-fn embedded_documents_are_hidden_and_their_operators_fail() {
+fn embedded_documents_are_not_indexed_and_their_operators_are_rejected() {
     let definition = rawdoc! { "mappings": { "dynamic": true, "fields": {
         "a": { "type": "embeddedDocuments" },
         "b": [{ "type": "embeddedDocuments", "dynamic": true, "storedSource": true }, { "type": "string" }],

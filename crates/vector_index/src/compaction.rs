@@ -143,7 +143,7 @@ impl Graph {
     }
 
     /// Reconnects the nodes that are unreachable from the entry point on level 0, which happens
-    /// when all nodes of a region in between are dead.
+    /// when every path to them led through a region of dead nodes.
     fn connect_unreachable(&mut self, stop: &dyn Fn() -> bool) -> Option<()> {
         let mut reached = FixedBitSet::with_capacity(self.len() as usize);
         let entry = self.links.entry().map(|(entry, _)| entry);

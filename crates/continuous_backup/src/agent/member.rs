@@ -19,8 +19,8 @@ pub(crate) struct View {
     pub members: Vec<u64>,
     /// Whether the member belongs to the cluster and has caught up since its start.
     pub is_ready: bool,
-    /// Whether the member is the leader and has committed an entry, so that its log contains every
-    /// committed entry.
+    /// Whether the member is the leader and has committed an entry in its term, so that its log
+    /// contains every committed entry.
     pub is_leader: bool,
     /// The index before the first entry in the WAL.
     pub log_start: u64,

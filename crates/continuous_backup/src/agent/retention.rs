@@ -1,10 +1,10 @@
 //! Retention: deletes the objects that no restore within the retention period needs, only in this
 //! cluster's directory. The newest backup and the WAL after it are always kept.
 //!
-//! Any member deletes expired manifests and WAL. A member's data objects are deleted only by that
-//! member, between its backups, so none can disappear while a backup is about to refer to it. An
-//! object must also be unreferenced in two consecutive passes, because a manifest upload that timed
-//! out may still take effect.
+//! Any member deletes expired manifests and WAL. A current member's data objects are deleted only
+//! by that member, between its backups, so none can disappear while a backup is about to refer to
+//! it. An object must also be unreferenced in two consecutive passes, because a manifest upload
+//! that timed out may still take effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,8 +42,8 @@ impl Retention {
         self.marked.clear();
     }
 
-    /// Runs a retention pass if there may be something to delete, and returns whether it did.
-    /// `backups` must have been listed after this member's last backup attempt.
+    /// Runs a retention pass if there may be something to delete, and returns whether a pass
+    /// completed. `backups` must have been listed after this member's last backup attempt.
     pub fn step(
         &mut self,
         context: &Context,

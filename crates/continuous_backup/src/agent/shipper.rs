@@ -19,8 +19,8 @@ use crate::wal::{Segment, chain};
 /// The size limit for the entries of one segment.
 const SEGMENT_BYTES: usize = 8 << 20;
 /// The number of unshipped entries at which the leader ships without waiting; followers do so at
-/// twice as many. Both are less than the tail that a WAL always keeps, so a fast writer causes no
-/// gap on a member with little memory.
+/// twice as many. Both thresholds are below the number of recent entries that a WAL always keeps,
+/// so a fast writer causes no gap on a member with little memory.
 const BACKLOG_ENTRIES: u64 = 20_000;
 
 // How long a follower lets a write wait, and the delay before a retry. These and `YIELD_WAIT` are

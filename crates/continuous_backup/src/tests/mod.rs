@@ -73,7 +73,7 @@ fn assert_listed_backups_are_whole(world: &Arc<World>) {
 
 /// Injects a random fault: a restart, an election, lag, an outage or a WAL truncation. With
 /// `may_lose`, a truncation may also discard unshipped entries.
-fn disturb(world: &Arc<World>, may_lose: bool) {
+fn inject_fault(world: &Arc<World>, may_lose: bool) {
     let mut state = world.state.lock();
     let (id, fault) = (state.random.within(MEMBERS), state.random.below(60));
     let member = state.members.get_mut(&id).expect("a member");
@@ -97,14 +97,14 @@ fn disturb(world: &Arc<World>, may_lose: bool) {
 }
 
 #[test]
-fn every_listed_backup_is_whole_under_faults_and_the_present_is_restorable_after_them() {
+fn every_listed_backup_is_whole_under_faults_and_the_latest_write_is_restorable() {
     let seeds = std::env::var("BACKUP_SEEDS").map_or(12, |it| it.parse().expect("a number"));
     for seed in 0..seeds {
         println!("seed {seed}");
         let (world, may_lose) = (World::new(seed, 20), seed % 4 >= 2);
         world.state.lock().fault_percent = 4;
         for _ in 0..200 {
-            disturb(&world, may_lose);
+            inject_fault(&world, may_lose);
             world.run(1, "write");
             assert_listed_backups_are_whole(&world);
         }
@@ -218,7 +218,7 @@ fn a_gap_after_an_outage_is_reported_and_starts_a_backup() {
 }
 
 #[test]
-fn a_drop_keeps_its_time_although_it_is_shipped_late() {
+fn a_collection_drop_that_is_shipped_late_keeps_its_original_time() {
     let world = World::new(0, 1_000);
     let cut_off = |is_cut_off| {
         let mut state = world.state.lock();
@@ -286,7 +286,7 @@ fn a_cluster_that_was_rolled_back_uploads_nothing() {
 }
 
 #[test]
-fn an_altered_or_missing_object_is_named_and_the_next_backup_replaces_a_missing_one() {
+fn corrupt_and_missing_objects_are_reported_and_missing_ones_are_uploaded_again() {
     let world = World::new(0, 30);
     world.run(50, "write");
     let newest = *backups(&world).last().expect("a backup");

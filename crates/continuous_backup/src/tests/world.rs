@@ -188,7 +188,7 @@ impl World {
     }
 }
 
-type Answer<T> = Result<T, object_storage::Error>;
+type StoreResult<T> = Result<T, object_storage::Error>;
 
 impl Port {
     fn world(&self) -> Arc<World> {
@@ -200,7 +200,7 @@ impl Port {
     }
 
     /// Simulates one direction of a request: it may be delayed while other tasks run, and may fail.
-    fn travel(&self) -> Answer<()> {
+    fn simulate_network(&self) -> StoreResult<()> {
         let chance = |it: &mut State| self.1 != 0 && it.random.chance(it.fault_percent, 100);
         if self.with(chance) {
             // Disable faults during the delay, so that the nested ticks cannot recurse further.
@@ -216,13 +216,13 @@ impl Port {
         Ok(())
     }
 
-    fn request<T>(&self, work: impl FnOnce(&mut State) -> T) -> Answer<T> {
-        self.travel()?;
+    fn request<T>(&self, work: impl FnOnce(&mut State) -> T) -> StoreResult<T> {
+        self.simulate_network()?;
         let result = self.with(work);
-        self.travel().map(|()| result)
+        self.simulate_network().map(|()| result)
     }
 
-    fn write(&self, key: &str, content: Vec<u8>, replaces: bool) -> Answer<bool> {
+    fn write(&self, key: &str, content: Vec<u8>, replaces: bool) -> StoreResult<bool> {
         self.request(|state| {
             let is_written = replaces || !state.objects.contains_key(key);
             if is_written {
@@ -240,20 +240,20 @@ impl Store for Port {
         format!("store/{key}")
     }
 
-    fn put(&self, key: &str, content: Vec<u8>) -> Answer<()> {
+    fn put(&self, key: &str, content: Vec<u8>) -> StoreResult<()> {
         self.write(key, content, true).map(drop)
     }
 
-    fn create(&self, key: &str, content: Vec<u8>) -> Answer<bool> {
+    fn create(&self, key: &str, content: Vec<u8>) -> StoreResult<bool> {
         self.write(key, content, false)
     }
 
-    fn get(&self, key: &str) -> Answer<Vec<u8>> {
+    fn get(&self, key: &str) -> StoreResult<Vec<u8>> {
         let found = self.request(|it| it.objects.get(key).map(|it| it.0.clone()))?;
         found.ok_or_else(|| object_storage::Error::NotFound { url: self.url(key) })
     }
 
-    fn list(&self, directory: &str, after: Option<&str>) -> Answer<Vec<Object>> {
+    fn list(&self, directory: &str, after: Option<&str>) -> StoreResult<Vec<Object>> {
         let prefix = format!("{directory}/");
         self.request(|state| {
             let all = state.objects.iter();
@@ -267,28 +267,28 @@ impl Store for Port {
         })
     }
 
-    fn list_directories(&self, _: &str) -> Answer<Vec<String>> {
+    fn list_directories(&self, _: &str) -> StoreResult<Vec<String>> {
         let top = |key: &String| Some(key.split_once('/')?.0.to_owned());
         let names: BTreeSet<_> = self.request(|it| it.objects.keys().filter_map(top).collect())?;
         Ok(names.into_iter().collect())
     }
 
-    fn delete(&self, keys: &[String]) -> Answer<()> {
+    fn delete(&self, keys: &[String]) -> StoreResult<()> {
         let (first, second) = keys.split_at(keys.len() / 2);
         let remove =
             |keys: &[String]| self.request(|it| it.objects.retain(|key, _| !keys.contains(key)));
         remove(second).and_then(|()| remove(first))
     }
 
-    fn get_range(&self, _: &str, _: Range<u64>) -> Answer<Vec<u8>> {
+    fn get_range(&self, _: &str, _: Range<u64>) -> StoreResult<Vec<u8>> {
         unreachable!("repositories read whole objects")
     }
 
-    fn size(&self, key: &str) -> Answer<u64> {
+    fn size(&self, key: &str) -> StoreResult<u64> {
         self.get(key).map(|content| content.len() as u64)
     }
 
-    fn upload(&self, _: &str) -> Answer<Box<dyn Upload>> {
+    fn upload(&self, _: &str) -> StoreResult<Box<dyn Upload>> {
         unreachable!("objects are small")
     }
 }

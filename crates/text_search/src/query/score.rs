@@ -22,7 +22,7 @@ enum Expression {
     },
     Add(Vec<Expression>),
     Multiply(Vec<Expression>),
-    /// The decimal logarithm of the argument plus `offset`.
+    /// `log10(argument + offset)`, or 0 if that sum is not positive.
     Log {
         argument: Box<Expression>,
         offset: f64,

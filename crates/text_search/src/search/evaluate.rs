@@ -21,7 +21,7 @@ pub(super) struct Evaluator<'a> {
     pub part: usize,
 }
 
-fn scoring_one(numbers: impl Iterator<Item = u32>) -> Vec<Match> {
+fn with_score_one(numbers: impl Iterator<Item = u32>) -> Vec<Match> {
     numbers.map(|number| Match { number, score: 1.0 }).collect()
 }
 
@@ -54,8 +54,8 @@ impl Evaluator<'_> {
     pub fn matches(&self, plan: &Plan<'_>, within: Within<'_>) -> Result<Vec<Match>> {
         let matches = match plan {
             Plan::All => match within {
-                Some(within) => scoring_one(within.iter().map(|it| it.number)),
-                None => scoring_one(0..self.documents()),
+                Some(within) => with_score_one(within.iter().map(|it| it.number)),
+                None => with_score_one(0..self.documents()),
             },
             Plan::Term(slot, scorer) => match slot.postings[self.part] {
                 Some(postings) => self.postings(postings, within, |it| {
@@ -161,8 +161,8 @@ impl Evaluator<'_> {
         self.corpus
             .poll(within.map_or(numbers.len(), |within| within.len().min(numbers.len())))?;
         Ok(match within {
-            None => scoring_one(numbers.iter().copied()),
-            Some(within) if within.len() <= numbers.len() => scoring_one(
+            None => with_score_one(numbers.iter().copied()),
+            Some(within) if within.len() <= numbers.len() => with_score_one(
                 within
                     .iter()
                     .map(|it| it.number)
@@ -170,7 +170,7 @@ impl Evaluator<'_> {
             ),
             Some(within) => {
                 let mut lookup = ascending_lookup(within);
-                scoring_one(numbers.iter().copied().filter(|it| lookup(*it).is_some()))
+                with_score_one(numbers.iter().copied().filter(|it| lookup(*it).is_some()))
             }
         })
     }
@@ -187,7 +187,7 @@ impl Evaluator<'_> {
         for list in lists {
             union.add(&matches(list)?);
         }
-        Ok(scoring_one(union.finish(1).iter().map(|it| it.number)))
+        Ok(with_score_one(union.finish(1).iter().map(|it| it.number)))
     }
 
     fn values(
@@ -240,7 +240,7 @@ impl Evaluator<'_> {
             None => {
                 let numbers = column.select(ranges, |work| self.corpus.poll(work))?;
                 if let ValueTest::None = test {
-                    return Ok(scoring_one(numbers.into_iter()));
+                    return Ok(with_score_one(numbers.into_iter()));
                 }
                 numbers.into_iter().try_for_each(consider)?;
             }

@@ -16,7 +16,7 @@ const REACH: usize = 2;
 const FAR: u8 = REACH as u8 + 1;
 /// The number of non-matching terms to step over before seeking past the rest. Stepping over this
 /// many costs about as much as a seek in the dictionary.
-const PASSED_TERMS_MAX: usize = 16;
+const SKIPPED_TERMS_MAX: usize = 16;
 
 /// One row of the banded distance matrix. Cell `k` of row `i` is the distance between the first `i`
 /// characters of the term and the first `i + k - REACH` characters of the word.
@@ -59,7 +59,7 @@ pub(super) fn similar_terms(
             corpus.poll(16 + term.len())?;
             if term.starts_with(&hopeless) {
                 passed += 1;
-                if passed == PASSED_TERMS_MAX {
+                if passed == SKIPPED_TERMS_MAX {
                     hopeless.push(0xff);
                     terms = part.index.dictionary.terms_from(id, &hopeless);
                 }

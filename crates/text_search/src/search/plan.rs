@@ -180,7 +180,8 @@ impl Scorer {
         self.boost * self.idf
     }
 
-    /// Lucene's form of `weight * frequency / (frequency + norm)`, which is monotonic in float32.
+    /// The BM25 score, in Lucene's rearranged form, which is monotonic in float32. `norm` is the
+    /// encoded field length.
     #[inline]
     pub fn score(&self, frequency: f32, norm: u8) -> f32 {
         let weight = self.weight();

@@ -2,9 +2,9 @@
 //! MaxScore).
 //!
 //! A term adds at most its weight to a score. The documents with the heaviest (*essential*) terms
-//! are scored first. If enough of them exceed the total weight of the remaining terms, documents
-//! that contain only the remaining terms can be skipped. The heaviest terms are the rarest, so the
-//! long postings lists of common words are only probed with seeks, not scanned.
+//! are scored first. If enough of those documents score above the total weight of the remaining
+//! terms, documents that contain only the remaining terms can be skipped. The heaviest terms are
+//! the rarest, so the long postings lists of common words are only probed with seeks, not scanned.
 
 use super::corpus::{Corpus, PerPart};
 use super::plan::{Boolean, Match, Plan, Slot};

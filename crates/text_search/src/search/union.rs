@@ -5,7 +5,7 @@ use super::evaluate::Evaluator;
 use super::plan::{Match, Plan};
 use crate::syntax::Result;
 
-/// A dense array over all documents is used once more than one in this many documents matches.
+/// A dense array over all documents is used when more than `1 / DENSE_RATIO` of them match.
 const DENSE_RATIO: usize = 8;
 /// The number of documents per window, chosen so that their sums fit in the L1 cache.
 const WINDOW: usize = 2048;

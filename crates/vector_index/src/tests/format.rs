@@ -4,7 +4,7 @@ use super::*;
 use std::io::ErrorKind;
 
 #[test]
-fn a_graph_that_was_read_grows_like_the_original() {
+fn inserts_into_a_deserialized_graph_give_the_same_graph() {
     let mut data = embeddings(1, 300, 70);
     data.extend_from_within(100..200);
     data.extend_from_within(50..150);

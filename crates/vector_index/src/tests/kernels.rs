@@ -67,7 +67,7 @@ fn kernels_match_scalar_code_and_each_other() {
 }
 
 #[test]
-fn graphs_and_scores_are_the_same_at_every_level() {
+fn graphs_and_scores_are_the_same_at_every_simd_level() {
     let data = embeddings(2, 150, 72);
     for similarity in SIMILARITIES {
         for vectors in [floats(&data), bytes(&data), bits(&data)] {

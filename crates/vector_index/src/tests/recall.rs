@@ -100,7 +100,7 @@ fn every_type_and_similarity() {
 }
 
 #[test]
-fn data_that_one_scale_per_vector_cannot_represent() {
+fn recall_is_high_on_data_that_is_hard_to_quantize() {
     let random = &mut Random::new(2);
     let mut check = |case, similarity, dimensions, change: &dyn Fn(&mut [f32], &mut Random)| {
         let mut data = embeddings(3, COUNT, dimensions);

@@ -42,7 +42,7 @@ fn an_equality_filter_allocates_one_bit_set() {
 }
 
 #[test]
-fn many_tests_of_an_array_read_it_once() {
+fn a_filter_with_many_conditions_on_an_array_reads_it_once() {
     let fields = rawdoc! { "fields": [vector_field("v", 2, "euclidean"), filter_field("a")] };
     let clauses = RawArrayBuf::from_iter((1..500).map(|it| rawdoc! { "a": { "$lt": -it } }));
     let query = bind(&define(fields), rawdoc! { "filter": { "$nor": clauses } }).unwrap();

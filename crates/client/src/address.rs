@@ -211,7 +211,7 @@ impl Options {
             "replicaset" => self.replica_set = Some(text("replicaSet", value)?),
             "authsource" => self.source = Some(text("authSource", value)?),
             "authmechanism" => self.mechanism = Some(mechanism(value)?),
-            "tls" | "ssl" => self.tls = Some(truth("tls", value)?),
+            "tls" | "ssl" => self.tls = Some(boolean("tls", value)?),
             "tlscafile" => self.files.ca_file = Some(text("tlsCAFile", value)?.into()),
             "tlscertificatekeyfile" => {
                 let file = text("tlsCertificateKeyFile", value)?;
@@ -219,10 +219,10 @@ impl Options {
             }
             "tlsallowinvalidcertificates" => {
                 self.files.allow_invalid_certificates =
-                    truth("tlsAllowInvalidCertificates", value)?;
+                    boolean("tlsAllowInvalidCertificates", value)?;
             }
             "tlsallowinvalidhostnames" => {
-                self.files.allow_invalid_hostnames = truth("tlsAllowInvalidHostnames", value)?;
+                self.files.allow_invalid_hostnames = boolean("tlsAllowInvalidHostnames", value)?;
             }
             _ => return Ok(false),
         }
@@ -300,7 +300,7 @@ fn text(name: &'static str, value: &str) -> Result<String, ConnectionStringError
         .ok_or(ConnectionStringError::Option { name, expected })
 }
 
-fn truth(name: &'static str, value: &str) -> Result<bool, ConnectionStringError> {
+fn boolean(name: &'static str, value: &str) -> Result<bool, ConnectionStringError> {
     let expected = "expected true or false";
     value
         .parse()

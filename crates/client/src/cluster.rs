@@ -128,7 +128,7 @@ impl Client {
         database: &str,
         command: &RawDocument,
     ) -> Result<RawDocumentBuf, ClientError> {
-        self.repeat(database, command, None, |_| {})
+        self.run_with_retries(database, command, None, |_| {})
     }
 
     /// Like [`Client::run`], for a command that fails with the code `if_done` once it has taken
@@ -142,7 +142,7 @@ impl Client {
         if_done: i32,
     ) -> Result<(), ClientError> {
         let (mut was_proposed, mut lost_reply) = (false, None);
-        let outcome = self.repeat(database, command, None, |error| match error {
+        let outcome = self.run_with_retries(database, command, None, |error| match error {
             ClientError::Command { code, .. } => was_proposed |= code == OUTCOME_UNKNOWN,
             network => lost_reply = Some(network),
         });
@@ -180,10 +180,10 @@ impl Client {
         let mut command = command.to_owned();
         command.append(bson::raw::cstr!("lsid"), self.session.clone());
         command.append(bson::raw::cstr!("txnNumber"), self.transaction_number);
-        self.repeat(database, &command, sequence, |_| {})
+        self.run_with_retries(database, &command, sequence, |_| {})
     }
 
-    fn repeat(
+    fn run_with_retries(
         &mut self,
         database: &str,
         command: &RawDocument,
@@ -210,7 +210,7 @@ impl Client {
     /// A new connection to the primary, if one of the members known so far is the primary now.
     pub fn current_primary(&mut self) -> Result<Option<Connection>, ClientError> {
         for host in self.known.clone() {
-            match self.ask(&host) {
+            match self.connect_if_primary(&host) {
                 Err(error) if !error.is_refusal() => {}
                 Ok(None) => {}
                 decided => return decided,
@@ -229,7 +229,7 @@ impl Client {
             let hosts = self.known.clone();
             let mut untrusted = 0;
             for host in &hosts {
-                match self.ask(host) {
+                match self.connect_if_primary(host) {
                     Ok(Some(connection)) => return Ok(connection),
                     Ok(None) => {
                         probe_tls = false;
@@ -267,7 +267,7 @@ impl Client {
 
     /// Sends `hello` to one member and records the members that it lists. Returns the connection if
     /// it is the primary.
-    fn ask(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
+    fn connect_if_primary(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
         let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
         let hello = connection.hello()?;
         connection.set_reply_timeout(self.reply_timeout)?;

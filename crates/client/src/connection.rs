@@ -15,7 +15,7 @@ use super::{Access, ClientError, message, reply_error, socket};
 /// MongoDB's error code for a missing privilege.
 const UNAUTHORIZED: i32 = 13;
 
-const WANTS_TLS: &str =
+const TLS_HINT: &str =
     "the server closed the connection immediately; it may require TLS (tls=true)";
 
 /// A connection and its authenticated user.
@@ -164,7 +164,7 @@ impl Connection {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset if hints => {
                 ClientError::Network {
                     address: self.address.clone(),
-                    reason: WANTS_TLS.to_owned(),
+                    reason: TLS_HINT.to_owned(),
                 }
             }
             _ => network_error(&self.address, &error),

@@ -147,7 +147,7 @@ impl LogIn {
                 learned,
                 ..
             } => match learned.lock().mechanism {
-                Some(mechanism) => first(mechanism, user),
+                Some(mechanism) => sasl_start(mechanism, user),
                 None => {
                     let user = format!("{source}.{user}");
                     (
@@ -175,16 +175,16 @@ impl LogIn {
         let done = reply.get_bool("done").unwrap_or(false);
         let (stage, command) = match &self.stage {
             Stage::Offers => {
-                let mechanism = best(reply);
+                let mechanism = strongest_mechanism(reply);
                 learned.lock().mechanism = Some(mechanism);
-                first(mechanism, user)
+                sasl_start(mechanism, user)
             }
             Stage::First(message) => {
                 let password = message.mechanism().prepare(user, password.reveal());
                 let password = password.ok_or(ScramError::Password)?;
                 let keys = &mut learned.lock().keys;
                 let answer = message.answer(payload(reply)?, &password, keys)?;
-                let command = continued(reply, answer.text())?;
+                let command = sasl_continue(reply, answer.text())?;
                 (Stage::Final(answer), command)
             }
             Stage::Final(message) => {
@@ -192,7 +192,7 @@ impl LogIn {
                 if done {
                     return Ok(None);
                 }
-                (Stage::Empty, continued(reply, "")?)
+                (Stage::Empty, sasl_continue(reply, "")?)
             }
             Stage::Empty if !done => return Err(ScramError::Malformed),
             Stage::Empty | Stage::Certificate => return Ok(None),
@@ -202,7 +202,7 @@ impl LogIn {
     }
 }
 
-fn first(mechanism: Mechanism, user: &str) -> (Stage, RawDocumentBuf) {
+fn sasl_start(mechanism: Mechanism, user: &str) -> (Stage, RawDocumentBuf) {
     let mut nonce = [0; NONCE_BYTES];
     OsEntropy.fill(&mut nonce);
     let nonce: String = nonce.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -214,7 +214,7 @@ fn first(mechanism: Mechanism, user: &str) -> (Stage, RawDocumentBuf) {
     (Stage::First(message), command)
 }
 
-fn continued(reply: &RawDocument, text: &str) -> Result<RawDocumentBuf, ScramError> {
+fn sasl_continue(reply: &RawDocument, text: &str) -> Result<RawDocumentBuf, ScramError> {
     let conversation = integer(reply, "conversationId").ok_or(ScramError::Malformed)?;
     let conversation = i32::try_from(conversation).map_err(|_| ScramError::Malformed)?;
     Ok(rawdoc! { "saslContinue": 1, "conversationId": conversation, "payload": binary(text) })
@@ -236,7 +236,7 @@ fn payload(reply: &RawDocument) -> Result<&[u8], ScramError> {
 
 /// The strongest mechanism that the server lists for the user. Defaults to SCRAM-SHA-1 if the
 /// server lists none, as it does for an unknown user.
-fn best(hello: &RawDocument) -> Mechanism {
+fn strongest_mechanism(hello: &RawDocument) -> Mechanism {
     let offered = hello.get_array("saslSupportedMechs");
     let strong = offered.is_ok_and(|offered| {
         let mut offered = offered.into_iter().flatten();

@@ -142,7 +142,7 @@ impl Connection {
         encryption: Option<Encryption>,
     ) -> Result<Connection, ClientError> {
         let failed = |error: std::io::Error| network_error(&address, &error);
-        let opened = in_time(CONNECT_TIMEOUT, super::socket::connect(&address)).await;
+        let opened = with_timeout(CONNECT_TIMEOUT, super::socket::connect(&address)).await;
         let stream = opened.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut connection = Connection {
@@ -152,13 +152,13 @@ impl Connection {
             stream,
             buffer: Vec::with_capacity(4096),
         };
-        let introduced = in_time(CONNECT_TIMEOUT, connection.introduce()).await;
+        let introduced = with_timeout(CONNECT_TIMEOUT, connection.tls_handshake()).await;
         introduced.map_err(|error| network_error(&connection.address, &error))?;
         Ok(connection)
     }
 
     /// Performs the TLS handshake, if TLS is enabled.
-    async fn introduce(&mut self) -> std::io::Result<()> {
+    async fn tls_handshake(&mut self) -> std::io::Result<()> {
         while self.encryption.as_ref().is_some_and(|it| it.is_beginning()) {
             self.send(&[]).await?;
             self.receive().await?;
@@ -186,7 +186,7 @@ impl Connection {
 
     /// Sends one message and returns the reply. A failed command is an error.
     pub async fn call(&mut self, message: &[u8]) -> Result<&RawDocument, ClientError> {
-        let exchanged = in_time(REPLY_TIMEOUT, self.round_trip(message))
+        let exchanged = with_timeout(REPLY_TIMEOUT, self.round_trip(message))
             .await
             .map(drop);
         exchanged.map_err(|error| network_error(&self.address, &error))?;
@@ -250,7 +250,7 @@ impl Connection {
     }
 }
 
-async fn in_time<T>(
+async fn with_timeout<T>(
     limit: Duration,
     work: impl Future<Output = std::io::Result<T>>,
 ) -> std::io::Result<T> {
@@ -265,7 +265,7 @@ mod tests {
     use wire_protocol::scram::Mechanism;
 
     #[tokio::test]
-    async fn every_connection_of_the_load_is_encrypted_and_logs_in() {
+    async fn every_connection_authenticates_with_and_without_tls() {
         let files = Certificates::new();
         for encrypted in [false, true] {
             let server = GuardedServer {

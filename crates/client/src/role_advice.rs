@@ -35,7 +35,7 @@ const DATABASE_ROLES: &[(&str, &[&str])] = &[
     ),
 ];
 /// Internal databases, whose collections have special access rules.
-const OWN_DATABASES: [&str; 3] = ["admin", "config", "local"];
+const INTERNAL_DATABASES: [&str; 3] = ["admin", "config", "local"];
 
 /// The least privileged built-in role that allows a command, in the syntax of
 /// `cstore user add --role`.
@@ -50,7 +50,7 @@ pub(super) fn role_for(command: &RawDocument, database: &str) -> Option<String> 
     if let Some(role) = find(CLUSTER_ROLES) {
         return Some(role.to_owned());
     }
-    let role = find(DATABASE_ROLES).filter(|_| !OWN_DATABASES.contains(&database))?;
+    let role = find(DATABASE_ROLES).filter(|_| !INTERNAL_DATABASES.contains(&database))?;
     let role = match command.get_bool("bypassDocumentValidation") {
         Ok(true) => "dbOwner",
         _ => role,

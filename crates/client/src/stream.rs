@@ -73,7 +73,7 @@ impl Stream {
     pub fn new(socket: TcpStream, encryption: Option<Encryption>) -> io::Result<Stream> {
         let encryption = encryption.map(Box::new);
         let mut stream = Stream { socket, encryption };
-        stream.introduce()?;
+        stream.tls_handshake()?;
         Ok(stream)
     }
 
@@ -81,7 +81,7 @@ impl Stream {
         self.encryption.is_some()
     }
 
-    fn introduce(&mut self) -> io::Result<()> {
+    fn tls_handshake(&mut self) -> io::Result<()> {
         while let Some(encryption) = &mut self.encryption
             && encryption.is_beginning()
         {

@@ -26,8 +26,8 @@ impl OpenCursors {
         let mut cursors = self.0.lock();
         if cursors.len() == cursors.capacity() {
             cursors.retain(|cursor| cursor.strong_count() > 0);
-            // Double the capacity, so that the cost of removing dead cursors is amortized over the
-            // insertions.
+            // Make room for twice the live cursors, so that the cost of removing dead cursors is
+            // amortized over the insertions.
             let live = cursors.len();
             cursors.reserve(live);
         }

@@ -31,7 +31,7 @@ pub(crate) struct Instance {
     pub layer: Arc<database::Database>,
     pub sessions: SessionPool,
     /// All open cursors. They are closed with the database, because dropping a scan can delete
-    /// files in the directory, which must not happen later.
+    /// files in the directory, which must not happen after the database is closed.
     pub cursors: OpenCursors,
     application: Arc<Application>,
     node: EmbeddedNode,
@@ -41,7 +41,7 @@ pub(crate) struct Instance {
     /// True once the node's threads have ended.
     ended: watch::Receiver<bool>,
     /// Read-locked by each running call, so that `close` can wait for the calls before it stops the
-    /// executor. Their timers would panic without it.
+    /// executor. A call's timers would panic without the executor.
     calls: RwLock<()>,
     executor: Mutex<Option<ExecutorThread>>,
 }

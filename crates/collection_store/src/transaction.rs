@@ -228,8 +228,8 @@ impl TransactionState {
 }
 
 /// The sessions under which transactions commit. The same session ids are reused each time the
-/// directory is opened, so it holds only one session record per concurrent transaction, and no
-/// record has to expire.
+/// directory is opened, so the directory holds only one session record per concurrent transaction,
+/// and no record has to expire.
 #[derive(Default)]
 pub(crate) struct SessionPool(Mutex<Sessions>);
 

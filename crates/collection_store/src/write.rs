@@ -68,7 +68,8 @@ impl<T: Serialize> Collection<T> {
     /// Inserts documents in order, with shared disk syncs, and returns their `_id`s.
     ///
     /// It stops at the first document that is rejected. Outside a transaction, the documents before
-    /// that one stay inserted.
+    /// that one stay inserted. The exception is a document that cannot be encoded within the size
+    /// and nesting limits of a request: then none is inserted.
     pub fn insert_many(
         &self,
         documents: impl IntoIterator<Item = impl Borrow<T>>,

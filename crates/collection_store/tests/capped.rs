@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use collection_store::{CollectionOptions, Document, Error, Result, doc};
 
-use crate::{PATIENCE, ids, open};
+use crate::{TEST_TIMEOUT, ids, open};
 
 #[test]
 fn a_capped_collection_evicts_and_can_be_tailed() -> Result<()> {
@@ -20,12 +20,12 @@ fn a_capped_collection_evicts_and_can_be_tailed() -> Result<()> {
     assert_eq!(tail.next_timeout(Duration::ZERO)?, None);
     std::thread::scope(|scope| {
         scope.spawn(|| log.insert_many([1, 0].map(|id| doc! { "_id": id })));
-        assert_eq!(tail.next_timeout(PATIENCE)?, Some(doc! { "_id": 0 }));
+        assert_eq!(tail.next_timeout(TEST_TIMEOUT)?, Some(doc! { "_id": 0 }));
         Result::<()>::Ok(())
     })?;
     log.insert_many((2..6).map(|id| doc! { "_id": id }))?;
     assert_eq!(ids(&log), [3, 4, 5]);
-    let lost = tail.next_timeout(PATIENCE);
+    let lost = tail.next_timeout(TEST_TIMEOUT);
     assert!(matches!(lost, Err(Error::Rejected(_))), "{lost:?}");
     let written = database.transaction(|it| log.within(it).insert_one(&doc! {}));
     assert!(matches!(written, Err(Error::Rejected(_))), "{written:?}");

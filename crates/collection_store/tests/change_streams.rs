@@ -7,10 +7,10 @@ use collection_store::{
     Result, ResumeToken, doc,
 };
 
-use crate::{PATIENCE, open};
+use crate::{TEST_TIMEOUT, open};
 
 fn next(stream: &mut ChangeStream<Document>) -> Result<ChangeEvent<Document>> {
-    Ok(stream.next_timeout(PATIENCE)?.expect("an event"))
+    Ok(stream.next_timeout(TEST_TIMEOUT)?.expect("an event"))
 }
 
 #[test]
@@ -71,11 +71,11 @@ fn a_waiting_stream_wakes_for_a_match_and_for_close() -> Result<()> {
     let watcher = std::thread::spawn(move || stream.for_each(|it| drop(sender.send(it))));
     let items = database.collection::<Document>("items");
     items.insert_many([doc! { "_id": 1, "n": 1 }, doc! { "_id": 2, "n": 2 }])?;
-    let event = receiver.recv_timeout(PATIENCE).expect("woken")?;
+    let event = receiver.recv_timeout(TEST_TIMEOUT).expect("woken")?;
     assert_eq!(event.document_id(), Some(&2.into()));
     assert_eq!(event.collection(), Some("items"));
     database.close()?;
-    let end = receiver.recv_timeout(PATIENCE).expect("woken");
+    let end = receiver.recv_timeout(TEST_TIMEOUT).expect("woken");
     assert!(matches!(end, Err(Error::Closed)), "{end:?}");
     watcher.join().expect("the iterator ends after an error");
     Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use collection_store::{Bson, Database, Document, Error, Isolation, Result, doc};
 
-use crate::{PATIENCE, ids, open};
+use crate::{TEST_TIMEOUT, ids, open};
 
 fn entries(directory: impl AsRef<Path>) -> Vec<PathBuf> {
     let listed = std::fs::read_dir(directory).expect("readable");
@@ -93,7 +93,7 @@ fn the_last_handle_unlocks_the_directory() -> Result<()> {
 }
 
 #[test]
-fn close_ends_all_handles() -> Result<()> {
+fn close_invalidates_all_handles() -> Result<()> {
     let (directory, database) = open();
     let items = database.collection::<Document>("items");
     items.insert_one(&doc! { "_id": 1 })?;
@@ -156,7 +156,7 @@ fn corruption_is_an_error() -> Result<()> {
     Ok(())
 }
 
-/// Makes every kind of call that waits. The number of calls exceeds tokio's cooperative scheduling
+/// Makes every kind of blocking call. The number of calls exceeds tokio's cooperative scheduling
 /// budget of 128, which must not stall them.
 fn use_every_kind_of_call() -> Result<()> {
     let (_directory, database) = open();
@@ -190,7 +190,7 @@ fn it_works_inside_tokio_runtimes() -> Result<()> {
         });
     }
     drop(sender);
-    (0..2).try_for_each(|_| receiver.recv_timeout(2 * PATIENCE).expect("no deadlock"))
+    (0..2).try_for_each(|_| receiver.recv_timeout(2 * TEST_TIMEOUT).expect("no deadlock"))
 }
 
 /// Wraps `innermost` in `depth` levels. Avoids `doc!`, which would copy the nested value
@@ -227,7 +227,7 @@ fn deep_input_does_not_overflow_a_small_stack() -> Result<()> {
 }
 
 #[test]
-fn a_path_of_a_million_names_is_rejected() -> Result<()> {
+fn a_path_of_a_million_components_is_rejected() -> Result<()> {
     let (_directory, database) = open();
     let items = database.collection::<Document>("items");
     items.insert_one(&doc! { "_id": 1 })?;

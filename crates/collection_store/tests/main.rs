@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use collection_store::{Collection, Database, Document, doc};
 use tempfile::TempDir;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A new database. Bind the directory first, so that it is dropped last.
 fn open() -> (TempDir, Database) {
@@ -32,7 +32,7 @@ fn ids(collection: &Collection<Document>) -> Vec<i32> {
 }
 
 fn wait_until(mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "timed out");
         std::thread::sleep(Duration::from_millis(10));

@@ -129,7 +129,7 @@ fn an_index_that_fills_its_memory_survives_updates_of_the_same_size() -> Result<
 }
 
 #[test]
-fn each_thread_finds_its_last_write_beside_the_indexer_and_its_compactions() -> Result<()> {
+fn each_thread_finds_its_last_write_during_indexing_and_compaction() -> Result<()> {
     let (_directory, database) = open();
     let notes = database.collection::<Document>("notes");
     notes.insert_many((0..4).map(|id| doc! { "_id": id }))?;

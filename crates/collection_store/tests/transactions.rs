@@ -66,7 +66,7 @@ fn a_failed_statement_leaves_no_effect_and_the_transaction_continues() -> Result
 }
 
 #[test]
-fn savepoints_nest_and_change_streams_see_only_what_was_kept() -> Result<()> {
+fn savepoints_nest_and_change_streams_omit_rolled_back_writes() -> Result<()> {
     let (_directory, database) = open();
     let items = database.collection::<Document>("items");
     items.create_index(Index::new(doc! { "n": 1 }).unique())?;

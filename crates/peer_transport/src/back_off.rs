@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_the_bound_with_jitter_and_start_over() {
+    fn backoff_grows_to_the_maximum_with_jitter_and_resets() {
         let (min, max) = (Duration::from_millis(50), Duration::from_secs(2));
         let mut back_off = BackOff::new(min, max);
         for (attempt, step) in [50, 100, 200, 400, 800, 1600, 2000, 2000]

@@ -119,11 +119,11 @@ pub fn encode_join(buffer: &mut Vec<u8>, request: &JoinRequest) {
 pub fn decode_join(body: Bytes) -> Result<JoinRequest, FrameError> {
     let message: wire::Join = decode_body(Kind::Join, body)?;
     Ok(JoinRequest {
-        directory_id: sixteen(Kind::Join, &message.directory_id)?,
+        directory_id: parse_id(Kind::Join, &message.directory_id)?,
         context: message.context.to_vec(),
         cluster_id: message
             .cluster_id
-            .map(|id| sixteen(Kind::Join, &id))
+            .map(|id| parse_id(Kind::Join, &id))
             .transpose()?,
         member: message.member.map(NodeId),
         replaces: message.replaces.map(NodeId),
@@ -160,7 +160,7 @@ pub fn decode_join_reply(body: Bytes) -> Result<JoinReply, FrameError> {
     let message: wire::JoinReply = decode_body(Kind::JoinReply, body)?;
     match message.outcome {
         Some(wire::JoinOutcome::Accepted(accepted)) => Ok(JoinReply::Accepted {
-            cluster_id: sixteen(Kind::JoinReply, &accepted.cluster_id)?,
+            cluster_id: parse_id(Kind::JoinReply, &accepted.cluster_id)?,
             node_id: NodeId(accepted.node_id),
             context: accepted.context.to_vec(),
         }),
@@ -192,7 +192,7 @@ pub(crate) fn malformed(kind: Kind, detail: impl ToString) -> FrameError {
     }
 }
 
-pub(crate) fn sixteen(kind: Kind, bytes: &[u8]) -> Result<[u8; 16], FrameError> {
+pub(crate) fn parse_id(kind: Kind, bytes: &[u8]) -> Result<[u8; 16], FrameError> {
     bytes
         .try_into()
         .map_err(|_| malformed(kind, format!("an id of {} bytes, not 16", bytes.len())))

@@ -194,7 +194,7 @@ impl Channel {
 
     /// Appends the plaintext of `wire` to `buffer`. A TLS record yields its plaintext only once it
     /// is complete.
-    fn understand(&self, mut wire: &[u8], buffer: &mut BytesMut) -> Result<(), ConnectionError> {
+    fn append_plaintext(&self, mut wire: &[u8], buffer: &mut BytesMut) -> Result<(), ConnectionError> {
         let Some(session) = &self.0.session else {
             buffer.extend_from_slice(wire);
             return Ok(());
@@ -250,7 +250,7 @@ impl FrameReader {
                 Ok(count) => {
                     return self
                         .channel
-                        .understand(&self.scratch[..count], &mut self.buffer);
+                        .append_plaintext(&self.scratch[..count], &mut self.buffer);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error.into()),
@@ -276,7 +276,7 @@ impl FrameReader {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return Err(no_answer());
+                return Err(timeout_error());
             }
             self.channel.stream().set_read_timeout(Some(left))?;
             self.wait().map_err(timed_out)?;
@@ -329,12 +329,12 @@ pub fn timed_out(error: ConnectionError) -> ConnectionError {
                 io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut
             ) =>
         {
-            no_answer()
+            timeout_error()
         }
         other => other,
     }
 }
 
-pub fn no_answer() -> ConnectionError {
+pub fn timeout_error() -> ConnectionError {
     io::Error::new(io::ErrorKind::TimedOut, "timed out").into()
 }

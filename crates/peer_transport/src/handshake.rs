@@ -62,7 +62,7 @@ pub fn dialler(
     match answer.kind {
         Kind::HelloReply => {
             let reply: wire::HelloReply = codec::decode_body(Kind::HelloReply, answer.body)?;
-            judge_reply(&reply, address, identity, expected)
+            validate_reply(&reply, address, identity, expected)
         }
         Kind::Refused => Err(refusal(answer, address, identity)),
         found => Err(FrameError::Unexpected {
@@ -80,7 +80,7 @@ pub fn acceptor(
     identity: &Identity,
 ) -> Result<PeerIntroduction, ConnectionError> {
     let hello: wire::Hello = codec::decode_body(Kind::Hello, opening.body)?;
-    match judge_hello(&hello, identity) {
+    match validate_hello(&hello, identity) {
         Ok((introduced, version)) => {
             let reply = wire::HelloReply {
                 cluster_id: Bytes::copy_from_slice(&identity.cluster_id),
@@ -138,7 +138,7 @@ pub fn refusal(frame: Frame, address: &PeerAddress, identity: &Identity) -> Conn
     }
 }
 
-fn judge_hello(
+fn validate_hello(
     hello: &wire::Hello,
     identity: &Identity,
 ) -> Result<(PeerIntroduction, u32), wire::Refused> {
@@ -191,7 +191,7 @@ fn judge_hello(
     Ok((introduced, version))
 }
 
-fn judge_reply(
+fn validate_reply(
     reply: &wire::HelloReply,
     address: &PeerAddress,
     identity: &Identity,

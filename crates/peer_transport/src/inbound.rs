@@ -61,11 +61,11 @@ fn serve(stream: TcpStream, shared: &Arc<Shared>, uncounted: mpsc::Sender<()>) {
     shared.begin_handshake(&registered);
     drop(uncounted);
     // Any refusal has already been sent to the peer, so the error is dropped.
-    let _ = converse(stream, shared, &registered);
+    let _ = serve_connection(stream, shared, &registered);
     registered.shut_down();
 }
 
-fn converse(
+fn serve_connection(
     stream: TcpStream,
     shared: &Arc<Shared>,
     registered: &Registration<'_>,
@@ -161,7 +161,7 @@ fn read_messages(
                     shared.handler.unreadable(error.to_string());
                 }
             })?;
-            check_ends(&envelopes, peer, shared.identity.node_id)?;
+            check_sender_and_receiver(&envelopes, peer, shared.identity.node_id)?;
             let ends_batch = frame.group != batch_group || batch_bytes >= BATCH_BYTES_TARGET;
             if ends_batch && !batch.is_empty() {
                 batch_bytes = 0;
@@ -196,7 +196,7 @@ fn answer_ping(channel: &Channel, ping: &Frame) -> Result<(), ConnectionError> {
     Ok(channel.write_all(&buffer)?)
 }
 
-fn check_ends(envelopes: &[Envelope], peer: NodeId, here: NodeId) -> Result<(), FrameError> {
+fn check_sender_and_receiver(envelopes: &[Envelope], peer: NodeId, here: NodeId) -> Result<(), FrameError> {
     match envelopes
         .iter()
         .find(|envelope| envelope.from != peer || envelope.to != here)

@@ -17,9 +17,9 @@ const SECRET_CHARACTERS_MAX: usize = 1024;
 /// The maximum number of secrets in a key file. A key rotation needs only two.
 const SECRETS_MAX: usize = 4;
 /// The permission bits that a key file must not have: any access by group or others.
-const OTHERS: u32 = 0o077;
+const FORBIDDEN_MODE_BITS: u32 = 0o077;
 /// The forbidden permission bits for a root-owned key file, which may be group-readable.
-const OTHERS_OF_ROOT: u32 = 0o037;
+const FORBIDDEN_MODE_BITS_ROOT_OWNED: u32 = 0o037;
 const ROOT: u32 = 0;
 /// The HMAC's domain separation prefix. It invalidates proofs made by another protocol version, or
 /// by another program that has the same secret.
@@ -194,8 +194,8 @@ fn read(
 /// and the reader is not root, because that is how packages and Kubernetes install secrets.
 fn is_open_to_others(mode: u32, owner: u32, reader: u32) -> bool {
     let others = match owner == ROOT && reader != ROOT {
-        true => OTHERS_OF_ROOT,
-        false => OTHERS,
+        true => FORBIDDEN_MODE_BITS_ROOT_OWNED,
+        false => FORBIDDEN_MODE_BITS,
     };
     mode & others != 0
 }
@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_may_read_what_root_gave_to_its_group() {
+    fn a_key_file_may_be_group_readable_only_if_root_owns_it() {
         const US: u32 = 1000;
         for (mode, owner, reader, is_open) in [
             (0o600, US, US, false),

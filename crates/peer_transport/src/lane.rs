@@ -399,7 +399,7 @@ impl Lane {
     fn read_until_ended(&self, shared: &Shared, reader: &mut FrameReader) -> ConnectionError {
         loop {
             match reader.next() {
-                Ok(frame) if frame.kind == Kind::Pong => match self.ponged(shared, frame) {
+                Ok(frame) if frame.kind == Kind::Pong => match self.handle_pong(shared, frame) {
                     Ok(()) => {}
                     Err(error) => return error.into(),
                 },
@@ -418,7 +418,7 @@ impl Lane {
         }
     }
 
-    fn ponged(&self, shared: &Shared, frame: Frame) -> Result<(), FrameError> {
+    fn handle_pong(&self, shared: &Shared, frame: Frame) -> Result<(), FrameError> {
         let pong: wire::Ping = codec::decode_body(Kind::Pong, frame.body)?;
         let now = nanos(shared.uptime());
         let round_trip = now.saturating_sub(pong.sent_nanos).max(1);

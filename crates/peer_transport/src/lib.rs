@@ -24,12 +24,12 @@
 //! - **Key file.** A member with a key file always offers a proof (an HMAC keyed by the secret),
 //!   and always refuses a wrong proof. It *requires* a proof unless the membership shows that
 //!   another member has no key file ([`Transport::demand_proof`]). So while key files are rolled
-//!   out, members without one are still accepted. Each member's record in the membership is
-//!   replicated, and only that member changes it, over a peer connection. Enforcement starts once
-//!   the last member has a key file. An outsider cannot disable it, because an unauthenticated node
-//!   cannot get a record. A member that knows no other members requires a proof. (A joining member
-//!   that replays the log from its start passes through old memberships, and may briefly accept
-//!   unauthenticated peers.)
+//!   out, members without one are still accepted. Each member's record in the replicated
+//!   membership states whether it has a key file; only that member changes its record, over a peer
+//!   connection. Enforcement starts once the last member has a key file. An outsider cannot disable
+//!   enforcement, because an unauthenticated node cannot get a record. A member that knows no other
+//!   members requires a proof. (A joining member that replays the log from its start passes through
+//!   old memberships, and may briefly accept unauthenticated peers.)
 //!
 //! No cluster information is revealed, and no handler is called, before both checks pass. A key
 //! file alone excludes outsiders, but only TLS protects against a man in the middle.

@@ -6,8 +6,8 @@
 //!   TLS, unless the acceptor has none  ↔
 //!   Challenge {nonce}                  →
 //!                                      ←   Challenge {nonce}     without a nonce: has no key file
-//!   Proof {codes}                      →                         the dialer goes first, so it
-//!                                      ←   Proof {codes}         gets no HMAC to brute-force
+//!   Proof {codes}                      →                         the dialer goes first, so an
+//!                                      ←   Proof {codes}         outsider gets no HMAC to crack
 //!   Hello, Join or Request             →
 //! ```
 //!
@@ -30,7 +30,7 @@ use crate::key_file::{End, KeyFile, NONCE_BYTES, Occasion};
 use crate::security::Security;
 use crate::{PeerAddress, codec, wire};
 
-const NOT_OURS: &str = "keyfile authentication failed: the keys do not match (--key-file)";
+const KEY_MISMATCH: &str = "keyfile authentication failed: the keys do not match (--key-file)";
 
 /// A connection that is ready for its first message.
 pub struct Opened {
@@ -66,7 +66,7 @@ pub fn dial(
     };
     let mut opened = None;
     if let Some(encryption) = security.encryption() {
-        match encrypt_to(encryption, connect()?, address, Instant::now() + timeout) {
+        match dial_tls(encryption, connect()?, address, Instant::now() + timeout) {
             Ok(encrypted) => opened = Some(encrypted),
             Err(Failed::Unanswered) if !encryption.is_required => {}
             Err(Failed::Unanswered) => {
@@ -91,7 +91,7 @@ pub fn dial(
             "peer {address} has no key file, but this member requires one; start it with --key-file"
         ))
     };
-    match prove_to(key_file, &mut opened, address, Instant::now() + timeout) {
+    match authenticate_as_dialer(key_file, &mut opened, address, Instant::now() + timeout) {
         Ok(true) => opened.channel.set_proven(),
         Ok(false) if security.demands_proof() => return Err(knows_nothing()),
         Ok(false) => {}
@@ -112,7 +112,7 @@ fn plain(stream: TcpStream) -> Opened {
     }
 }
 
-fn encrypt_to(
+fn dial_tls(
     encryption: &Encryption,
     stream: TcpStream,
     address: &PeerAddress,
@@ -128,7 +128,7 @@ fn encrypt_to(
         .map_or(&*address.0, |(host, _)| host);
     let session = Session::dial(loaded.to_members.clone(), host)
         .map_err(|error| refused(error.to_string()))?;
-    let opened = introduce(session, stream, deadline).map_err(|failed| match failed {
+    let opened = tls_handshake(session, stream, deadline).map_err(|failed| match failed {
         Failed::Ended(ConnectionError::Refused(reason)) => refused(reason).into(),
         other => other,
     })?;
@@ -137,7 +137,7 @@ fn encrypt_to(
 }
 
 /// Runs the TLS handshake, on either end. No other thread uses the socket during the handshake.
-fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Result<Opened, Failed> {
+fn tls_handshake(mut session: Session, stream: TcpStream, deadline: Instant) -> Result<Opened, Failed> {
     let mut early = BytesMut::new();
     let mut has_answered = false;
     loop {
@@ -149,14 +149,14 @@ fn introduce(mut session: Session, stream: TcpStream, deadline: Instant) -> Resu
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
-            return Err(connection::no_answer().into());
+            return Err(connection::timeout_error().into());
         }
         stream.set_read_timeout(Some(left))?;
         match session.receive(&mut &stream, &mut early) {
             Ok(0) if !has_answered => return Err(Failed::Unanswered),
             Ok(0) => return Err(ConnectionError::Closed.into()),
             Ok(_) => has_answered = true,
-            Err(error) if !has_answered && is_end(&error) => return Err(Failed::Unanswered),
+            Err(error) if !has_answered && is_closed_by_peer(&error) => return Err(Failed::Unanswered),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 // Send the TLS alert.
                 let mut wire = Vec::new();
@@ -192,7 +192,7 @@ fn check_group(channel: &Channel, own: &Loaded) -> Result<(), String> {
 }
 
 /// Runs the dialer's side of keyfile authentication. Returns `false` if the peer has no key file.
-fn prove_to(
+fn authenticate_as_dialer(
     key_file: &KeyFile,
     opened: &mut Opened,
     address: &PeerAddress,
@@ -201,16 +201,16 @@ fn prove_to(
     let (channel, reader) = (&opened.channel, &mut opened.reader);
     let own = nonce();
     if let Err(error) = send(channel, Kind::Challenge, &challenge(&own)) {
-        return Err(unless_ended(error));
+        return Err(classify_failure(error));
     }
-    let answer = reader.next_before(deadline).map_err(unless_ended)?;
+    let answer = reader.next_before(deadline).map_err(classify_failure)?;
     let theirs: wire::Challenge = decode(answer, Kind::Challenge)?;
     if theirs.nonce.is_empty() {
         return Ok(false);
     }
     let occasion = Occasion {
         of_dialler: &own,
-        of_acceptor: checked(&theirs.nonce)?,
+        of_acceptor: checked_nonce(&theirs.nonce)?,
         binding: channel.binding(),
     };
     let codes = key_file.prove(End::Dialler, &occasion);
@@ -239,7 +239,7 @@ pub fn accept(
     let source = stream.peer_addr()?.ip();
     let mut opened = match security.encryption() {
         None => plain(stream),
-        Some(encryption) => match encrypt_from(encryption, stream, deadline) {
+        Some(encryption) => match accept_tls(encryption, stream, deadline) {
             Ok(opened) => opened,
             Err(Failed::Unanswered) => return Err(ConnectionError::Closed),
             Err(Failed::Ended(error)) => return Err(error),
@@ -249,14 +249,14 @@ pub fn accept(
     // The source address is checked only now, because the dialer cannot read a refusal before the
     // TLS handshake is complete.
     if let Err(rejected) = security.sources().check(source) {
-        return Err(turn_away(&opened.channel, &rejected.to_string()));
+        return Err(refuse_and_linger(&opened.channel, &rejected.to_string()));
     }
     if opening.kind == Kind::Challenge {
         answer_challenge(security, &mut opened, opening, deadline)?;
         opening = opened.reader.next_before(deadline)?;
     }
     if security.demands_proof() && !opened.channel.is_proven() {
-        return Err(turn_away(
+        return Err(refuse_and_linger(
             &opened.channel,
             "this cluster requires keyfile authentication; start the node with --key-file",
         ));
@@ -264,7 +264,7 @@ pub fn accept(
     Ok((opened, opening))
 }
 
-fn encrypt_from(
+fn accept_tls(
     encryption: &Encryption,
     stream: TcpStream,
     deadline: Instant,
@@ -282,7 +282,7 @@ fn encrypt_from(
         let opened = plain(stream);
         return match encryption.is_required {
             false => Ok(opened),
-            true => Err(turn_away(
+            true => Err(refuse_and_linger(
                 &opened.channel,
                 "this cluster requires TLS; start the node with --tls-mode allow or require",
             )
@@ -292,10 +292,10 @@ fn encrypt_from(
     let loaded = encryption.credentials.current();
     let session = Session::accept(loaded.members.clone())
         .map_err(|error| ConnectionError::Refused(error.to_string()))?;
-    let opened = introduce(session, stream, deadline)?;
+    let opened = tls_handshake(session, stream, deadline)?;
     match check_group(&opened.channel, &loaded) {
         Ok(()) => Ok(opened),
-        Err(_) => Err(turn_away(
+        Err(_) => Err(refuse_and_linger(
             &opened.channel,
             "the presented certificate is not a member certificate: O, OU and DC differ",
         )
@@ -316,7 +316,7 @@ fn answer_challenge(
     };
     let own = nonce();
     let occasion = Occasion {
-        of_dialler: checked(&theirs.nonce)?,
+        of_dialler: checked_nonce(&theirs.nonce)?,
         of_acceptor: &own,
         binding: channel.binding(),
     };
@@ -324,7 +324,7 @@ fn answer_challenge(
     let answer: wire::Proof = decode(reader.next_before(deadline)?, Kind::Proof)?;
     let codes = answer.codes.iter().map(|code| &**code);
     if !key_file.accepts(codes, End::Dialler, &occasion) {
-        return Err(turn_away(channel, NOT_OURS));
+        return Err(refuse_and_linger(channel, KEY_MISMATCH));
     }
     send(
         channel,
@@ -336,7 +336,7 @@ fn answer_challenge(
 }
 
 /// Sends a refusal, and lingers so that the peer can read it.
-fn turn_away(channel: &Channel, reason: &str) -> ConnectionError {
+fn refuse_and_linger(channel: &Channel, reason: &str) -> ConnectionError {
     if let Err(error) = refuse(channel, reason.to_owned()) {
         return error;
     }
@@ -377,7 +377,7 @@ fn nonce() -> [u8; NONCE_BYTES] {
     nonce
 }
 
-fn checked(nonce: &[u8]) -> Result<&[u8], FrameError> {
+fn checked_nonce(nonce: &[u8]) -> Result<&[u8], FrameError> {
     match nonce.len() {
         NONCE_BYTES => Ok(nonce),
         length => Err(codec::malformed(
@@ -387,15 +387,15 @@ fn checked(nonce: &[u8]) -> Result<&[u8], FrameError> {
     }
 }
 
-fn unless_ended(error: ConnectionError) -> Failed {
+fn classify_failure(error: ConnectionError) -> Failed {
     match error {
         ConnectionError::Closed => Failed::Unanswered,
-        ConnectionError::Io(error) if is_end(&error) => Failed::Unanswered,
+        ConnectionError::Io(error) if is_closed_by_peer(&error) => Failed::Unanswered,
         other => Failed::Ended(other),
     }
 }
 
-fn is_end(error: &io::Error) -> bool {
+fn is_closed_by_peer(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe | io::ErrorKind::UnexpectedEof

@@ -17,7 +17,8 @@ use crate::transport::Shared;
 use crate::wire::{self, Purpose};
 use crate::{SnapshotSink, SnapshotSource, codec, handshake};
 
-/// The limit on chunk bytes in flight. A larger chunk is sent alone.
+/// The limit on chunk bytes in flight. A chunk that does not fit is still sent once fewer than
+/// `ACKNOWLEDGE_BYTES` are in flight.
 const WINDOW_BYTES: u64 = 4 << 20;
 /// The receiver sends an acknowledgement once it has processed this many more bytes.
 const ACKNOWLEDGE_BYTES: u64 = WINDOW_BYTES / 4;
@@ -308,7 +309,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_spread_over_time_and_idleness_earns_nothing() {
+    fn the_rate_limiter_paces_bytes_and_allows_no_burst_after_idling() {
         let mut limiter = RateLimiter::new(1000);
         let start = limiter.free_at;
         let second = Duration::from_secs(1);

@@ -19,7 +19,7 @@ mod links;
 mod security;
 
 /// A timeout that is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const GROUP: GroupId = GroupId(3);
 
 /// Records the calls of a test's `Handler`, and controls how the handler replies.
@@ -58,7 +58,7 @@ impl Recorder {
     }
 
     fn wait_for<T>(&self, what: &str, condition: impl Fn(&Seen) -> Option<T>) -> T {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let mut seen = self.seen.lock();
         loop {
             if let Some(found) = condition(&seen) {
@@ -245,7 +245,7 @@ fn node(cluster: u8, id: u64) -> Node {
 }
 
 impl Node {
-    fn knows(&self, id: u64, address: &PeerAddress) {
+    fn set_peer(&self, id: u64, address: &PeerAddress) {
         self.transport
             .set_peers(BTreeMap::from([(NodeId(id), address.clone())]));
     }
@@ -267,7 +267,7 @@ impl Node {
 
 /// Polls a condition that has no notification, yielding between checks.
 fn wait_until<T>(what: &str, look: impl Fn() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         if let Some(found) = look() {
             return found;
@@ -348,9 +348,9 @@ fn split(envelopes: Vec<Envelope>) -> (Vec<Envelope>, Vec<Envelope>) {
 }
 
 #[test]
-fn appends_arrive_in_order_and_so_does_the_rest() {
+fn appends_and_other_messages_each_arrive_in_order() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     let mut expected = Vec::new();
     for round in 0..200 {
         let envelope = if round % 20 == 19 {
@@ -379,11 +379,11 @@ fn appends_arrive_in_order_and_so_does_the_rest() {
 }
 
 #[test]
-fn a_peers_end_is_reported_at_once_on_both_kinds_of_connection() {
+fn a_stopped_peer_is_reported_at_once_on_inbound_and_outbound_connections() {
     // Node 1 only writes to node 2, and node 3 only reads from it. Both notice when it stops.
     let (one, two, three) = (node(1, 1), node(1, 2), node(1, 3));
-    one.knows(2, &two.address);
-    two.knows(3, &three.address);
+    one.set_peer(2, &two.address);
+    two.set_peer(3, &three.address);
     one.wait_for_health(2, "connected", |health| health.connected);
     two.wait_for_health(3, "connected", |health| health.connected);
     two.transport.send(GROUP, vec![heartbeat(2, 3, 1)]);
@@ -408,10 +408,10 @@ fn a_peers_end_is_reported_at_once_on_both_kinds_of_connection() {
 }
 
 #[test]
-fn a_restarted_peer_is_found_again() {
+fn a_restarted_peer_is_reconnected() {
     let again = loopback_ports::reserve_address();
     let (a, b) = (node(1, 1), node_at(&again, 1, 2, Limits::default()));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     let address = b.address.clone();
     drop(b);
@@ -427,7 +427,7 @@ fn a_restarted_peer_is_found_again() {
 }
 
 #[test]
-fn being_heard_from_cuts_a_long_pause_short() {
+fn an_inbound_connection_from_a_peer_shortens_the_backoff() {
     let slow = Limits {
         back_off_min: Duration::from_millis(40),
         back_off_max: Duration::from_secs(3600),
@@ -436,7 +436,7 @@ fn being_heard_from_cuts_a_long_pause_short() {
     let a = node_at("127.0.0.1:0", 1, 1, slow);
     // The port refuses connections until the peer starts, so the backoff grows.
     let free = loopback_ports::reserve_address();
-    a.knows(2, &PeerAddress(free.clone()));
+    a.set_peer(2, &PeerAddress(free.clone()));
     a.wait_for_health(2, "a failure", |health| health.last_error.is_some());
     let started = Instant::now();
     wait_until("some more failures", || {
@@ -444,7 +444,7 @@ fn being_heard_from_cuts_a_long_pause_short() {
     });
     let listener = wait_until("the port is free", || bind(&free).ok());
     let b = node_on(listener, 1, 2, Limits::default());
-    b.knows(1, &a.address);
+    b.set_peer(1, &a.address);
     let started = Instant::now();
     a.wait_for_health(2, "connected", |health| health.connected);
     assert!(
@@ -455,9 +455,9 @@ fn being_heard_from_cuts_a_long_pause_short() {
 }
 
 #[test]
-fn a_peer_of_another_cluster_is_refused_with_both_names() {
+fn a_peer_of_another_cluster_is_refused_with_both_cluster_ids() {
     let (ours, theirs) = (node(1, 1), node(2, 2));
-    ours.knows(2, &theirs.address);
+    ours.set_peer(2, &theirs.address);
     let health = ours.wait_for_health(2, "an error", |health| health.last_error.is_some());
     let error = health.last_error.expect("checked");
     let expected = format!(
@@ -474,7 +474,7 @@ fn a_peer_of_another_cluster_is_refused_with_both_names() {
 #[test]
 fn a_member_at_the_wrong_address_is_refused() {
     let (one, three) = (node(1, 1), node(1, 3));
-    one.knows(2, &three.address);
+    one.set_peer(2, &three.address);
     let health = one.wait_for_health(2, "an error", |health| health.last_error.is_some());
     assert!(
         health
@@ -497,7 +497,7 @@ fn a_full_queue_drops_the_newest_and_counts_them() {
         ..Limits::default()
     };
     let (a, b) = (node_at("127.0.0.1:0", 1, 1, small), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     b.recorder.stall(true);
     let mut sent = 0_u64;
@@ -522,7 +522,7 @@ fn a_full_queue_drops_the_newest_and_counts_them() {
 #[test]
 fn a_snapshot_of_some_megabytes_arrives_whole() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     let chunks: Vec<Vec<u8>> = (0..40_u8)
         .map(|k| vec![k; 256 << 10])
         .chain([vec![1; 5 << 20], vec![]])
@@ -540,7 +540,7 @@ fn a_snapshot_of_some_megabytes_arrives_whole() {
         }),
         Box::new(move |delivered| tell.send(delivered).expect("awaited")),
     );
-    assert!(told.recv_timeout(PATIENCE).expect("told"));
+    assert!(told.recv_timeout(TEST_TIMEOUT).expect("told"));
     let seen = b.recorder.seen.lock();
     assert!(seen.snapshot == chunks.concat());
     assert_eq!(seen.snapshots_finished, 1);
@@ -551,9 +551,9 @@ fn a_snapshot_of_some_megabytes_arrives_whole() {
 }
 
 #[test]
-fn a_snapshot_refused_or_broken_off_is_reported() {
+fn a_refused_or_aborted_snapshot_transfer_is_reported() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     let send = |chunks: SnapshotChunks, to: u64| {
         let (tell, told) = std::sync::mpsc::channel();
         let done = Box::new(move |delivered| tell.send(delivered).expect("awaited"));
@@ -564,7 +564,7 @@ fn a_snapshot_refused_or_broken_off_is_reported() {
             Box::new(|_| Ok(chunks)),
             done,
         );
-        told.recv_timeout(PATIENCE).expect("told")
+        told.recv_timeout(TEST_TIMEOUT).expect("told")
     };
     let broken: Vec<Result<Vec<u8>, String>> =
         vec![Ok(vec![1; 1000]), Err("damaged table".to_owned())];
@@ -588,9 +588,9 @@ fn a_snapshot_refused_or_broken_off_is_reported() {
 }
 
 #[test]
-fn garbage_and_strangers_harm_nobody() {
+fn malformed_connections_are_closed_without_affecting_peers() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     let lying = {
         let mut bytes = Vec::new();
@@ -612,7 +612,7 @@ fn garbage_and_strangers_harm_nobody() {
         let mut stream = TcpStream::connect(&b.address.0).expect("connects");
         let _ = stream.write_all(&garbage);
         // The acceptor closes the connection, at the latest after its timeout.
-        stream.set_read_timeout(Some(PATIENCE)).expect("sets");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("sets");
         let mut rest = Vec::new();
         let closed = stream.read_to_end(&mut rest);
         assert!(
@@ -628,7 +628,7 @@ fn garbage_and_strangers_harm_nobody() {
 }
 
 #[test]
-fn joining_follows_a_redirect_and_unreachable_members_are_passed_over() {
+fn joining_follows_a_redirect_and_skips_unreachable_members() {
     let (follower, leader) = (node(1, 1), node(1, 2));
     follower
         .recorder
@@ -636,7 +636,7 @@ fn joining_follows_a_redirect_and_unreachable_members_are_passed_over() {
     let request = JoinRequest::fresh([5; 16], b"addresses".to_vec());
     let nobody = loopback_ports::reserve_address();
     let addresses = [PeerAddress(nobody), follower.address.clone()];
-    let reply = request_join(&Security::default(), &addresses, &request, PATIENCE).expect("joins");
+    let reply = request_join(&Security::default(), &addresses, &request, TEST_TIMEOUT).expect("joins");
     let expected = JoinReply::Accepted {
         cluster_id: [1; 16],
         node_id: NodeId(9),
@@ -647,7 +647,7 @@ fn joining_follows_a_redirect_and_unreachable_members_are_passed_over() {
 }
 
 #[test]
-fn joining_nobody_times_out_with_the_last_error() {
+fn joining_an_unreachable_address_times_out_with_the_last_error() {
     let nobody = loopback_ports::reserve_address();
     let request = JoinRequest::fresh([5; 16], Vec::new());
     let error = request_join(
@@ -664,11 +664,11 @@ fn joining_nobody_times_out_with_the_last_error() {
 fn small_requests_are_answered_or_refused_with_a_reason() {
     let a = node(1, 1);
     assert_eq!(
-        peer_request(&Security::default(), &a.address, 1, b"abc", PATIENCE).expect("answered"),
+        peer_request(&Security::default(), &a.address, 1, b"abc", TEST_TIMEOUT).expect("answered"),
         b"cba"
     );
     let refused =
-        peer_request(&Security::default(), &a.address, 2, b"", PATIENCE).expect_err("refused");
+        peer_request(&Security::default(), &a.address, 2, b"", TEST_TIMEOUT).expect_err("refused");
     assert!(
         refused
             .to_string()
@@ -678,18 +678,18 @@ fn small_requests_are_answered_or_refused_with_a_reason() {
 }
 
 #[test]
-fn a_taken_port_is_named() {
+fn a_bind_error_names_the_address_in_use() {
     let a = node(1, 1);
     let error = bind(&a.address.0).expect_err("taken");
     assert!(error.to_string().contains(&a.address.0));
 }
 
 #[test]
-fn a_peer_let_go_or_moved_is_not_reported_as_dead() {
+fn a_removed_or_moved_peer_is_not_reported_as_disconnected() {
     let (a, b, c) = (node(1, 1), node(1, 2), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
-    a.knows(2, &c.address);
+    a.set_peer(2, &c.address);
     a.wait_for_health(2, "moved", |health| {
         health.connected && health.address == c.address
     });

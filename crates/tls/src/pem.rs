@@ -18,7 +18,7 @@ pub fn read_keyed_chain(path: &Path) -> Result<KeyedChain, TlsError> {
     let text = read(path)?;
     let chain = certificates(path, &text)?;
     let key = PrivateKeyDer::from_pem_slice(&text).map_err(|error| match error {
-        pem::Error::NoItemsFound if holds(&text, b"-----BEGIN ENCRYPTED PRIVATE KEY") => {
+        pem::Error::NoItemsFound if contains_bytes(&text, b"-----BEGIN ENCRYPTED PRIVATE KEY") => {
             TlsError::EncryptedKey {
                 path: path.to_owned(),
             }
@@ -43,7 +43,7 @@ fn certificates(path: &Path, text: &[u8]) -> Result<Vec<CertificateDer<'static>>
         return Ok(found);
     }
     let path = path.to_owned();
-    Err(match holds(text, b"-----BEGIN ") {
+    Err(match contains_bytes(text, b"-----BEGIN ") {
         true => TlsError::NoCertificate { path },
         false => TlsError::NotPem {
             path,
@@ -66,6 +66,6 @@ fn not_pem(path: &Path, error: &pem::Error) -> TlsError {
     }
 }
 
-fn holds(text: &[u8], part: &[u8]) -> bool {
+fn contains_bytes(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len()).any(|window| window == part)
 }

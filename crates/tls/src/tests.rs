@@ -60,7 +60,7 @@ impl Files {
 }
 
 /// Exchanges records between two sessions until the handshake completes.
-fn introduce(one: &mut Session, other: &mut Session) -> Result<(), String> {
+fn handshake(one: &mut Session, other: &mut Session) -> Result<(), String> {
     let mut plain = BytesMut::new();
     // Extra rounds deliver each side's last flight and any resulting alert.
     for _ in 0..4 {
@@ -86,12 +86,12 @@ fn members(one: &Credentials, other: &Credentials, host: &str) -> Result<[Sessio
     let (one, other) = (one.current(), other.current());
     let mut dialler = Session::dial(one.to_members.clone(), host).expect("a host");
     let mut acceptor = Session::accept(other.members.clone()).expect("configured");
-    introduce(&mut dialler, &mut acceptor)?;
+    handshake(&mut dialler, &mut acceptor)?;
     Ok([dialler, acceptor])
 }
 
 #[test]
-fn a_chain_is_valid_until_its_first_certificate_ends() {
+fn a_chain_is_valid_until_its_earliest_expiry() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
     let (valid, expired) = (
         authority.issue("CN=a,O=members", HOSTS),
@@ -109,7 +109,7 @@ fn a_chain_is_valid_until_its_first_certificate_ends() {
 }
 
 #[test]
-fn members_know_each_other_and_what_they_say_arrives() {
+fn members_authenticate_each_other_and_exchange_encrypted_data() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
     let own = authority.issue("CN=a,O=members", HOSTS);
     let credentials = files.load(&own, &authority.pem()).expect("right");
@@ -133,7 +133,7 @@ fn members_know_each_other_and_what_they_say_arrives() {
 }
 
 #[test]
-fn who_is_refused_learns_why() {
+fn a_failed_handshake_reports_its_cause() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let files = [Files::new(), Files::new()];
     let own = ours.issue("CN=a,O=members", HOSTS);
@@ -160,13 +160,13 @@ fn who_is_refused_learns_why() {
     let mut client = Session::dial(client.config(), "localhost").expect("a host");
     let mut member = Session::accept(right.current().members.clone()).expect("configured");
     assert_eq!(
-        introduce(&mut client, &mut member).expect_err("refused"),
+        handshake(&mut client, &mut member).expect_err("refused"),
         "the peer presented no certificate"
     );
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_named() {
+fn an_invalid_pem_file_is_rejected_with_the_cause() {
     let (files, ca) = (Files::new(), Authority::new("ca"));
     let own = ca.issue("CN=a,O=members", HOSTS);
     let (certificate, key) = own.split_at(own.find("-----BEGIN PRIVATE").expect("a key"));
@@ -224,7 +224,7 @@ fn what_is_wrong_with_a_file_is_named() {
 }
 
 #[test]
-fn changed_files_count_from_the_next_connection_on_and_bad_ones_never() {
+fn changed_files_apply_to_new_connections_and_invalid_ones_are_ignored() {
     let (files, ca) = (Files::new(), Authority::new("ca"));
     let first = ca.issue("CN=first,O=members", HOSTS);
     let credentials = files.load(&first, &ca.pem()).expect("right");
@@ -352,7 +352,7 @@ fn echo_once(credentials: &Credentials) -> (u16, thread::JoinHandle<Option<Strin
 }
 
 #[test]
-fn clients_check_the_server_as_their_options_say() {
+fn client_options_control_server_certificate_verification() {
     let (files, ca) = (Files::new(), Authority::new("ca"));
     let own = ca.issue("CN=a,O=members", &["localhost"]);
     let credentials = files.load(&own, &ca.pem()).expect("right");

@@ -66,7 +66,7 @@ fn hosts_database_and_replica_set() {
 
 /// Based on `source/auth/tests/legacy/connection-string.json` of mongodb/specifications.
 #[test]
-fn users_are_read_as_drivers_read_them() {
+fn credentials_are_parsed_as_drivers_parse_them() {
     let sha1 = Some(Mechanism::Sha1);
     for (text, expected) in [
         ("u:p@h", by_password("u", Some("p"), "admin", None)),
@@ -114,7 +114,7 @@ fn users_are_read_as_drivers_read_them() {
 }
 
 #[test]
-fn files_for_encryption_mean_that_it_is_wanted() {
+fn tls_file_options_imply_tls() {
     let tls = |options: &str| parse(&format!("mongodb://h/?{options}")).map(|it| it.tls);
     assert_eq!(tls("tls=true"), Ok(Some(ClientOptions::default())));
     assert_eq!(tls("ssl=true"), tls("tls=true"));
@@ -134,7 +134,7 @@ fn files_for_encryption_mean_that_it_is_wanted() {
 }
 
 #[test]
-fn no_error_holds_a_password() {
+fn no_error_contains_a_password() {
     for text in [
         "mongodb://me:secret/x@h",
         "mongodb://me:secret?x@h",

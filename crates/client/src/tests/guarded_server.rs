@@ -146,14 +146,14 @@ impl Session {
             client_first: bare.to_owned(),
             server_first: format!("r={nonce}more,s={},i={ITERATIONS}", BASE64.encode(SALT)),
         };
-        said(&self.dialogue.server_first, false)
+        sasl_reply(&self.dialogue.server_first, false)
     }
 
     fn sasl_continue(&mut self, command: &RawDocument) -> RawDocumentBuf {
         let text = payload(command);
         if self.logged_in {
             assert_eq!(text, "", "the exchange is over");
-            return said("", true);
+            return sasl_reply("", true);
         }
         let (unproven, proof) = text.rsplit_once(",p=").expect("a proof");
         let Dialogue {
@@ -170,7 +170,7 @@ impl Session {
         }
         self.logged_in = true;
         let signature = BASE64.encode(mechanism.hmac(&keys.server_key, signed.as_bytes()));
-        said(&format!("v={signature}"), !self.server.wants_empty_exchange)
+        sasl_reply(&format!("v={signature}"), !self.server.wants_empty_exchange)
     }
 }
 
@@ -183,7 +183,7 @@ fn payload(command: &RawDocument) -> String {
     }
 }
 
-fn said(text: &str, done: bool) -> RawDocumentBuf {
+fn sasl_reply(text: &str, done: bool) -> RawDocumentBuf {
     let payload = Binary {
         subtype: bson::spec::BinarySubtype::Generic,
         bytes: text.as_bytes().to_vec(),

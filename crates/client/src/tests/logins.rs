@@ -18,7 +18,7 @@ fn client(login: &str, address: &str) -> Client {
 }
 
 #[test]
-fn a_user_is_let_in_by_the_mechanism_that_the_server_has() {
+fn a_user_authenticates_with_the_mechanism_that_the_server_offers() {
     for mechanism in [Mechanism::Sha1, Mechanism::Sha256] {
         for wants_empty_exchange in [false, true] {
             let server = GuardedServer {
@@ -33,7 +33,7 @@ fn a_user_is_let_in_by_the_mechanism_that_the_server_has() {
 }
 
 #[test]
-fn encrypted_connections_trust_whom_the_ca_file_names() {
+fn tls_connections_trust_only_the_cas_in_the_ca_file() {
     let files = Certificates::new();
     let address = GuardedServer {
         certificates: Some(files.of_server.clone()),
@@ -58,7 +58,7 @@ fn encrypted_connections_trust_whom_the_ca_file_names() {
 }
 
 #[test]
-fn later_connections_need_not_ask_for_the_mechanism() {
+fn later_connections_skip_mechanism_negotiation() {
     let server = GuardedServer::new(Mechanism::Sha256);
     let uri = format!("mongodb://app:a%20secret@{}", server.start());
     let access = access(&uri, Duration::from_secs(600));
@@ -74,7 +74,7 @@ fn later_connections_need_not_ask_for_the_mechanism() {
 }
 
 #[test]
-fn a_wrong_password_ends_the_search_at_once_and_is_not_repeated() {
+fn a_wrong_password_is_neither_retried_nor_shown_in_the_error() {
     let server = GuardedServer::new(Mechanism::Sha256);
     let address = server.start();
     for login in ["app:wrong@", "other:wrong@"] {
@@ -96,7 +96,7 @@ fn a_wrong_password_ends_the_search_at_once_and_is_not_repeated() {
 }
 
 #[test]
-fn who_has_not_logged_in_is_told_how() {
+fn an_error_for_an_unauthenticated_client_explains_how_to_log_in() {
     let address = GuardedServer::new(Mechanism::Sha256).start();
     let error = client("", &address).run("shop", &rawdoc! { "find": "c" });
     let text = error.expect_err("nobody").to_string();
@@ -107,7 +107,7 @@ fn who_has_not_logged_in_is_told_how() {
 }
 
 #[test]
-fn who_lacks_a_right_is_told_which_role_has_it() {
+fn an_authorization_error_names_the_missing_role() {
     let address = GuardedServer::new(Mechanism::Sha256).start();
     let mut client = client("app:a%20secret@", &address);
     let error = client.run("admin", &rawdoc! { "cstoreBackup": 1 });
@@ -116,7 +116,7 @@ fn who_lacks_a_right_is_told_which_role_has_it() {
 }
 
 #[test]
-fn roles_are_named_for_the_database_that_they_are_held_for() {
+fn a_suggested_role_includes_its_database() {
     let role = |command: &bson::RawDocument, database: &str| role_for(command, database);
     let insert = rawdoc! { "insert": "c", "bypassDocumentValidation": false };
     assert_eq!(role(&insert, "shop").as_deref(), Some("readWrite@shop"));

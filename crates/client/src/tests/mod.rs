@@ -103,7 +103,7 @@ fn commands_follow_the_primary_that_a_member_names() {
 }
 
 #[test]
-fn a_write_is_repeated_with_the_same_number_after_a_lost_connection_and_a_state_change() {
+fn a_write_keeps_its_txn_number_across_network_and_not_primary_retries() {
     let calls = std::sync::Mutex::new(Vec::new());
     let address = serve(move |command| {
         if command.get_i32("hello").is_ok() {
@@ -170,7 +170,7 @@ fn a_retry_does_not_report_the_effect_of_the_first_attempt_as_a_failure() {
 }
 
 #[test]
-fn other_errors_are_not_repeated() {
+fn non_retryable_errors_are_not_retried() {
     let address = serve(|command| {
         Some(match command.get_i32("hello") {
             Ok(_) => rawdoc! { "isWritablePrimary": true, "setName": "cstore", "ok": 1.0 },
@@ -187,7 +187,7 @@ fn other_errors_are_not_repeated() {
 }
 
 #[test]
-fn a_refused_connection_is_said_plainly() {
+fn a_refused_connection_is_reported_with_its_address() {
     let nobody = loopback_ports::reserve_address();
     let error = client_with(&nobody, Duration::ZERO)
         .run("d", &rawdoc! { "ping": 1 })
@@ -200,7 +200,7 @@ fn a_refused_connection_is_said_plainly() {
 }
 
 #[test]
-fn another_protocol_is_said_plainly() {
+fn an_http_reply_is_a_protocol_error() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
     let address = listener.local_addr().expect("has one").to_string();
     std::thread::spawn(move || {

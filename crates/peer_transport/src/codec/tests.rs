@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_description_round_trips(
+    fn snapshot_metadata_round_trips(
         leader in any::<u64>(), leader_term in any::<u64>(), position in position(), membership in membership(),
     ) {
         let content = if leader % 2 == 0 { SnapshotContent::Entries { keys_estimated: leader } } else { SnapshotContent::Files { bytes: leader / 2 } };
@@ -217,7 +217,7 @@ fn an_id_of_the_wrong_length_is_malformed() {
 }
 
 #[test]
-fn a_voter_that_is_no_member_is_malformed() {
+fn a_voter_that_is_not_a_member_is_malformed() {
     let membership = wire::Membership {
         voters: vec![3],
         ..Default::default()

@@ -1,3 +1,5 @@
+//! Compressed frames round-trip, and corrupt or forged ones are rejected.
+
 use bytes::BytesMut;
 use proptest::prelude::*;
 
@@ -59,7 +61,7 @@ fn a_size_above_the_limit_is_rejected_before_decoding() {
 }
 
 #[test]
-fn a_false_size_allocates_for_the_smaller_of_claim_and_output() {
+fn a_forged_size_does_not_cause_a_large_allocation() {
     for (announced, actual) in [(BODY_BYTES_MAX, 100), (100, 4 << 20), (99, 100), (101, 100)] {
         let (data, mut body) = (stream_of(&vec![7; actual]), Vec::new());
         let outcome = Decompressor::default().decompress(&data, announced, &mut body);

@@ -14,7 +14,7 @@ fn frame(kind: Kind, group: u64, body: &[u8]) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn frames_survive_any_cutting(
+    fn frames_decode_however_the_stream_is_split(
         bodies in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..100), 1..5), cut in 1..40usize,
     ) {
         let mut stream = Vec::new();
@@ -34,7 +34,7 @@ proptest! {
     }
 
     #[test]
-    fn any_damaged_bit_is_noticed(
+    fn any_flipped_bit_is_detected(
         body in prop::collection::vec(any::<u8>(), 0..50), at in any::<prop::sample::Index>(), bit in 0..8u32,
     ) {
         let mut bytes = frame(Kind::Messages, 5, &body);
@@ -53,7 +53,7 @@ proptest! {
 }
 
 #[test]
-fn a_lying_length_is_refused_from_the_header_alone() {
+fn an_oversized_length_is_rejected_from_the_header_alone() {
     let mut bytes = frame(Kind::Messages, 0, b"");
     bytes[LENGTH_AT..CHECKSUM_AT].copy_from_slice(&u32::MAX.to_le_bytes());
     let error = decode(&mut BytesMut::from(&bytes[..]), 1000).expect_err("too long");
@@ -67,7 +67,7 @@ fn a_lying_length_is_refused_from_the_header_alone() {
 }
 
 #[test]
-fn another_protocol_is_named_as_such() {
+fn an_http_request_is_reported_as_not_a_frame() {
     let mut http = BytesMut::from(&b"GET / HTTP/1.1\r\nHost: nowhere\r\n\r\n"[..]);
     assert!(matches!(
         decode(&mut http, 1000),

@@ -18,7 +18,7 @@ fn member(id: u64, compression: Compression) -> Node {
 }
 
 fn connect(from: &Node, to: &PeerAddress) {
-    from.knows(2, to);
+    from.set_peer(2, to);
     from.wait_for_health(2, "connected", |health| health.connected);
 }
 
@@ -58,14 +58,14 @@ fn replicate_singly(from: &Node, to: &Node, payloads: impl Iterator<Item = Vec<u
 }
 
 fn reader_of(stream: TcpStream) -> (Channel, FrameReader) {
-    stream.set_read_timeout(Some(PATIENCE)).expect("set");
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("set");
     let channel = Channel::plain(stream);
     let reader = FrameReader::new(channel.clone(), BytesMut::new(), BODY_BYTES_MAX);
     (channel, reader)
 }
 
 #[test]
-fn single_documents_take_less_than_a_quarter() {
+fn single_documents_compress_to_less_than_a_quarter() {
     let [plain, compressed] = [Compression::Never, Compression::Always].map(|compression| {
         // The receiver's own setting does not matter.
         let (a, b) = (member(1, compression), member(2, Compression::Never));
@@ -83,7 +83,7 @@ fn single_documents_take_less_than_a_quarter() {
 }
 
 #[test]
-fn auto_compresses_on_a_distant_link() {
+fn auto_compresses_on_a_high_latency_link() {
     let (a, b) = (member(1, Compression::Auto), member(2, Compression::Auto));
     let link = links::Link::with_delay(&b.address, Duration::from_millis(2));
     connect(&a, &link.address);
@@ -123,7 +123,7 @@ fn a_new_connection_starts_a_new_stream() {
 fn an_older_acceptor_receives_uncompressed_appends() {
     let listener = bind("127.0.0.1:0").expect("a free port");
     let a = member(1, Compression::Always);
-    a.knows(
+    a.set_peer(
         2,
         &PeerAddress(listener.local_addr().expect("bound").to_string()),
     );
@@ -218,7 +218,7 @@ fn a_large_reply_is_compressed_if_both_ends_agree() {
         };
         handshake::send(&channel, Kind::Request, &request).expect("sent");
         assert_eq!(reader.next().expect("a reply").kind, expected);
-        let reply = peer_request(&Security::default(), &b.address, 1, &body, PATIENCE);
+        let reply = peer_request(&Security::default(), &b.address, 1, &body, TEST_TIMEOUT);
         assert!(reply.expect("answered") == reversed);
     }
 }

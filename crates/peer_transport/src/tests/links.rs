@@ -102,7 +102,7 @@ impl LinkState {
     }
 }
 
-fn patient() -> Limits {
+fn long_timeout_limits() -> Limits {
     Limits {
         unacknowledged_timeout: Duration::from_secs(60),
         ..Limits::default()
@@ -112,11 +112,11 @@ fn patient() -> Limits {
 /// The proxy stalls in the middle of the large message, so a heartbeat that arrives during the
 /// stall cannot have been queued behind that message.
 #[test]
-fn heartbeats_pass_a_message_of_48_mib() {
-    let (a, b) = (node_at("127.0.0.1:0", 1, 1, patient()), node(1, 2));
+fn heartbeats_overtake_an_append_of_48_mib() {
+    let (a, b) = (node_at("127.0.0.1:0", 1, 1, long_timeout_limits()), node(1, 2));
     let link = Link::to(&b.address);
     link.set(|state| state.allowed.store(1 << 20, Ordering::Release));
-    a.knows(2, &link.address);
+    a.set_peer(2, &link.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     a.transport.send(GROUP, vec![append(1, 2, 48 << 20)]);
     b.recorder
@@ -136,10 +136,10 @@ fn heartbeats_pass_a_message_of_48_mib() {
 }
 
 #[test]
-fn a_peer_that_stops_answering_is_seen_to_be_silent() {
-    let (a, b) = (node_at("127.0.0.1:0", 1, 1, patient()), node(1, 2));
+fn an_unresponsive_peer_is_reported_as_silent() {
+    let (a, b) = (node_at("127.0.0.1:0", 1, 1, long_timeout_limits()), node(1, 2));
     let link = Link::to(&b.address);
-    a.knows(2, &link.address);
+    a.set_peer(2, &link.address);
     a.wait_for_health(2, "both connections and an answer", |health| {
         let answered = health.round_trip.is_some() && health.last_heard.is_some();
         answered && health.state == PeerState::Connected
@@ -155,9 +155,9 @@ fn a_peer_that_stops_answering_is_seen_to_be_silent() {
 }
 
 #[test]
-fn a_ping_carries_the_payload_of_its_host() {
+fn a_ping_carries_the_payload_of_the_senders_handler() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     let ping = b
         .recorder
         .wait_for("a ping", |seen| seen.pings.first().cloned());
@@ -167,7 +167,7 @@ fn a_ping_carries_the_payload_of_its_host() {
 #[test]
 fn a_peer_that_is_gone_is_unreachable() {
     let (a, b) = (node(1, 1), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     drop(b);
     let health = a.wait_for_health(2, "gone", |health| health.state == PeerState::Unreachable);
@@ -187,15 +187,15 @@ fn stream_snapshot(from: &Node, chunks: SnapshotChunks) -> std::sync::mpsc::Rece
 }
 
 #[test]
-fn a_damaged_chunk_is_refused_and_named() {
+fn a_corrupt_chunk_is_refused_with_a_checksum_error() {
     let (a, b) = (node(1, 1), node(1, 2));
     let link = Link::to(&b.address);
-    a.knows(2, &link.address);
+    a.set_peer(2, &link.address);
     a.wait_for_health(2, "connected", |health| health.connected);
     link.set(|state| state.damaged.store(700_000, Ordering::Release));
     let chunks = std::iter::repeat_n(Ok(vec![5; 100_000]), 20);
     let told = stream_snapshot(&a, Box::new(chunks));
-    assert!(!told.recv_timeout(PATIENCE).expect("told"));
+    assert!(!told.recv_timeout(TEST_TIMEOUT).expect("told"));
     assert_eq!(b.recorder.seen.lock().snapshots_finished, 0);
     assert_eq!(
         b.recorder.seen.lock().snapshot.len(),
@@ -211,13 +211,13 @@ fn a_damaged_chunk_is_refused_and_named() {
 fn a_chunk_larger_than_the_window_follows_one_that_is_not_acknowledged() {
     let limits = Limits {
         snapshot_bytes_per_second: u64::MAX,
-        ..patient()
+        ..long_timeout_limits()
     };
     let (a, b) = (node_at("127.0.0.1:0", 1, 1, limits), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     let chunks = [1_000, 5 << 20].map(|bytes| Ok(vec![5; bytes]));
     let delivered = stream_snapshot(&a, Box::new(chunks.into_iter()));
-    assert!(delivered.recv_timeout(PATIENCE).expect("the transfer ends"));
+    assert!(delivered.recv_timeout(TEST_TIMEOUT).expect("the transfer ends"));
     assert_eq!(b.recorder.seen.lock().snapshot.len(), 1_000 + (5 << 20));
 }
 
@@ -225,10 +225,10 @@ fn a_chunk_larger_than_the_window_follows_one_that_is_not_acknowledged() {
 fn a_sender_stays_within_the_receivers_window() {
     let limits = Limits {
         snapshot_bytes_per_second: u64::MAX,
-        ..patient()
+        ..long_timeout_limits()
     };
     let (a, b) = (node_at("127.0.0.1:0", 1, 1, limits), node(1, 2));
-    a.knows(2, &b.address);
+    a.set_peer(2, &b.address);
     b.recorder.stall(true);
     let produced = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&produced);
@@ -245,7 +245,7 @@ fn a_sender_stays_within_the_receivers_window() {
     assert!(told.recv_timeout(Duration::from_millis(200)).is_err());
     assert_eq!(produced.load(Ordering::Acquire), 5);
     b.recorder.stall(false);
-    assert!(told.recv_timeout(PATIENCE).expect("told"));
+    assert!(told.recv_timeout(TEST_TIMEOUT).expect("told"));
     assert_eq!(produced.load(Ordering::Acquire), 64);
 }
 
@@ -253,7 +253,7 @@ fn a_sender_stays_within_the_receivers_window() {
 fn idle_connections_do_not_lock_a_member_out() {
     let limits = Limits {
         inbound_connections_max: 8,
-        connect_timeout: 2 * PATIENCE,
+        connect_timeout: 2 * TEST_TIMEOUT,
         ..Limits::default()
     };
     let crowded = node_at("127.0.0.1:0", 1, 2, limits);
@@ -270,6 +270,6 @@ fn idle_connections_do_not_lock_a_member_out() {
             .position(|stream| matches!(stream.peek(&mut [0]), Ok(0)))
     });
     let member = node(1, 1);
-    member.knows(2, &crowded.address);
+    member.set_peer(2, &crowded.address);
     member.wait_for_health(2, "the member connects", |health| health.connected);
 }

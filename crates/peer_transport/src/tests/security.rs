@@ -46,11 +46,11 @@ fn list_of(letters: &str) -> String {
     letters.chars().map(line).collect()
 }
 
-fn knowing(key_file: KeyFile) -> Security {
+fn with_key_file(key_file: KeyFile) -> Security {
     Security::new(None, Some(key_file)).expect("right")
 }
 
-fn encrypting(encryption: Encryption) -> Security {
+fn with_tls(encryption: Encryption) -> Security {
     Security::new(Some(encryption), None).expect("right")
 }
 
@@ -62,7 +62,7 @@ fn node_with(security: &Security, id: u64) -> Node {
 /// Returns the error with which `from` fails to connect to `to`, and asserts that the handler of
 /// `to` received nothing.
 fn refusal(from: &Node, to: &Node, id: u64) -> String {
-    from.knows(id, &to.address);
+    from.set_peer(id, &to.address);
     let health = from.wait_for_health(id, "an error", |health| health.last_error.is_some());
     assert!(!health.connected);
     let seen = to.recorder.seen.lock();
@@ -71,8 +71,8 @@ fn refusal(from: &Node, to: &Node, id: u64) -> String {
 }
 
 /// Checks that small and large messages, a snapshot, a join and a request all get through.
-fn talk(from: &Node, to: &Node, id: u64, security: &Security) {
-    from.knows(id, &to.address);
+fn assert_communicates(from: &Node, to: &Node, id: u64, security: &Security) {
+    from.set_peer(id, &to.address);
     from.wait_for_health(id, "connected", |health| health.connected);
     let own = from.transport.health();
     assert!(own[&NodeId(id)].last_error.is_none());
@@ -103,30 +103,30 @@ fn talk(from: &Node, to: &Node, id: u64, security: &Security) {
         Box::new(move |_| Ok(Box::new(chunks))),
         Box::new(move |delivered| tell.send(delivered).expect("awaited")),
     );
-    assert!(told.recv_timeout(PATIENCE).expect("told"));
+    assert!(told.recv_timeout(TEST_TIMEOUT).expect("told"));
     assert_eq!(to.recorder.seen.lock().snapshot.len(), 1_500_000);
 
-    let answer = peer_request(security, &to.address, 1, b"abc", PATIENCE);
+    let answer = peer_request(security, &to.address, 1, b"abc", TEST_TIMEOUT);
     assert_eq!(answer.expect("answered"), b"cba");
     let request = JoinRequest::fresh([5; 16], Vec::new());
     let reply = request_join(
         security,
         std::slice::from_ref(&to.address),
         &request,
-        PATIENCE,
+        TEST_TIMEOUT,
     );
     assert!(matches!(reply, Ok(JoinReply::Accepted { .. })));
 }
 
 #[test]
-fn members_with_one_secret_hear_each_other_and_nobody_else() {
+fn only_members_with_the_same_key_file_can_connect() {
     let files = Files::new();
-    let security = knowing(files.secrets("a"));
+    let security = with_key_file(files.secrets("a"));
     let (one, two) = (node_with(&security, 1), node_with(&security, 2));
-    talk(&one, &two, 2, &security);
+    assert_communicates(&one, &two, 2, &security);
 
     let three = node_with(&security, 3);
-    let other = node_with(&knowing(files.secrets("b")), 1);
+    let other = node_with(&with_key_file(files.secrets("b")), 1);
     assert_eq!(
         refusal(&other, &three, 3),
         "keyfile authentication failed: the keys do not match (--key-file)"
@@ -137,7 +137,7 @@ fn members_with_one_secret_hear_each_other_and_nobody_else() {
         refused.contains("requires keyfile authentication"),
         "{refused}"
     );
-    let asked = peer_request(&Security::default(), &three.address, 1, b"abc", PATIENCE);
+    let asked = peer_request(&Security::default(), &three.address, 1, b"abc", TEST_TIMEOUT);
     let refused = asked.expect_err("refused").to_string();
     assert!(
         refused.contains("requires keyfile authentication"),
@@ -159,14 +159,14 @@ fn members_with_one_secret_hear_each_other_and_nobody_else() {
 }
 
 #[test]
-fn the_door_closes_with_the_last_key_file() {
+fn enforcing_keyfile_authentication_closes_unauthenticated_connections() {
     let files = Files::new();
-    let security = knowing(files.secrets("a"));
+    let security = with_key_file(files.secrets("a"));
     let with = node_with(&security, 1);
     let without = node(1, 2);
     with.transport.demand_proof(false);
-    with.knows(2, &without.address);
-    without.knows(1, &with.address);
+    with.set_peer(2, &without.address);
+    without.set_peer(1, &with.address);
     with.wait_for_health(2, "connected", |health| health.connected);
     without.wait_for_health(1, "connected", |health| health.connected);
     // Existing unauthenticated connections are closed, in both directions.
@@ -179,9 +179,9 @@ fn the_door_closes_with_the_last_key_file() {
     assert!(!health.connected);
     // A wrong secret is refused even while keyfile authentication is not enforced.
     with.transport.demand_proof(false);
-    let other = node_with(&knowing(files.secrets("b")), 3);
+    let other = node_with(&with_key_file(files.secrets("b")), 3);
     other.transport.demand_proof(false);
-    other.knows(1, &with.address);
+    other.set_peer(1, &with.address);
     let health = other.wait_for_health(1, "an error", |health| health.last_error.is_some());
     assert!(
         health
@@ -191,19 +191,19 @@ fn the_door_closes_with_the_last_key_file() {
 }
 
 #[test]
-fn a_secret_is_replaced_while_members_talk() {
+fn a_key_is_rotated_without_downtime() {
     let files = Files::new();
     let [first, second] = ["one", "two"].map(|name| {
         let path = files.write(name, &list_of("a"));
         (
-            knowing(KeyFile::load(&path, Arc::new(|_| ())).expect("right")),
+            with_key_file(KeyFile::load(&path, Arc::new(|_| ())).expect("right")),
             name,
         )
     });
     let (one, two) = (node_with(&first.0, 1), node_with(&second.0, 2));
     let asks = |expected: bool| {
         for (security, address) in [(&first.0, &two.address), (&second.0, &one.address)] {
-            let answer = peer_request(security, address, 1, b"abc", PATIENCE);
+            let answer = peer_request(security, address, 1, b"abc", TEST_TIMEOUT);
             assert_eq!(answer.is_ok(), expected, "{answer:?}");
         }
     };
@@ -216,19 +216,19 @@ fn a_secret_is_replaced_while_members_talk() {
 }
 
 #[test]
-fn members_encrypt_when_both_can_and_refuse_who_is_no_member() {
+fn members_use_tls_when_both_support_it_and_refuse_non_members() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
-    let of = |owner, is_required| encrypting(files.certificate(&authority, owner, is_required));
+    let of = |owner, is_required| with_tls(files.certificate(&authority, owner, is_required));
     let required = of("CN=a,O=members", true);
     let allowed = of("CN=b,O=members", false);
     let (one, two) = (node_with(&required, 1), node_with(&allowed, 2));
-    talk(&one, &two, 2, &required);
+    assert_communicates(&one, &two, 2, &required);
 
     // A member that only allows TLS accepts plaintext, and falls back to it when dialing.
     let plain = node(1, 1);
-    talk(&plain, &node_with(&allowed, 3), 3, &Security::default());
+    assert_communicates(&plain, &node_with(&allowed, 3), 3, &Security::default());
     let plain_two = node(1, 2);
-    talk(&node_with(&allowed, 1), &plain_two, 2, &allowed);
+    assert_communicates(&node_with(&allowed, 1), &plain_two, 2, &allowed);
 
     let three = node_with(&required, 3);
     let refused = refusal(&plain, &three, 3);
@@ -243,14 +243,14 @@ fn members_encrypt_when_both_can_and_refuse_who_is_no_member() {
         "{refused}"
     );
     let another = Authority::new("another");
-    let foreign = encrypting(files.certificate(&another, "CN=c,O=members", false));
+    let foreign = with_tls(files.certificate(&another, "CN=c,O=members", false));
     let refused = refusal(&node_with(&foreign, 1), &three, 3);
     assert!(refused.contains("not signed by a trusted CA"), "{refused}");
     assert!(three.recorder.seen.lock().disconnected.is_empty());
 }
 
 #[test]
-fn certificates_that_tell_nobody_apart_need_a_secret() {
+fn a_certificate_without_o_ou_or_dc_requires_a_key_file() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
     let encryption = files.certificate(&authority, "CN=a", true);
     let error = Security::new(Some(encryption.clone()), None).expect_err("refused");
@@ -259,7 +259,7 @@ fn certificates_that_tell_nobody_apart_need_a_secret() {
         "{error}"
     );
     let both = Security::new(Some(encryption), Some(files.secrets("a"))).expect("told by it");
-    talk(&node_with(&both, 1), &node_with(&both, 2), 2, &both);
+    assert_communicates(&node_with(&both, 1), &node_with(&both, 2), 2, &both);
 }
 
 /// Mocks a version without TLS or keyfile authentication: it answers `Hello`, and closes the
@@ -297,13 +297,13 @@ fn older_version(id: u64) -> PeerAddress {
 }
 
 #[test]
-fn older_versions_are_spoken_to_until_more_is_demanded() {
+fn older_versions_are_accepted_until_keyfile_authentication_is_enforced() {
     let (files, authority) = (Files::new(), Authority::new("ca"));
     let encryption = files.certificate(&authority, "CN=a,O=members", false);
     let security = Security::new(Some(encryption), Some(files.secrets("a"))).expect("right");
     let newer = node_with(&security, 1);
     newer.transport.demand_proof(false);
-    newer.knows(2, &older_version(2));
+    newer.set_peer(2, &older_version(2));
     let health = newer.wait_for_health(2, "connected", |health| health.connected);
     assert_eq!(health.feature_level, Some(1));
     newer.transport.demand_proof(true);

@@ -37,7 +37,7 @@ impl Files {
         let config = client.expect("valid").config();
         let mut client = Session::dial(config, "localhost").expect("a host");
         let mut server = Session::accept(server.current().clients.clone()).expect("configured");
-        introduce(&mut client, &mut server)?;
+        handshake(&mut client, &mut server)?;
         Ok(server.peer())
     }
 }
@@ -106,7 +106,7 @@ fn a_version_1_certificate_can_be_presented_but_not_verified() {
 }
 
 #[test]
-fn unsupported_algorithms_get_the_cause_and_the_remedy() {
+fn unsupported_algorithms_are_reported_with_cause_and_remedy() {
     let files = Files::new();
     for (own, authorities, cause) in [
         (

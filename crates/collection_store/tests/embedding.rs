@@ -190,7 +190,11 @@ fn it_works_inside_tokio_runtimes() -> Result<()> {
         });
     }
     drop(sender);
-    (0..2).try_for_each(|_| receiver.recv_timeout(2 * TEST_TIMEOUT).expect("no deadlock"))
+    (0..2).try_for_each(|_| {
+        receiver
+            .recv_timeout(2 * TEST_TIMEOUT)
+            .expect("no deadlock")
+    })
 }
 
 /// Wraps `innermost` in `depth` levels. Avoids `doc!`, which would copy the nested value

@@ -184,7 +184,11 @@ fn a_proposal_and_connections_that_are_reset() {
         resets: 2,
         ..Budget::default()
     });
-    exhaust("a proposal and reset connections", world, faults_on_any_node());
+    exhaust(
+        "a proposal and reset connections",
+        world,
+        faults_on_any_node(),
+    );
 }
 
 #[test]
@@ -242,7 +246,11 @@ fn two_proposals_a_change_of_leader_a_crash_and_a_partition() {
         lags: 1,
         ..Budget::default()
     });
-    explore("two proposals, two leaders, a crash", world, faults_on_any_node());
+    explore(
+        "two proposals, two leaders, a crash",
+        world,
+        faults_on_any_node(),
+    );
 }
 
 /// The scenario of Figure 8 of the Raft paper, starting with logs that already conflict at index 2.

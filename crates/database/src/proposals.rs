@@ -184,7 +184,8 @@ pub(crate) async fn propose_blocked(
             // wait in the node's core. Wait here, and then evaluate it again.
             Attempt::Blocked(Some((holder, documents))) => {
                 let left = context.and_then(OperationContext::remaining);
-                let timeout = left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD));
+                let timeout =
+                    left.map_or(LOCK_RECHECK_PERIOD, |left| left.min(LOCK_RECHECK_PERIOD));
                 waiter.wait(database, holder, documents, timeout).await;
             }
         }

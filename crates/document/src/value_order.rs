@@ -64,7 +64,8 @@ impl ValueOrder {
         sought: RawBsonRef<'_>,
     ) -> Option<usize> {
         let sought = self.collate(sought);
-        values.position(|value| order::compare(self.collate(value).as_ref(), sought.as_ref()).is_eq())
+        values
+            .position(|value| order::compare(self.collate(value).as_ref(), sought.as_ref()).is_eq())
     }
 
     /// Sorts values; the sort is stable.

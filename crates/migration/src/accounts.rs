@@ -213,7 +213,10 @@ fn held_roles(document: &RawDocument) -> Vec<String> {
 }
 
 /// Extends `names` with the roles that inherit from any of them, directly or indirectly.
-fn with_inheriting_roles(roles: &[RawDocumentBuf], mut names: BTreeSet<String>) -> BTreeSet<String> {
+fn with_inheriting_roles(
+    roles: &[RawDocumentBuf],
+    mut names: BTreeSet<String>,
+) -> BTreeSet<String> {
     loop {
         let count = names.len();
         for role in roles {

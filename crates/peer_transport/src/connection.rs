@@ -194,7 +194,11 @@ impl Channel {
 
     /// Appends the plaintext of `wire` to `buffer`. A TLS record yields its plaintext only once it
     /// is complete.
-    fn append_plaintext(&self, mut wire: &[u8], buffer: &mut BytesMut) -> Result<(), ConnectionError> {
+    fn append_plaintext(
+        &self,
+        mut wire: &[u8],
+        buffer: &mut BytesMut,
+    ) -> Result<(), ConnectionError> {
         let Some(session) = &self.0.session else {
             buffer.extend_from_slice(wire);
             return Ok(());

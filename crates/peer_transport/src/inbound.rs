@@ -196,7 +196,11 @@ fn answer_ping(channel: &Channel, ping: &Frame) -> Result<(), ConnectionError> {
     Ok(channel.write_all(&buffer)?)
 }
 
-fn check_sender_and_receiver(envelopes: &[Envelope], peer: NodeId, here: NodeId) -> Result<(), FrameError> {
+fn check_sender_and_receiver(
+    envelopes: &[Envelope],
+    peer: NodeId,
+    here: NodeId,
+) -> Result<(), FrameError> {
     match envelopes
         .iter()
         .find(|envelope| envelope.from != peer || envelope.to != here)

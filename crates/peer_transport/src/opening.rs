@@ -137,7 +137,11 @@ fn dial_tls(
 }
 
 /// Runs the TLS handshake, on either end. No other thread uses the socket during the handshake.
-fn tls_handshake(mut session: Session, stream: TcpStream, deadline: Instant) -> Result<Opened, Failed> {
+fn tls_handshake(
+    mut session: Session,
+    stream: TcpStream,
+    deadline: Instant,
+) -> Result<Opened, Failed> {
     let mut early = BytesMut::new();
     let mut has_answered = false;
     loop {
@@ -156,7 +160,9 @@ fn tls_handshake(mut session: Session, stream: TcpStream, deadline: Instant) -> 
             Ok(0) if !has_answered => return Err(Failed::Unanswered),
             Ok(0) => return Err(ConnectionError::Closed.into()),
             Ok(_) => has_answered = true,
-            Err(error) if !has_answered && is_closed_by_peer(&error) => return Err(Failed::Unanswered),
+            Err(error) if !has_answered && is_closed_by_peer(&error) => {
+                return Err(Failed::Unanswered);
+            }
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 // Send the TLS alert.
                 let mut wire = Vec::new();

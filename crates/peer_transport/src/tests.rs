@@ -636,7 +636,8 @@ fn joining_follows_a_redirect_and_skips_unreachable_members() {
     let request = JoinRequest::fresh([5; 16], b"addresses".to_vec());
     let nobody = loopback_ports::reserve_address();
     let addresses = [PeerAddress(nobody), follower.address.clone()];
-    let reply = request_join(&Security::default(), &addresses, &request, TEST_TIMEOUT).expect("joins");
+    let reply =
+        request_join(&Security::default(), &addresses, &request, TEST_TIMEOUT).expect("joins");
     let expected = JoinReply::Accepted {
         cluster_id: [1; 16],
         node_id: NodeId(9),

@@ -15,7 +15,7 @@ use state_machine::limits::{DOCUMENT_BYTES_MAX, KEY_BYTES_MAX};
 use state_machine::{ReadableState, keyspace};
 
 use crate::error::QueryError;
-use crate::find::{PlannedFind, with_default_collation, parse_find};
+use crate::find::{PlannedFind, parse_find, with_default_collation};
 use crate::find_entry::find;
 use crate::interrupt::Interrupt;
 use crate::plan::bounds::{self, KeyRange};

@@ -24,9 +24,11 @@ pub(crate) fn run(
     let provider = provider(interrupt, request.kind)?;
     interrupt.planned(&|| PlanSummary::Search(request.kind));
     let output = provider.search(state, namespace, request, interrupt);
-    let SearchOutput { rows, meta } = output.map_err(|error| to_stage_error(input_failure, error))?;
+    let SearchOutput { rows, meta } =
+        output.map_err(|error| to_stage_error(input_failure, error))?;
     let input_failure = Arc::clone(input_failure);
-    let rows = Box::new(rows.map(move |row| row.map_err(|error| to_stage_error(&input_failure, error))));
+    let rows =
+        Box::new(rows.map(move |row| row.map_err(|error| to_stage_error(&input_failure, error))));
     Ok(SearchResults { rows, meta })
 }
 

@@ -16,7 +16,8 @@ use super::{
     Outcome, abort_quietly, aborted, committed, latest_on_leader, no_such, too_old, write_conflict,
 };
 use crate::proposals::{
-    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure, unexpected,
+    LOCK_RECHECK_PERIOD, OVERLOAD_PERIOD, OVERLOAD_TIMEOUT, Proposal, apply_backpressure,
+    unexpected,
 };
 use crate::{
     Database, Error, ErrorKind, OperationContext, Resource, Retry, cluster_time, read_point,
@@ -276,7 +277,11 @@ mod tests {
 
     #[test]
     fn only_an_uninterrupted_leader_reports_that_a_transaction_did_not_commit() {
-        let refused = |latest, has_led| recorded_outcome(latest, 7, has_led).err().map(|it| it.to_string());
+        let refused = |latest, has_led| {
+            recorded_outcome(latest, 7, has_led)
+                .err()
+                .map(|it| it.to_string())
+        };
         for (latest, has_led, expected) in [
             (Some((7, true)), true, None),
             (Some((7, true)), false, None),

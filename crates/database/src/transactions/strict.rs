@@ -78,7 +78,9 @@ impl Reads {
         }
         wait_applied_as_leader(database, log_end).await?;
         while self.checked < log_end && !self.reads.places.is_empty() {
-            let batch = database.node.changes_after(self.checked, VALIDATION_BATCH_BYTES);
+            let batch = database
+                .node
+                .changes_after(self.checked, VALIDATION_BATCH_BYTES);
             // If the history no longer reaches back that far, the reads cannot be validated, so
             // report a conflict.
             let batch = batch.map_err(|_| write_conflict())?;

@@ -132,7 +132,9 @@ async fn run_steps(
                 planner.give_up(&error.into());
                 return Ok(planner.outcome());
             }
-            Err(failure) if anything_applied => return Err(after_partial_write(failure, at_most_once)),
+            Err(failure) if anything_applied => {
+                return Err(after_partial_write(failure, at_most_once));
+            }
             Err(failure) => return Err(failure),
         }
     }

@@ -249,7 +249,8 @@ impl TextRules {
         }
         path.push('.');
         let next = self.weights.range::<String, _>(&*path..).next();
-        let has_indexed_descendant = next.is_some_and(|(named, _)| named.starts_with(path.as_str()));
+        let has_indexed_descendant =
+            next.is_some_and(|(named, _)| named.starts_with(path.as_str()));
         path.pop();
         has_indexed_descendant
     }

@@ -376,7 +376,9 @@ pub(super) fn open_all<D: Disk>(
     }
     if let Some((last, before)) = segments.make_contiguous().split_last_mut() {
         last.recover(durable)?;
-        before.iter_mut().try_for_each(Segment::scan_block_headers)?;
+        before
+            .iter_mut()
+            .try_for_each(Segment::scan_block_headers)?;
     }
     // Segments before a gap are left from an unfinished backfill or a failed deletion.
     let gap = (1..segments.len()).rfind(|at| segments[at - 1].until() != segments[*at].since());

@@ -89,7 +89,9 @@ impl EntryWaiters {
             self.suspense_ticks = self.suspense_ticks.saturating_add(ticks);
         }
         self.led = leads;
-        if self.suspense_ticks < DEPOSED_WAIT_TICKS_MAX + DEPOSED_WAIT_ROUND_TRIPS * round_trip_ticks {
+        if self.suspense_ticks
+            < DEPOSED_WAIT_TICKS_MAX + DEPOSED_WAIT_ROUND_TRIPS * round_trip_ticks
+        {
             return Vec::new();
         }
         self.give_up()

@@ -444,7 +444,12 @@ impl Core {
     }
 
     /// Passes the waiter of a joint consensus change on to the final membership entry.
-    pub(super) fn forward_joint_waiter(&mut self, entry: &Entry, waiter: Waiter, out: &mut Outputs) -> Waiter {
+    pub(super) fn forward_joint_waiter(
+        &mut self,
+        entry: &Entry,
+        waiter: Waiter,
+        out: &mut Outputs,
+    ) -> Waiter {
         let EntryKind::Membership(membership) = &entry.kind else {
             return waiter;
         };

@@ -130,7 +130,9 @@ mod tests {
     fn large_rounds_are_an_interval_apart_unless_all_writers_are_waiting() {
         let mut rounds = Rounds::default();
         rounds.begin(SMALL_ROUND_MAX + 8, ms(10));
-        let hold = rounds.hold(SMALL_ROUND_MAX, false, ms(11)).expect("others may come");
+        let hold = rounds
+            .hold(SMALL_ROUND_MAX, false, ms(11))
+            .expect("others may come");
         assert_eq!((hold.time, hold.until_more), (INTERVAL - ms(1), 8));
         assert_eq!(rounds.hold(SMALL_ROUND_MAX + 8, false, ms(11)), None);
     }
@@ -156,7 +158,10 @@ mod tests {
         for _ in 0..100 {
             rounds.waited_for_processor(CONTENTION_DELAY / 10);
         }
-        assert_eq!((time(&rounds), rounds.has_cpu_contention()), (INTERVAL, false));
+        assert_eq!(
+            (time(&rounds), rounds.has_cpu_contention()),
+            (INTERVAL, false)
+        );
     }
 
     #[test]

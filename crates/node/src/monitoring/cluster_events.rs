@@ -268,7 +268,13 @@ impl ClusterEvents {
         }
     }
 
-    fn note_unreachable(&mut self, status: &NodeStatus, id: NodeId, health: &PeerHealth, now: Duration) {
+    fn note_unreachable(
+        &mut self,
+        status: &NodeStatus,
+        id: NodeId,
+        health: &PeerHealth,
+        now: Duration,
+    ) {
         if !self.met.contains(&id) || self.lost.contains_key(&id) {
             return;
         }

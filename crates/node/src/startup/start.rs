@@ -169,7 +169,11 @@ fn start_transport<D: Disk>(
 
 /// Makes the transport enforce keyfile authentication while the membership shows that every other
 /// member has a key file, and logs when that changes.
-fn enforce_key_file_once_all_have_one(node: &Node, transport: Weak<Transport>, config: &NodeConfig) {
+fn enforce_key_file_once_all_have_one(
+    node: &Node,
+    transport: Weak<Transport>,
+    config: &NodeConfig,
+) {
     if !config.security.has_key_file() {
         return;
     }

@@ -256,8 +256,8 @@ impl<D: Disk> ApplyWorker<D> {
                     self.feature_floor.raise_for_tables();
                 }
                 let applying = panics::catch(|| self.machine.apply(index, term, &payload));
-                let reply =
-                    applying.unwrap_or_else(|panic| panic_with_entry(position, &payload, &panic))?;
+                let reply = applying
+                    .unwrap_or_else(|panic| panic_with_entry(position, &payload, &panic))?;
                 if let Some(changed) = self.machine.take_written() {
                     let changes_collections = !changed.collections.is_empty();
                     written.push((position.index, changed));

@@ -254,7 +254,11 @@ mod tests {
     }
 
     /// Advances by `minutes`, and returns the cut-off of the last proposed expiry.
-    fn watch(house: &mut Housekeeping<ManualClock>, hands: &ManualClock, minutes: u64) -> Option<i64> {
+    fn watch(
+        house: &mut Housekeeping<ManualClock>,
+        hands: &ManualClock,
+        minutes: u64,
+    ) -> Option<i64> {
         let mut last = None;
         for _ in 0..minutes {
             hands.pass(Duration::from_secs(60));

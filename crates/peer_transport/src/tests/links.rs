@@ -113,7 +113,10 @@ fn long_timeout_limits() -> Limits {
 /// stall cannot have been queued behind that message.
 #[test]
 fn heartbeats_overtake_an_append_of_48_mib() {
-    let (a, b) = (node_at("127.0.0.1:0", 1, 1, long_timeout_limits()), node(1, 2));
+    let (a, b) = (
+        node_at("127.0.0.1:0", 1, 1, long_timeout_limits()),
+        node(1, 2),
+    );
     let link = Link::to(&b.address);
     link.set(|state| state.allowed.store(1 << 20, Ordering::Release));
     a.set_peer(2, &link.address);
@@ -137,7 +140,10 @@ fn heartbeats_overtake_an_append_of_48_mib() {
 
 #[test]
 fn an_unresponsive_peer_is_reported_as_silent() {
-    let (a, b) = (node_at("127.0.0.1:0", 1, 1, long_timeout_limits()), node(1, 2));
+    let (a, b) = (
+        node_at("127.0.0.1:0", 1, 1, long_timeout_limits()),
+        node(1, 2),
+    );
     let link = Link::to(&b.address);
     a.set_peer(2, &link.address);
     a.wait_for_health(2, "both connections and an answer", |health| {
@@ -217,7 +223,11 @@ fn a_chunk_larger_than_the_window_follows_one_that_is_not_acknowledged() {
     a.set_peer(2, &b.address);
     let chunks = [1_000, 5 << 20].map(|bytes| Ok(vec![5; bytes]));
     let delivered = stream_snapshot(&a, Box::new(chunks.into_iter()));
-    assert!(delivered.recv_timeout(TEST_TIMEOUT).expect("the transfer ends"));
+    assert!(
+        delivered
+            .recv_timeout(TEST_TIMEOUT)
+            .expect("the transfer ends")
+    );
     assert_eq!(b.recorder.seen.lock().snapshot.len(), 1_000 + (5 << 20));
 }
 

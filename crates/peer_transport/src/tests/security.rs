@@ -137,7 +137,13 @@ fn only_members_with_the_same_key_file_can_connect() {
         refused.contains("requires keyfile authentication"),
         "{refused}"
     );
-    let asked = peer_request(&Security::default(), &three.address, 1, b"abc", TEST_TIMEOUT);
+    let asked = peer_request(
+        &Security::default(),
+        &three.address,
+        1,
+        b"abc",
+        TEST_TIMEOUT,
+    );
     let refused = asked.expect_err("refused").to_string();
     assert!(
         refused.contains("requires keyfile authentication"),

@@ -87,7 +87,10 @@ impl KeyCheck {
             let (before, rest) = key.split_at_checked(start)?;
             let field = &rest[..key_encoding::skip(rest, *direction)?];
             start += field.len();
-            let Some(ranges) = ranges.as_ref().filter(|ranges| !any_contains(ranges, field)) else {
+            let Some(ranges) = ranges
+                .as_ref()
+                .filter(|ranges| !any_contains(ranges, field))
+            else {
                 continue;
             };
             let (lower, higher) = ranges.split_at(count_before(ranges, field));
@@ -118,7 +121,10 @@ impl KeyCheck {
                 return true; // undecodable; the filter will test the document
             };
             let (field, rest) = key.split_at(length);
-            if !ranges.as_ref().is_none_or(|ranges| any_contains(ranges, field)) {
+            if !ranges
+                .as_ref()
+                .is_none_or(|ranges| any_contains(ranges, field))
+            {
                 return false;
             }
             key = rest;

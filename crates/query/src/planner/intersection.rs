@@ -61,7 +61,10 @@ fn is_in_id_order(scan: &IndexScan) -> bool {
         && matches!(scan.ranges[..], [KeyRange::Span(..)])
 }
 
-fn is_cheaper_than_first_scan(state: &dyn ReadableState, scan: &IntersectionScan) -> Result<bool, QueryError> {
+fn is_cheaper_than_first_scan(
+    state: &dyn ReadableState,
+    scan: &IntersectionScan,
+) -> Result<bool, QueryError> {
     let mut trial = Intersection::new(scan.clone());
     let mut found = 0;
     while trial.keys < TRIED_KEYS_MAX {

@@ -81,7 +81,9 @@ fn scan(
     let mut all = Vec::with_capacity(index.fields.len());
     for (position, (field, _)) in index.fields.iter().enumerate() {
         all.push(match position.cmp(&text.terms_at()) {
-            Ordering::Less => prefix_field_bounds(index, conjunction, field.as_str()).ok_or_else(no_plan)?,
+            Ordering::Less => {
+                prefix_field_bounds(index, conjunction, field.as_str()).ok_or_else(no_plan)?
+            }
             Ordering::Equal => terms.iter().cloned().map(Interval::point).collect(),
             Ordering::Greater => bounds::everything(),
         });
@@ -90,7 +92,11 @@ fn scan(
 }
 
 /// The equality bounds of a prefix field of the text index.
-fn prefix_field_bounds(index: &IndexEntry, conjunction: &Conjunction<'_>, field: &str) -> Option<Vec<Interval>> {
+fn prefix_field_bounds(
+    index: &IndexEntry,
+    conjunction: &Conjunction<'_>,
+    field: &str,
+) -> Option<Vec<Interval>> {
     let is_given = |bounds: &&PathBounds<'_>| {
         bounds.path == field
             && bounds::are_points(&bounds.intervals)

@@ -136,7 +136,9 @@ impl PendingChanges {
         }
         let still_matches = |id: &&Id| match self.changed.get(*id) {
             _ if self.deleted.contains(*id) => false,
-            Some(keys) if !is_independent => are_all && points.iter().all(|point| holds(keys, point)),
+            Some(keys) if !is_independent => {
+                are_all && points.iter().all(|point| holds(keys, point))
+            }
             _ => true,
         };
         let mut matching = question.found.iter().filter(still_matches).cloned();
@@ -228,7 +230,9 @@ impl PendingChanges {
                 let own = match value {
                     Value::Unchanged => keys_of(document, path, collation),
                     Value::In(new) => keys_of(new, path, collation),
-                    Value::Is(value) => keys_of(&wrap_value(value), &wrapped_value_path(), collation),
+                    Value::Is(value) => {
+                        keys_of(&wrap_value(value), &wrapped_value_path(), collation)
+                    }
                     Value::Any => None,
                 };
                 held.hold(&own, id);
@@ -271,7 +275,8 @@ impl PendingChanges {
         let Some(fields) = &self.fields else {
             return false;
         };
-        let looks_elsewhere = || !question.is_sorted && !may_read_any(question.filter_document, fields);
+        let looks_elsewhere =
+            || !question.is_sorted && !may_read_any(question.filter_document, fields);
         self.inserted.is_empty() && (fields.is_empty() || looks_elsewhere())
     }
 

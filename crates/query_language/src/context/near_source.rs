@@ -46,7 +46,10 @@ impl Context {
     }
 
     /// The context after a stage; `preserves` returns whether the stage leaves a path unchanged.
-    pub(crate) fn with_near_source_after_stage(mut self, preserves: impl Fn(&str) -> bool) -> Context {
+    pub(crate) fn with_near_source_after_stage(
+        mut self,
+        preserves: impl Fn(&str) -> bool,
+    ) -> Context {
         if matches!(&self.near_source, NearSource::Of(near) if !preserves(near.path().as_str())) {
             self.near_source = NearSource::Changed;
         }

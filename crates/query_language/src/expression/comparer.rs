@@ -58,7 +58,9 @@ impl Comparer {
         }
         let may_be_few = matches!(name, "$in" | "$indexOfArray") && order.is_of_bytes();
         let set = |operand: &Expression| match operand.as_fixed_value()? {
-            RawBsonRef::Array(array) if may_be_few && raw::members(array).nth(LINEAR_SEARCH_MEMBERS_MAX).is_none() => {
+            RawBsonRef::Array(array)
+                if may_be_few && raw::members(array).nth(LINEAR_SEARCH_MEMBERS_MAX).is_none() =>
+            {
                 None
             }
             RawBsonRef::Array(array) => Some(ValueSet::new(array, &order)),

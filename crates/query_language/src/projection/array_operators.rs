@@ -95,7 +95,8 @@ impl ArrayOperator {
             }
             ArrayOperator::Positional => out.copy(element),
             ArrayOperator::ElementMatch(filter) => {
-                let found = raw::members(array).find(|member| filter.matches(&wrap_member(*member)));
+                let found =
+                    raw::members(array).find(|member| filter.matches(&wrap_member(*member)));
                 if let Some(member) = found {
                     let begun = out.begin_array(element.name);
                     out.append("0", member);

@@ -157,7 +157,9 @@ pub(super) fn may_overdraw(share_bytes: usize) -> bool {
 pub(super) fn overdraw(share_bytes: usize) -> Result<(), DocumentError> {
     let waits_at = CURRENT.with_borrow(|current| match current {
         Some(account) if account.may_overdraw(share_bytes) => Ok(None),
-        Some(account) if account.permit.is_some() => Err(overdraft_limit_exceeded(account.bytes_max())),
+        Some(account) if account.permit.is_some() => {
+            Err(overdraft_limit_exceeded(account.bytes_max()))
+        }
         Some(account) => Ok(Some(Arc::clone(&account.overdraft))),
         None => Ok(None),
     })?;

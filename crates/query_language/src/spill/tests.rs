@@ -169,7 +169,10 @@ fn check_spilled_results(
     prop_assert_eq!(&run(stages, &spilling, documents), &in_memory);
     prop_assert_eq!(lent.records(), 0);
     let runs = lent.runs();
-    prop_assert_eq!(run_on_borrowed_input(stages, &spilling, documents), in_memory);
+    prop_assert_eq!(
+        run_on_borrowed_input(stages, &spilling, documents),
+        in_memory
+    );
     prop_assert_eq!(lent.records(), 0);
     Ok(runs)
 }

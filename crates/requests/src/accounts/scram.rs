@@ -131,8 +131,8 @@ impl Exchange {
         let mut ours = [0; NONCE_BYTES];
         random(&mut ours);
         let nonce = format!("{theirs}{}", BASE64.encode(ours));
-        let credentials =
-            credentials.unwrap_or_else(|| Credentials::mock_for_unknown_user(mechanism, &user, secret));
+        let credentials = credentials
+            .unwrap_or_else(|| Credentials::mock_for_unknown_user(mechanism, &user, secret));
         let answer = format!(
             "r={nonce},s={},i={}",
             BASE64.encode(&credentials.salt),

@@ -147,7 +147,11 @@ fn answer(cluster: &str, own: &MemberStatus) -> Result<Vec<u8>, String> {
 
 /// Decodes a status response and merges it with the `recorded` status. Fails if the response is
 /// malformed or from another cluster.
-fn decode_response(recorded: &MemberStatus, answer: &[u8], cluster: &str) -> Result<MemberStatus, String> {
+fn decode_response(
+    recorded: &MemberStatus,
+    answer: &[u8],
+    cluster: &str,
+) -> Result<MemberStatus, String> {
     let malformed = |_| "malformed response".to_owned();
     let answer = Document::from_reader(answer).map_err(malformed)?;
     let theirs = answer.get_str("cluster_id").unwrap_or_default();

@@ -144,5 +144,6 @@ impl MemberStatus {
     }
 
     /// The fields that the requesting member fills in; a response omits them.
-    pub(crate) const REQUESTER_FIELDS: [&str; 4] = ["reachable", "lag_entries", "lag_seconds", "error"];
+    pub(crate) const REQUESTER_FIELDS: [&str; 4] =
+        ["reachable", "lag_entries", "lag_seconds", "error"];
 }

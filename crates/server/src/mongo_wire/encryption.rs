@@ -229,7 +229,10 @@ struct Told {
 impl Refusals {
     pub(crate) fn tell(&self, notices: &Notices, peer: SocketAddr, reason: &str) {
         let mut told = self.0.lock();
-        if told.at.is_some_and(|at| at.elapsed() < REFUSAL_LOG_INTERVAL) {
+        if told
+            .at
+            .is_some_and(|at| at.elapsed() < REFUSAL_LOG_INTERVAL)
+        {
             told.untold += 1;
             return;
         }

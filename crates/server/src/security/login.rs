@@ -72,7 +72,8 @@ impl Logins {
         let mut strangers = self.strangers.lock();
         let all: usize = strangers.values().sum();
         let own = strangers.entry(address).or_default();
-        let is_admitted = *own < (connections_max / UNAUTHENTICATED_SHARE_DIVISOR).max(UNAUTHENTICATED_LIMIT_MIN)
+        let is_admitted = *own
+            < (connections_max / UNAUTHENTICATED_SHARE_DIVISOR).max(UNAUTHENTICATED_LIMIT_MIN)
             && all < (connections_max / 2).max(UNAUTHENTICATED_LIMIT_MIN);
         match is_admitted {
             true => *own += 1,
@@ -350,7 +351,10 @@ pub(crate) fn release(subject: Subject<'_>) {
 
 /// Completes a successful authentication.
 pub(crate) fn succeed(subject: Subject<'_>, login: Arc<Login>) {
-    subject.security.logins.reset_failures(subject.identity.peer.ip());
+    subject
+        .security
+        .logins
+        .reset_failures(subject.identity.peer.ip());
     let name = login.name.to_string();
     subject.identity.log_in(login);
     release(subject);

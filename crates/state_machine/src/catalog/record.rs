@@ -8,7 +8,7 @@ use std::sync::Arc;
 use document::text::StopWords;
 use storage_engine::{Engine, StorageFault};
 
-use super::spec::{parse_fields, dbref_path};
+use super::spec::{dbref_path, parse_fields};
 use super::{
     ArrayPaths, Attachment, Catalog, CollectionCounts, CollectionEntry, CountersCell, IndexEntry,
     IndexKind, IndexState, Layout, Namespace, PartialFilter, Rules, SearchIndexEntry, Shadow,

@@ -101,9 +101,15 @@ pub(super) fn is_known_option(name: &str) -> bool {
         "dropDups",
         "ns",
     ];
-    [PLAIN, FORMAT_2_OPTIONS, UNSUPPORTED, text::OPTIONS, geo::OPTIONS]
-        .iter()
-        .any(|names| names.contains(&name))
+    [
+        PLAIN,
+        FORMAT_2_OPTIONS,
+        UNSUPPORTED,
+        text::OPTIONS,
+        geo::OPTIONS,
+    ]
+    .iter()
+    .any(|names| names.contains(&name))
         || name == wildcard::PROJECTION
 }
 

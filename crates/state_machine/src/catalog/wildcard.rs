@@ -207,7 +207,8 @@ impl Wildcard {
 
     /// Whether all values at and below `path` are in the index.
     fn has_subtree(&self, path: &str) -> bool {
-        let is_excluded = |paths: &BTreeSet<String>| paths.iter().any(|it| is_at_or_below(it, path));
+        let is_excluded =
+            |paths: &BTreeSet<String>| paths.iter().any(|it| is_at_or_below(it, path));
         self.has(path) && !matches!(&self.projection, Some((paths, false)) if is_excluded(paths))
     }
 

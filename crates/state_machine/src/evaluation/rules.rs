@@ -30,7 +30,9 @@ impl Evaluator<'_> {
             None => rules.stamp_inserted(document, now_ms)?,
         };
         if let Some(sequence) = &rules.sequence
-            && !self.view.is_below_counter(collection.id, sequence, &document)?
+            && !self
+                .view
+                .is_below_counter(collection.id, sequence, &document)?
         {
             let from = self.view.next_number(collection.id, sequence)?;
             let advanced;

@@ -53,7 +53,8 @@ fn a_validator_compares_in_the_collation_of_the_collection() {
         namespace: places(),
         options: raw(options),
     };
-    let [(first, _), (second, _)] = under_both_editions(&[create], &[insert(doc! { "_id": 1, "a": "XYZ" })]);
+    let [(first, _), (second, _)] =
+        under_both_editions(&[create], &[insert(doc! { "_id": 1, "a": "XYZ" })]);
     assert!(is_refused(&first), "{first:?}");
     assert_eq!(second, StatementResult::Inserted);
 }
@@ -91,7 +92,8 @@ fn a_replacement_without_id_is_a_change_and_is_validated() {
 fn a_numeric_index_path_is_a_field_name_if_the_array_lacks_that_position() {
     let index = create_index(doc! { "a.1": 1 }, "a", doc! {});
     let inserted = doc! { "_id": 1, "a": [{ "1": 7 }] };
-    let [(first, _), (second, documents)] = under_both_editions(&[index], &[insert(inserted.clone())]);
+    let [(first, _), (second, documents)] =
+        under_both_editions(&[index], &[insert(inserted.clone())]);
     assert!(is_refused(&first), "{first:?}");
     assert_eq!(
         (second, documents),

@@ -6,7 +6,9 @@ use bson::doc;
 use proptest::prelude::*;
 
 use super::host::{Host, create_index, delete, insert, places, raw, write};
-use super::transactions::{begin, change, commit, reserve_and_write, with_auto_increment, people, run, set, written};
+use super::transactions::{
+    begin, change, commit, people, reserve_and_write, run, set, with_auto_increment, written,
+};
 use crate::{Command, Operation, ReadableState, Reply, SessionStamp, Transaction, keyspace};
 
 #[derive(Debug, Clone)]

@@ -424,7 +424,11 @@ pub(super) fn with_auto_increment() -> Host {
 }
 
 /// Reserves the sequence values that a write of the transaction needs, and runs it.
-pub(super) fn reserve_and_write(host: &mut Host, transaction: &mut Transaction, operations: Vec<Operation>) {
+pub(super) fn reserve_and_write(
+    host: &mut Host,
+    transaction: &mut Transaction,
+    operations: Vec<Operation>,
+) {
     let draw = transaction.draw_numbers(&write(operations.clone()));
     let draw = draw.expect("sound").expect("it needs some");
     let Reply::NumbersDrawn { first: Some(first) } = host.apply(&draw) else {

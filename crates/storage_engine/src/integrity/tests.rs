@@ -190,7 +190,9 @@ fn write_corrupt_table(dir: &Path) {
     }
 }
 
-fn open_with_fault_channel(dir: &Path) -> (Arc<LsmEngine>, std::sync::mpsc::Receiver<StorageFault>) {
+fn open_with_fault_channel(
+    dir: &Path,
+) -> (Arc<LsmEngine>, std::sync::mpsc::Receiver<StorageFault>) {
     let (told, faults) = std::sync::mpsc::channel();
     let options = Options {
         on_fault: Box::new(move |fault| told.send(fault).unwrap()),

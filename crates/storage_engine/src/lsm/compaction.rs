@@ -49,7 +49,9 @@ pub(crate) const COMPACTION_NICENESS: i32 = 2;
 /// The backoff after a full disk: each attempt temporarily takes space that other writers need.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(20);
 
-const _: () = assert!(FULL_THROTTLE_FACTOR < LEVEL_0_DEFERRAL_FACTOR && LEVEL_0_DEFERRAL_FACTOR < NO_THROTTLE_FACTOR);
+const _: () = assert!(
+    FULL_THROTTLE_FACTOR < LEVEL_0_DEFERRAL_FACTOR && LEVEL_0_DEFERRAL_FACTOR < NO_THROTTLE_FACTOR
+);
 
 /// The compactions in progress.
 #[derive(Default)]

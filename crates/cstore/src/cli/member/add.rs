@@ -80,7 +80,10 @@ pub(super) fn run(args: &AddArgs) -> Result<ExitCode, CliError> {
             conversation.say(&if cluster.member(member).is_some_and(|it| it.non_voting) {
                 format!("{name} has caught up and serves reads as a non-voting member")
             } else {
-                format!("{name} is now a voter; {}", cluster.describe_fault_tolerance())
+                format!(
+                    "{name} is now a voter; {}",
+                    cluster.describe_fault_tolerance()
+                )
             })?;
             return conversation.conclude(&doc! {
                 "added": member,

@@ -28,7 +28,10 @@ pub(super) fn run(args: &DemoteArgs) -> Result<ExitCode, CliError> {
     conversation.say(&if already {
         format!("{name} is already non-voting; nothing to do")
     } else {
-        format!("{name} is now non-voting; {}", after.describe_fault_tolerance())
+        format!(
+            "{name} is now non-voting; {}",
+            after.describe_fault_tolerance()
+        )
     })?;
     conversation.conclude(&doc! { "demoted": id, "already": already, "leader": after.leader })
 }

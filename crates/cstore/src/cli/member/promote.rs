@@ -27,7 +27,10 @@ pub(super) fn run(args: &PromoteArgs) -> Result<ExitCode, CliError> {
     let name = after.name(id);
     match already {
         true => conversation.say(&format!("{name} is already a voter; nothing to do"))?,
-        false => conversation.say(&format!("{name} is now a voter; {}", after.describe_fault_tolerance()))?,
+        false => conversation.say(&format!(
+            "{name} is now a voter; {}",
+            after.describe_fault_tolerance()
+        ))?,
     }
     conversation.conclude(&doc! { "promoted": id, "already": already, "leader": after.leader })
 }

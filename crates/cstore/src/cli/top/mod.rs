@@ -76,7 +76,10 @@ pub(crate) fn run(args: &TopArgs) -> Result<ExitCode, CliError> {
 }
 
 /// Polls on a dedicated thread until the receiver is dropped.
-fn spawn_poller(mut source: Source, interval: Duration) -> mpsc::Receiver<Result<Activity, CliError>> {
+fn spawn_poller(
+    mut source: Source,
+    interval: Duration,
+) -> mpsc::Receiver<Result<Activity, CliError>> {
     let (sender, looks) = mpsc::sync_channel(1);
     std::thread::spawn(move || {
         loop {

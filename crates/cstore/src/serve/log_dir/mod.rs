@@ -207,7 +207,9 @@ fn quarantine_log(data_dir: &Path, wanted: &Path) -> Result<(), LogDirError> {
 }
 
 fn is_quarantine_name(name: &str) -> bool {
-    let number = QUARANTINE_PREFIXES.iter().find_map(|it| name.strip_prefix(it));
+    let number = QUARANTINE_PREFIXES
+        .iter()
+        .find_map(|it| name.strip_prefix(it));
     number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 

@@ -86,7 +86,11 @@ fn a_lone_leader_with_a_full_disk_rejects_writes_and_polls_for_free_space() {
         0,
     );
     assert!(out.status_changed && core.disk_full() == Some("no segment"));
-    step(&mut core, disk_report(StoragePart::Engine, Some("no table")), 0);
+    step(
+        &mut core,
+        disk_report(StoragePart::Engine, Some("no table")),
+        0,
+    );
     let Some(ProposeOutcome::DiskFull { what }) = propose(&mut core) else {
         panic!("it refuses");
     };
@@ -186,7 +190,11 @@ fn a_follower_with_a_full_disk_accepts_no_op_entries_but_few_commands() {
         from_other(core, message)
     };
     let command = || EntryKind::Command(Payload::from(vec![0; 50 << 10]));
-    step(&mut core, disk_report(StoragePart::Engine, Some("no table")), 0);
+    step(
+        &mut core,
+        disk_report(StoragePart::Engine, Some("no table")),
+        0,
+    );
     let mut taken = 0;
     for _ in 0..20 {
         let before = core.replica.last().index;

@@ -88,9 +88,17 @@ fn entries_covered_by_a_snapshot_have_an_unknown_outcome() {
 #[test]
 fn waiters_time_out_after_leadership_is_lost() {
     let (mut awaited, answered) = waiting(&[at(1, 5)]);
-    assert!(awaited.pass(true, 10 * DEPOSED_WAIT_TICKS_MAX, 0).is_empty());
+    assert!(
+        awaited
+            .pass(true, 10 * DEPOSED_WAIT_TICKS_MAX, 0)
+            .is_empty()
+    );
     assert!(awaited.pass(false, 1, 0).is_empty());
-    assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX - 1, 0).is_empty());
+    assert!(
+        awaited
+            .pass(false, DEPOSED_WAIT_TICKS_MAX - 1, 0)
+            .is_empty()
+    );
     assert_eq!(places(awaited.pass(false, 1, 0), &answered), [0]);
     assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX, 0).is_empty());
 }
@@ -98,6 +106,10 @@ fn waiters_time_out_after_leadership_is_lost() {
 #[test]
 fn the_waiter_timeout_grows_with_the_round_trip_time() {
     let (mut awaited, answered) = waiting(&[at(1, 5)]);
-    assert!(awaited.pass(false, DEPOSED_WAIT_TICKS_MAX + 119, 30).is_empty());
+    assert!(
+        awaited
+            .pass(false, DEPOSED_WAIT_TICKS_MAX + 119, 30)
+            .is_empty()
+    );
     assert_eq!(places(awaited.pass(false, 1, 30), &answered), [0]);
 }

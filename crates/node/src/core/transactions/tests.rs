@@ -124,7 +124,10 @@ fn commit(id: TransactionId) -> (ReplySlot<ProposeOutcome>, Event) {
     commit_if(id, None)
 }
 
-fn commit_if(id: TransactionId, condition: Option<ReadCondition>) -> (ReplySlot<ProposeOutcome>, Event) {
+fn commit_if(
+    id: TransactionId,
+    condition: Option<ReadCondition>,
+) -> (ReplySlot<ProposeOutcome>, Event) {
     let (told, done) = ReplySlot::new();
     let event = Event::ProposeCommit {
         id,

@@ -35,7 +35,10 @@ fn broken_snapshot(node: &Lone, directory: &Path) -> StagedSnapshot {
 
 #[test]
 fn entries_that_follow_a_failed_install_do_not_reach_the_wal() {
-    let (directory, clock) = (tempfile::tempdir().expect("writable"), ManualClock::default());
+    let (directory, clock) = (
+        tempfile::tempdir().expect("writable"),
+        ManualClock::default(),
+    );
     let mut node = leader(directory.path(), &clock);
     let staged = broken_snapshot(&node, directory.path());
     let previous = staged.meta.position;
@@ -65,7 +68,10 @@ fn entries_that_follow_a_failed_install_do_not_reach_the_wal() {
 
 #[test]
 fn a_fault_of_the_apply_worker_releases_the_core_from_a_queued_install() {
-    let (directory, clock) = (tempfile::tempdir().expect("writable"), ManualClock::default());
+    let (directory, clock) = (
+        tempfile::tempdir().expect("writable"),
+        ManualClock::default(),
+    );
     let node = leader(directory.path(), &clock);
     let staged = broken_snapshot(&node, directory.path());
     let (done, _) = crossbeam_channel::bounded(1);

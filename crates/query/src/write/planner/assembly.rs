@@ -331,7 +331,9 @@ impl WritePlanner {
             && self.options.session.is_none()
             && (draft.is_empty() || !self.options.ordered);
         let has_company = !(is_last && draft.is_empty());
-        if has_company && !self.confirm_search_result(place, draft, snapshot, &found, environment)? {
+        if has_company
+            && !self.confirm_search_result(place, draft, snapshot, &found, environment)?
+        {
             return Ok(false);
         }
         let Work::Change(change) = &mut self.work[place] else {

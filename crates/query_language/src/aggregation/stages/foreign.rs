@@ -24,7 +24,11 @@ use crate::field_path::check_path;
 use crate::resources::MEMORY_BYTES_MAX;
 
 /// Rejects `$out` and `$merge` in a sub-pipeline.
-fn check_no_write_stages(stages: &[RawBsonRef<'_>], stage: &str, code: i32) -> Result<(), DocumentError> {
+fn check_no_write_stages(
+    stages: &[RawBsonRef<'_>],
+    stage: &str,
+    code: i32,
+) -> Result<(), DocumentError> {
     for inner in stages {
         let name = match inner {
             RawBsonRef::Document(inner) => raw::elements(inner).next().map(|field| field.name),

@@ -202,9 +202,9 @@ impl ReducedValue {
             {
                 self.merged(more, environment)
             }
-            ("$concatArrays", [first, more @ ..]) if is_value(first) && self.is_array() => {
-                self.materialized().concat_in_place(more, stops_at_null, environment)
-            }
+            ("$concatArrays", [first, more @ ..]) if is_value(first) && self.is_array() => self
+                .materialized()
+                .concat_in_place(more, stops_at_null, environment),
             _ => self.materialized_for(body).evaluated(body, environment),
         }
     }
@@ -300,9 +300,9 @@ impl ReducedValue {
                 return Ok(ReducedValue::new(Some(RawBson::Null)));
             }
             let Some(RawBsonRef::Array(members)) = value.as_ref().map(Value::as_ref) else {
-                return Err(sets::set_union_type_error(crate::expression::operands::type_name(
-                    value,
-                )));
+                return Err(sets::set_union_type_error(
+                    crate::expression::operands::type_name(value),
+                ));
             };
             depth = depth.max(raw::depth(RawBsonRef::Array(members)));
             set.add(members, order);

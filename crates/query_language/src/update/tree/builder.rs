@@ -165,7 +165,9 @@ impl Members {
 
 fn finish_fields(fields: Fields) -> Vec<(String, Node)> {
     let fields = fields.into_iter();
-    fields.map(|(name, node)| (name.0, finish_node(node))).collect()
+    fields
+        .map(|(name, node)| (name.0, finish_node(node)))
+        .collect()
 }
 
 fn finish_node(node: GrowingNode) -> Node {
@@ -174,7 +176,11 @@ fn finish_node(node: GrowingNode) -> Node {
         GrowingNode::Fields(fields) => Node::Fields(finish_fields(fields)),
         GrowingNode::Members(members) => {
             let members = members.nodes.into_iter();
-            Node::Members(members.map(|(name, node)| (name, finish_node(node))).collect())
+            Node::Members(
+                members
+                    .map(|(name, node)| (name, finish_node(node)))
+                    .collect(),
+            )
         }
     }
 }

@@ -76,7 +76,10 @@ impl Counts {
             let count = *count as f64;
             if before + count >= rank {
                 // Interpolate linearly within the bucket.
-                let (least, next) = (lower_bound_of(class) as f64, lower_bound_of(class + 1) as f64);
+                let (least, next) = (
+                    lower_bound_of(class) as f64,
+                    lower_bound_of(class + 1) as f64,
+                );
                 let place = (rank - before - 0.5) / count;
                 return Some((least + (next - least) * place) / 1_000.0);
             }

@@ -26,7 +26,8 @@ pub(super) static COMMAND: Command = Command {
 };
 
 /// Options that MongoDB has removed, with their error codes.
-const REMOVED_OPTIONS: [(&str, i32); 2] = [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
+const REMOVED_OPTIONS: [(&str, i32); 2] =
+    [("preCondition", 6_711_600), ("alwaysUpsert", 6_711_601)];
 
 /// Metadata fields of an entry, which are ignored.
 const METADATA_FIELDS: &[&str] = &[

@@ -25,7 +25,7 @@ use crate::diagnostics::cluster_status;
 use crate::failure::Failure;
 use crate::mongo_wire::invocation::Invocation;
 use crate::mongo_wire::replica_set::changes::{
-    ANSWER_TIMEOUT, change_members, confirm, explain, leading, increment_config_version, refused,
+    ANSWER_TIMEOUT, change_members, confirm, explain, increment_config_version, leading, refused,
     require_member, settled, under_way,
 };
 use crate::mongo_wire::server::Server;

@@ -157,7 +157,9 @@ pub(crate) fn remember_client(request: &Request<'_>, session: &Session) {
         .is_ok_and(|version| version.is_none())
     {
         let looks_once = match name("driver") {
-            Some(driver) => SINGLE_SCAN_DRIVERS.iter().any(|name| driver.starts_with(name)),
+            Some(driver) => SINGLE_SCAN_DRIVERS
+                .iter()
+                .any(|name| driver.starts_with(name)),
             None => !session.hello_ok.load(Ordering::Relaxed),
         };
         session.looks_once.fetch_or(looks_once, Ordering::Relaxed);
@@ -231,7 +233,10 @@ fn write_mechanisms(
 
 /// Answers `speculativeAuthenticate`, if present. On failure the field is omitted, so the client
 /// authenticates normally and gets the error then.
-async fn write_speculative_authentication(invocation: &Invocation<'_>, fields: &mut DocumentWriter) {
+async fn write_speculative_authentication(
+    invocation: &Invocation<'_>,
+    fields: &mut DocumentWriter,
+) {
     let Ok(Some(first)) = invocation.request.document("speculativeAuthenticate") else {
         return;
     };

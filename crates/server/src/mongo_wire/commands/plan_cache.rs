@@ -70,7 +70,8 @@ fn set_filter<'a>(invocation: &'a Invocation<'a>) -> CommandFuture<'a> {
         };
         let allowed = allowed_indexes(&invocation.request)?;
         let shape_query = shape_query(&invocation.request, &collection)?;
-        let shape_query = shape_query.ok_or_else(|| Failure::bad_value("required field query missing"))?;
+        let shape_query =
+            shape_query.ok_or_else(|| Failure::bad_value("required field query missing"))?;
         query::set_index_filter(&snapshot, &collection, shape_query, allowed)?;
         Ok(DocumentWriter::new().into())
     })

@@ -266,9 +266,17 @@ fn modes(document: &RawDocument) -> Result<WriteConcernModes, Failure> {
         let mut counts = Vec::new();
         for element in values::given(values::document(name, value)?, &[]) {
             let (tag, count) = element?;
-            counts.push(format!("{}:{}", without_separators(tag)?, values::integer(tag, count)?));
+            counts.push(format!(
+                "{}:{}",
+                without_separators(tag)?,
+                values::integer(tag, count)?
+            ));
         }
-        let added = modes.add(&format!("{}={}", without_separators(name)?, counts.join(",")));
+        let added = modes.add(&format!(
+            "{}={}",
+            without_separators(name)?,
+            counts.join(",")
+        ));
         added.map_err(|error| invalid(format!("getLastErrorModes: {error}")))?;
     }
     Ok(modes)

@@ -86,11 +86,7 @@ async fn hello_does_not_wait_for_another_process_id_and_rejects_partial_await_op
     let foreign = doc! {"processId": bson::oid::ObjectId::from_bytes([1; 12]), "counter": 99i64};
     let asked = doc! {"hello": 1, "topologyVersion": foreign.clone(), "maxAwaitTimeMS": 600_000};
     assert_eq!(
-        client
-            .command(&on_admin(asked))
-            .await
-            .get_f64("ok")
-            .ok(),
+        client.command(&on_admin(asked)).await.get_f64("ok").ok(),
         Some(1.0)
     );
     for half in [
@@ -98,11 +94,7 @@ async fn hello_does_not_wait_for_another_process_id_and_rejects_partial_await_op
         doc! {"hello": 1, "maxAwaitTimeMS": 10},
     ] {
         assert_eq!(
-            client
-                .command(&on_admin(half))
-                .await
-                .get_f64("ok")
-                .ok(),
+            client.command(&on_admin(half)).await.get_f64("ok").ok(),
             Some(0.0)
         );
     }

@@ -67,7 +67,8 @@ impl Key {
         for word in self.bytes[..usize::from(self.length)].chunks(8) {
             let mut padded = [0; 8];
             padded[..word.len()].copy_from_slice(word);
-            hash = (hash.rotate_left(5) ^ u64::from_le_bytes(padded)).wrapping_mul(FIBONACCI_MULTIPLIER);
+            hash = (hash.rotate_left(5) ^ u64::from_le_bytes(padded))
+                .wrapping_mul(FIBONACCI_MULTIPLIER);
         }
         (hash >> (u64::BITS - PLACES.ilog2())) as usize
     }

@@ -578,7 +578,9 @@ impl Rule {
     fn accepts_object(&self, object: &RawDocument) -> bool {
         let has = |name: &str| raw::metered_field(object, name).is_some();
         match self {
-            Rule::Required(names) if names.len() < SET_NAMES_MIN => names.iter().all(|name| has(name)),
+            Rule::Required(names) if names.len() < SET_NAMES_MIN => {
+                names.iter().all(|name| has(name))
+            }
             Rule::Required(names) => {
                 let there: BTreeSet<&str> = raw::elements(object).map(|field| field.name).collect();
                 names.iter().all(|name| there.contains(name.as_str()))

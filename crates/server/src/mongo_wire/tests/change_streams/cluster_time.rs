@@ -157,7 +157,8 @@ async fn a_transaction_is_one_apply_ops_or_a_chain_of_them() {
     options.insert("sort", doc! { "$natural": -1 });
     assert_eq!(oplog(&mut client, options).await, entries);
 
-    let (events, _) = drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 9), 9).await;
+    let (events, _) =
+        drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 9), 9).await;
     let times: Vec<_> = events.iter().map(|it| time_of(it, "clusterTime")).collect();
     assert_eq!(times, [small, large, large, large]);
     server.stop().await;

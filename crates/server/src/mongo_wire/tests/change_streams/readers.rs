@@ -86,7 +86,8 @@ async fn a_stream_resumes_anywhere_in_a_record_of_several_chunks() {
         insert(&mut client, "c", ids, bytes).await;
     }
     for first in 0..16 {
-        let (events, _) = drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 3), 3).await;
+        let (events, _) =
+            drain_stream(&mut client, watch("c", doc! { "resumeAfter": token }, 3), 3).await;
         assert_eq!(ids(&events), Vec::from_iter(first..16));
         token = events[0].get_document("_id").expect("a token").clone();
     }

@@ -222,7 +222,7 @@ impl Database {
         self.node.change_history()
     }
 
-    /// The member's role, as operations and clients see it.
+    /// The member's role and the cluster's topology, as operations and clients see them.
     pub fn view(&self) -> Arc<View> {
         self.topology.view()
     }
@@ -269,7 +269,7 @@ impl Database {
         self.throttled_micros.load(Ordering::Relaxed)
     }
 
-    /// The replica, for membership changes, peer requests and diagnostics only.
+    /// The node, for membership changes, peer requests, maintenance and diagnostics only.
     pub fn node(&self) -> &Node {
         &self.node
     }
@@ -304,7 +304,7 @@ impl Database {
         &self.cursors
     }
 
-    /// Limits how many batches copy large documents at once.
+    /// Limits how many cursor batches copy large documents at once.
     pub fn large_reads(&self) -> &LargeReads {
         &self.large_reads
     }

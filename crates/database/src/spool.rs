@@ -81,7 +81,7 @@ impl Spooled {
         SpoolWriter::new(space, permit, bytes)?.finish()
     }
 
-    /// The length of the file.
+    /// The number of bytes that were spooled.
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -6,8 +6,8 @@
 //! when it has no more readers, and any others at the next start.
 //!
 //! The marker `engine/installing-<index>` exists from before that rename until the WAL is reset to
-//! the snapshot. If the WAL ends before the state, the marker distinguishes an interrupted install
-//! from a WAL that has lost its tail.
+//! the snapshot. If the WAL ends before the engine's applied index, the marker distinguishes an
+//! interrupted install from a WAL that has lost its tail.
 
 use std::path::{Path, PathBuf};
 
@@ -151,8 +151,8 @@ fn current_text(generation: u64) -> String {
     format!("{generation}\n")
 }
 
-/// Whether the install marker for `index` exists: that snapshot was made current, but the WAL may
-/// not have been reset to it yet.
+/// Whether the install marker for `index` exists: the install of that snapshot began, and may have
+/// been interrupted before `CURRENT` was replaced or the WAL was reset.
 pub fn is_installing<D: Disk>(disk: &D, root: &Path, index: LogIndex) -> Result<bool, StartError> {
     let path = root.join(format!("{INSTALLING}{}", index.0));
     disk.exists(&path)

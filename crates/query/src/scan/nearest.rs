@@ -77,7 +77,7 @@ struct UnreadCell {
 }
 
 impl Nearest {
-    /// `None` if `scan` is not an outward search.
+    /// Returns `None` unless `scan` is a nearest-first (`$near`) scan of a geospatial index.
     pub fn new(scan: &IndexScan, resources: &QueryResources) -> Option<Nearest> {
         let near = Arc::clone(scan.near.as_ref()?);
         let prefixes = (0..near.prefixes.len()).map(|prefix| Reverse((0, Item::Prefix(prefix))));

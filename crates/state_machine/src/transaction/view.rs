@@ -17,7 +17,7 @@ use crate::catalog::{
 use crate::keyspace;
 use crate::reader::{EntryScan, ReadableState, RetainedVersion, Snapshot};
 
-/// A snapshot with the writes of one client on top. Clones share the writes, copy-on-write.
+/// A snapshot with one transaction's writes on top. Clones share the writes, copy-on-write.
 #[derive(Debug, Clone)]
 pub struct TransactionView {
     snapshot: Snapshot,
@@ -43,10 +43,12 @@ pub(super) struct ViewUndo {
 /// A transaction's read set, as the same hashes that [`WriteSet`] uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TransactionReads {
-    /// The hashes of the documents and collection names that were looked up, and the `WriteSet`
-    /// wildcards for commands that may change them without declaring them in a write set.
+    /// The hashes of the documents and collection names that were looked up, and of the time series
+    /// that were scanned. Always includes `WriteSet::EXPIRY` and `WriteSet::CATALOG`, because TTL
+    /// deletions and catalog changes do not list the documents that they affect.
     pub documents: Vec<u64>,
-    /// The hashes of the collections that were scanned, in whole or in part.
+    /// The hashes of the collections in which a write to any document may conflict, usually because
+    /// they were scanned (`ReadSet::has_scanned`).
     pub places: Vec<u64>,
 }
 
@@ -137,8 +139,9 @@ impl TransactionView {
         let mut id = keyspace::id_part(&document.key);
         let first_own;
         if collection.id_map().is_some() {
-            // Clamp the record id to the first one after the snapshot: a concurrent insert will
-            // precede this transaction's own inserts, whose record ids are provisional.
+            // A concurrent insert will precede this transaction's own inserts, whose record ids are
+            // provisional. So test `document` against the scanned ranges at no later position than
+            // the first record id that was unused in the snapshot.
             first_own = next_record_id(collection.id, |key| self.before(key))?.to_be_bytes();
             id = id.min(&first_own[..]);
         }

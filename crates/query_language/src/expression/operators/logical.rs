@@ -25,8 +25,8 @@ pub(super) fn parse_or(
     parse("$or", Evaluate::Lazily(or), true, argument, scope)
 }
 
-/// Parses `$and` or `$or`. A constant operand whose truth value equals `deciding` determines the
-/// result, even if evaluating an earlier operand would fail.
+/// Parses `$and` or `$or`. From `Edition::Third` on, a constant operand whose truth value equals
+/// `deciding` determines the result, even if evaluating an earlier operand would fail.
 fn parse(
     name: &'static str,
     evaluate: Evaluate,

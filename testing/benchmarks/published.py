@@ -1,9 +1,11 @@
 #!/usr/bin/env python3
 """Runs the benchmarks of the manual, and prints each one's report with the median of every number over at least three runs.
 
-The output of each run is kept under the server's checksum, so an interrupted measurement continues where it stopped. Run it on an idle
-machine, with a Python that has pymongo. MONGOD names a MongoDB 7.0, MINIO a MinIO, and TPCC a checkout of py-tpcc; a benchmark that
-lacks one of them is reported and skipped.
+The output of each run is kept in target/published, under the server's checksum, so an interrupted measurement continues where it stopped.
+Delete a benchmark's files there after changing it.
+
+Run this on an idle machine, as root, with iproute2, npm, micromamba and a Python that has pymongo; etcd is installed if it is missing.
+MONGOD names a MongoDB 7.0, MINIO a MinIO, and TPCC a checkout of py-tpcc; a benchmark that lacks one of them is reported and skipped.
 """
 
 import argparse
@@ -37,7 +39,7 @@ BENCHMARKS = {
 }
 # These repeat each measurement at least three times themselves, and report its median.
 RUN_ONCE = {"etcd", "failover", "regions", "restart", "sqlite"}
-# The failover benchmark exits with this code if a latency misses its target. That is a result to publish.
+# The failover benchmark exits with this code if it misses a target or a write fails. Its report says which, so it is kept.
 TARGET_MISSED = 2
 NUMBER = re.compile(r"\d+(?:,\d{3})*(?:\.\d+)?")
 

@@ -108,7 +108,7 @@ pub enum StartMode {
 
 /// The highest feature level that this release supports. Feature levels gate new formats and
 /// behavior during a rolling upgrade: a cluster runs at the lowest level of its members.
-pub const FEATURE_LEVEL: u32 = 9;
+pub const FEATURE_LEVEL: u32 = 10;
 /// From this level on, the storage engine writes table format 4.
 pub const FEATURE_LEVEL_TABLE_FORMAT: u32 = 9;
 /// From this level on, a backup records the name of its replica set.

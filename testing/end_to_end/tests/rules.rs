@@ -518,3 +518,31 @@ fn every_test_file_is_compiled() {
         }
     }
 }
+
+/// Empty test executables and doctest passes cost time, so manifests turn them off. Cargo then
+/// silently ignores a test that is added later.
+#[test]
+fn no_manifest_turns_off_an_existing_test() {
+    for name in crates() {
+        let root = crate_dir(&name);
+        let manifest = std::fs::read_to_string(root.join("Cargo.toml")).expect("readable");
+        let mut files = Vec::new();
+        sources(&root.join("src"), &mut files);
+        for file in files {
+            let text = std::fs::read_to_string(&file).expect("readable");
+            let fences = text.lines().filter_map(|line| {
+                let (comment, language) = line.split_once("```")?;
+                ["///", "//!"].contains(&comment.trim()).then_some(language)
+            });
+            let has_doctest = fences.step_by(2).any(|it| !["text", "sh"].contains(&it));
+            let has_test = text.contains("#[test]") || text.contains("#[tokio::test");
+            for (key, exists) in [("doctest", has_doctest), ("test", has_test)] {
+                assert!(
+                    !(exists && manifest.contains(&format!("\n{key} = false"))),
+                    "{}: remove `{key} = false` from the manifest",
+                    file.display()
+                );
+            }
+        }
+    }
+}

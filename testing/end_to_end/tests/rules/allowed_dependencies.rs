@@ -3,6 +3,7 @@
 /// Which of our crates each crate may use (`ARCHITECTURE.md` has the picture). Arrows go down only.
 pub const MAY_USE: &[(&str, &[&str])] = &[
     ("splitmix", &[]),
+    ("shared_features", &[]),
     ("consensus", &["splitmix"]),
     ("platform", &["splitmix"]),
     ("write_ahead_log", &["platform"]),

@@ -1,0 +1,7 @@
+//! Makes `cargo test -p CRATE` reuse what `cargo test --workspace` has built.
+//!
+//! Cargo unifies the features of dependencies only over the selected packages, and a different
+//! feature set recompiles a dependency and everything above it. This empty crate depends on the
+//! libraries that enable features of shared dependencies. It is only ever a development
+//! dependency, so it does not affect the program. `.ci/check_features` reports what is missing.
+#![forbid(unsafe_code)]

@@ -1,10 +1,18 @@
 # shellcheck shell=bash
 # Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
-# shellcheck disable=SC2034 # The sourcing scripts use it.
+if [ -n "${CI:-}" ]; then
+    # Each run has a new clone, so third-party crates and installed tools are kept outside it. Two clones must not run at once.
+    export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/collection-store/target}
+    # A clone that is built once has no use for incremental caches or line tables.
+    export CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
+    # Cargo compares only modification times, so it would accept what another clone has built since this one was checked out.
+    if [ "$(cat "$CARGO_TARGET_DIR/clone" 2>/dev/null)" != "$PWD" ]; then
+        git ls-files -z '*.rs' | xargs -0 touch -c
+        mkdir -p "$CARGO_TARGET_DIR"
+        echo "$PWD" >"$CARGO_TARGET_DIR/clone"
+    fi
+fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
-
-# A machine that builds once has no use for incremental caches or line tables.
-[ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
 
 # Usage: require PROGRAM DEBIAN_PACKAGE
 require() {
@@ -32,7 +40,6 @@ simulate() {
     return "$status"
 }
 
-logs=$(mktemp -d)
 declare -A background=()
 results=()
 failed=()
@@ -45,7 +52,9 @@ start_early() {
     set -m
     (
         renice -n "$2" -p "$BASHPID" >/dev/null
+        began=$SECONDS
         run_step "$1"
+        echo $((SECONDS - began)) >"$logs/$1.seconds"
     ) >"$logs/$1" 2>&1 </dev/null &
     set +m
     background[$1]=$!
@@ -63,12 +72,16 @@ finish() {
     printf '%-16s%5d %s\n' "${results[@]}" total "$SECONDS" ''
 }
 
+is_due() { true; }
+
 # Runs every step, even after a failure, so that one run reports all of them; only a failed `build` ends the run. Calls
-# `after_step STEP` after each.
+# `is_due STEP` before each, and `after_step STEP OUTCOME SECONDS` after it.
 run_steps() {
     local step began outcome status=0
+    logs=$(mktemp -d)
     trap finish EXIT
     for step in "${steps[@]}"; do
+        is_due "$step" || continue
         printf '\n=== %s\n' "$step"
         began=$SECONDS outcome=passed
         if [ -n "${background[$step]:-}" ]; then
@@ -92,7 +105,7 @@ run_steps() {
         printf '=== %s %s in %d s\n' "$step" "$outcome" $((SECONDS - began))
         [ "$outcome" = passed ] || status=1 failed+=("$step")
         [ "$step $outcome" != "build FAILED" ] || break
-        after_step "$step"
+        after_step "$step" "$outcome" "$(cat "$logs/$step.seconds" 2>/dev/null || echo $((SECONDS - began)))"
     done
     return "$status"
 }

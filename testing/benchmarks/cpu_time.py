@@ -1,0 +1,102 @@
+#!/usr/bin/env python3
+"""Fails if a workload takes more CPU time on three members than with the previous release.
+
+Needs `pymongo`. The two clusters take turns, and a ratio is the median of those within each round. A workload whose ratio exceeds the
+tolerance gets more rounds on new clusters, because single rounds and single processes differ by more than a regression does.
+"""
+
+import argparse
+import statistics
+import tempfile
+from collections.abc import Callable
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from pymongo.collection import Collection
+
+import writes
+from writes import MEMBERS, Case, Cluster, Command
+
+ROUNDS = 4
+ATTEMPTS_MAX = 4
+DOCUMENTS = 10_000
+
+
+def reads(operations: int, command: Callable[[str, int], Command]) -> Callable[[Collection[Any]], list[Command]]:
+    def prepare(collection: Collection[Any]) -> list[Command]:
+        collection.create_index("priority")
+        writes.fill(collection, DOCUMENTS)
+        return [command(collection.name, n * 7919 % DOCUMENTS) for n in range(operations)]
+
+    return prepare
+
+
+def find(name: str, query: Command, **options: Any) -> Command:
+    return {"find": name, "filter": query, **options}
+
+
+def group(name: str, _: int) -> Command:
+    totals = {"$group": {"_id": "$priority", "total": {"$sum": {"$add": ["$n", "$_id"]}}}}
+    return {"aggregate": name, "pipeline": [totals, {"$sort": {"total": -1}}, {"$limit": 10}], "cursor": {}}
+
+
+def text_search(collection: Collection[Any]) -> list[Command]:
+    """The first search waits for the index, so this measures indexing too."""
+    collection.insert_many({"text": " ".join(f"word{n * step % 997}" for step in range(1, 30))} for n in range(DOCUMENTS))
+    create: Command = {"createSearchIndexes": collection.name, "indexes": [{"definition": {"mappings": {"dynamic": True}}}]}
+    stages = [{"$search": {"text": {"query": f"word{n}", "path": "text"}}} for n in range(997)]
+    return [create, *({"aggregate": collection.name, "pipeline": [stage, {"$limit": 10}], "cursor": {}} for stage in stages)]
+
+
+CASES = [
+    *(case for case in writes.CASES if not case.is_distant),
+    Case("reads by _id, 32 clients", 32, reads(30_000, lambda name, n: find(name, {"_id": n}))),
+    Case("index ranges, 8 clients", 8, reads(8_000, lambda name, n: find(name, {"priority": {"$gte": n % 1000}}, limit=20))),
+    Case("collection scans", 1, reads(400, lambda name, n: find(name, {"n": n + 1}))),
+    Case("$group and $sort", 1, reads(150, group)),
+    Case("$search", 1, text_search),
+]
+
+
+def measure(case: Case, programs: list[Path], port: int, work: Path) -> list[list[float]]:
+    """For each round and program, the CPU seconds per operation of all members."""
+    with tempfile.TemporaryDirectory(dir=work) as directory, ExitStack() as stack:
+        clusters = [Cluster(stack, program, port + 12 * n, Path(directory), is_distant=False) for n, program in enumerate(programs)]
+        rounds = []
+        for turn in range(ROUNDS):
+            order = -1 if turn % 2 else 1
+            samples = [cluster.measure(case, f"round{turn}") for cluster in clusters[::order]][::order]
+            rounds.append([leader + (MEMBERS - 1) * follower for _, leader, follower in samples])
+        return rounds
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("cstore", type=Path)
+    parser.add_argument("previous", type=Path)
+    parser.add_argument("--tolerance", type=float, default=1.05, help="the highest ratio that counts as noise (default: %(default)s)")
+    parser.add_argument("--only", default="", help="only the workloads whose name contains this")
+    parser.add_argument("--base-port", type=int, default=27400, help="the first of 24 ports")
+    parser.add_argument("--work-dir", type=Path, default=Path("target"))
+    args = parser.parse_args()
+    ratios: dict[str, float] = {}
+    print("| Workload | CPU, µs | Previous release | Ratio | Rounds |\n|---|--:|--:|--:|--:|")
+    for case in (it for it in CASES if args.only in it.name):
+        rounds: list[list[float]] = []
+        for _ in range(ATTEMPTS_MAX):
+            rounds += measure(case, [args.cstore, args.previous], args.base_port, args.work_dir)
+            ratios[case.name] = statistics.median(ours / previous for ours, previous in rounds)
+            if ratios[case.name] <= args.tolerance:
+                break
+        times = " | ".join(f"{statistics.median(column) * 1e6:,.0f}" for column in zip(*rounds))
+        print(f"| {case.name} | {times} | {ratios[case.name]:.2f} | {len(rounds)} |", flush=True)
+    if not ratios:
+        parser.error(f"no workload has {args.only!r} in its name")
+    print(f"geometric mean: {statistics.geometric_mean(ratios.values()):.2f}")
+    if slower := [name for name, ratio in ratios.items() if ratio > args.tolerance]:
+        raise SystemExit(f"slower than the previous release: {'; '.join(slower)}")
+
+
+if __name__ == "__main__":
+    main()

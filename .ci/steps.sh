@@ -1,18 +1,9 @@
 # shellcheck shell=bash
 # Sourced by .ci/run and .ci/release, which define `steps` and `run_step`, and then call `run_steps`.
-if [ -n "${CI:-}" ]; then
-    # Each run has a new clone, so third-party crates and installed tools are kept outside it. Two clones must not run at once.
-    export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-${XDG_CACHE_HOME:-$HOME/.cache}/collection-store/target}
-    # A clone that is built once has no use for incremental caches or line tables.
-    export CARGO_PROFILE_DEV_INCREMENTAL=false CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
-    # Cargo compares only modification times, so it would accept what another clone has built since this one was checked out.
-    if [ "$(cat "$CARGO_TARGET_DIR/clone" 2>/dev/null)" != "$PWD" ]; then
-        git ls-files -z '*.rs' | xargs -0 touch -c
-        mkdir -p "$CARGO_TARGET_DIR"
-        echo "$PWD" >"$CARGO_TARGET_DIR/clone"
-    fi
-fi
 target=${CARGO_TARGET_DIR:-$PWD/target}
+
+# Nothing is debugged in CI, and line tables slow the build.
+[ -z "${CI:-}" ] || export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_TEST_DEBUG=false
 
 # Usage: require PROGRAM DEBIAN_PACKAGE
 require() {

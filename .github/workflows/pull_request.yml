@@ -23,6 +23,8 @@ jobs:
       options: --init --privileged
     env:
       CARGO_TARGET_DIR: /var/cache/collection-store
+      # Incremental caches would exceed the size limit of the cache below.
+      CARGO_INCREMENTAL: 0
     steps:
       - uses: actions/checkout@v6
         with:

@@ -1,4 +1,4 @@
-"""Describes the state as the released server reports it, in the form that tests/released/expected.rs reads."""
+"""Describes the state as the released server reports it, in the form that tests/released/recording.rs reads."""
 
 import hashlib
 import json
@@ -35,6 +35,7 @@ def state(member: Member, databases: list[str]) -> Document:
     """Every collection's options and indexes, and its documents in natural order and in the order of each index."""
     collections, queries = [], []
     special = {collection.name: collection.queries for collection in schema.ALL}
+    pipelines = {collection.name: collection.pipelines for collection in schema.ALL}
     for client in map(member.client, databases):
         for listed in client.read({"listCollections": 1}):
             name = listed["name"]
@@ -45,6 +46,7 @@ def state(member: Member, databases: list[str]) -> Document:
             scans = [{"hint": index["name"]} for index in indexes if _can_be_scanned(index)]
             queries.append(_query(client, {"find": name}))
             queries += [_query(client, {"find": name, **scan, "projection": {"_id": 1}}) for scan in scans + special.get(name, [])]
+            queries += [_query(client, {"aggregate": name, "pipeline": stages, "cursor": {}}) for stages in pipelines.get(name, [])]
     return {"collections": collections, "queries": queries}
 
 

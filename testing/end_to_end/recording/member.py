@@ -74,12 +74,23 @@ class Member:
     def __init__(self, program: str, work: pathlib.Path, port: int) -> None:
         self.program, self.work, self.port = program, work, port
         self.data_dir = work / "data"
+        self._repository_flags: list[str] = []
+        self._backups = 0
         self._process: subprocess.Popen[bytes] | None = None
+
+    def use_repository(self) -> None:
+        """From the next start on, backs up to the encrypted repository `repository`, with the key in `backup.key`."""
+        repository, key = self.work / "repository", self.work / "backup.key"
+        repository.mkdir()
+        key.touch(0o600)
+        key.write_text("the key of a recorded sample repository, which is public\n")
+        self._repository_flags = [f"--backup-to={repository}", f"--backup-key-file={key}", "--backup-wal-interval=1s"]
 
     def start(self, *flags: str) -> None:
         listen, peer, admin = (f"127.0.0.1:{self.port + offset}" for offset in range(3))
         command = [self.program, "serve", "--data-dir", str(self.data_dir), "--archive-dir", str(self.work / "archive")]
         command += ["--listen", listen, "--peer-listen", peer, "--admin-listen", admin, "--ttl-seconds=1", *flags]
+        command += self._repository_flags
         with (self.work / "server.log").open("a") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
         wait_for("the member to lead", self._leads)
@@ -115,6 +126,16 @@ class Member:
 
     def wait_until_archived(self, index: int) -> None:
         wait_for("the archive", lambda: self.status("archived_index") >= index)
+
+    def wait_for_scheduled_backup(self) -> None:
+        """Waits until the repository lists one more backup."""
+        def count() -> int:
+            command = [self.program, "backup", "--list", str(self.work / "repository"), f"--backup-key-file={self.work}/backup.key"]
+            rows = map(str.split, subprocess.run(command, capture_output=True, text=True).stdout.splitlines())
+            return sum(len(row) > 2 and row[2].isdigit() for row in rows)
+
+        wait_for("a scheduled backup", lambda: count() > self._backups)
+        self._backups = count()
 
     def backup(self, name: str) -> None:
         command = [self.program, "backup", "--uri", f"mongodb://127.0.0.1:{self.port}", "--out", str(self.work / name)]

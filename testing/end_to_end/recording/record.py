@@ -87,8 +87,21 @@ def _write(workloads: list[Workload], writes: int) -> None:
     main.write(writes // 3)
 
 
+def _back_up_tables(member: Member, workloads: list[Workload]) -> None:
+    """Adds a backup of the current SSTables to the repository. A member takes one only when its interval has passed."""
+    member.end(signal.SIGTERM)
+    member.start("--backup-interval=10s")
+    member.wait_for_scheduled_backup()
+    member.end(signal.SIGTERM)
+    member.start()
+    for workload in workloads:
+        workload.client = member.client(workload.client.database)
+
+
 def record(member: Member, arguments: argparse.Namespace) -> Document:
+    member.use_repository()
     workloads = _start(member, arguments.held_level, arguments.writes)
+    member.wait_for_scheduled_backup()
     main = workloads[0]
     if not arguments.no_session_expiry:
         _expire_session(member, main.client)
@@ -98,7 +111,10 @@ def record(member: Member, arguments: argparse.Namespace) -> Document:
         _create_user(main.client)
         token = expectations.resume_token(main.client)
     _write(workloads, arguments.writes // 3)
+    main.write_column_blocks()
     expected["middle"] = _checkpoint(member, workloads)
+    main.write(10)
+    _back_up_tables(member, workloads)
     main.exceed_one_entry()
     _write(workloads, arguments.writes * 2 // 3)
     expected["end"] = _checkpoint(member, workloads)
@@ -150,7 +166,8 @@ def main() -> None:
         member.end(signal.SIGKILL)
     arguments.output.mkdir(parents=True, exist_ok=True)
     (arguments.output / "recording.json").write_text(_render(expected))
-    _pack(work, ["first.backup", "last.backup", "archive", *([] if arguments.no_directories else ["killed", "stopped"])], packed)
+    backups = ["first.backup", "last.backup", "archive", "repository", "backup.key"]
+    _pack(work, [*backups, *([] if arguments.no_directories else ["killed", "stopped"])], packed)
     shutil.rmtree(work)
     for name in sorted({name for name, _ in Client.outcomes}):
         print(f"{name}: {Client.outcomes[name, False]} succeeded, {Client.outcomes[name, True]} failed")

@@ -14,6 +14,7 @@ from values import Document
 # Feature levels (docs/upgrades.md).
 TRANSACTIONS = 6
 LAYOUTS = 7
+SEARCH = 9
 
 # A date has either expired when it is written or lies in the year 2300, so the recorded state never expires.
 FUTURE_MS = 10_413_792_000_000
@@ -23,6 +24,10 @@ _WORDS = ["running", "runs", "the", "Straße", "strasse", "Häuser", "café", "C
 def _text(rng: Random, identifier: int) -> Document:
     language = data.optional(rng, 0.3, language=rng.choice(["german", "russian", "none"]))
     return data.document(rng, identifier) | {"s": " ".join(rng.sample(_WORDS, 3))} | language
+
+
+def _article(rng: Random, identifier: int) -> Document:
+    return _text(rng, identifier) | {"vector": [rng.randint(-40, 40) / 8 for _ in range(4)]}
 
 
 def _place(rng: Random, identifier: int) -> Document:
@@ -67,6 +72,8 @@ class Collection:
     level: int = 0
     # Filters and hints for indexes that cannot be scanned as a whole.
     queries: list[Document] = field(default_factory=list)
+    search_indexes: list[Document] = field(default_factory=list)
+    pipelines: list[list[Document]] = field(default_factory=list)
 
 
 def _indexes(*sets: str) -> list[Document]:
@@ -82,6 +89,21 @@ _IMAGES = {"changeStreamPreAndPostImages": {"enabled": True}}
 _SCHEMA = {"required": ["g"], "properties": {"g": {"bsonType": "number"}, "s": {"pattern": "^[a-zA-Z ]*$"}, "l": {"maxItems": 3}}}
 _COUNTED = {"autoIncrement": {"field": "number", "start": 1000, "step": 3}, "timestamps": True, "required": ["g"]}
 _NEAR = {"$near": {"$geometry": {"type": "Point", "coordinates": [10, 20]}}}
+_VECTOR_FIELDS = [{"type": "vector", "path": "vector", "numDimensions": 4, "similarity": "euclidean"}, {"type": "filter", "path": "g"}]
+_SEARCH_INDEXES: list[Document] = [
+    {"name": "default", "definition": {"mappings": {"dynamic": True}}},
+    {"name": "prefixes", "definition": {"mappings": {"fields": {"s": {"type": "autocomplete"}}}}},
+    {"name": "vectors", "type": "vectorSearch", "definition": {"fields": _VECTOR_FIELDS}},
+]
+_NEAREST = {"index": "vectors", "path": "vector", "queryVector": [1, 0, -1, 2], "numCandidates": 500, "limit": 5}
+_IDS: list[Document] = [{"$project": {"_id": 1}}, {"$sort": {"_id": 1}}]
+_SEARCHES: list[list[Document]] = [
+    [{"$listSearchIndexes": {}}, {"$project": {"name": 1, "type": 1, "latestDefinition": 1}}],
+    [{"$search": {"text": {"query": "dogs running", "path": "s"}}}, *_IDS],
+    [{"$search": {"index": "prefixes", "autocomplete": {"query": "run", "path": "s"}}}, *_IDS],
+    [{"$vectorSearch": _NEAREST}, *_IDS],
+    [{"$vectorSearch": _NEAREST | {"filter": {"g": 1}}}, *_IDS],
+]
 
 # Takes generated statements on each document in turn.
 CASES = Collection("cases")
@@ -91,6 +113,7 @@ SERIES = Collection(
     [_index({"m.id": 1, "v": -1})],
     _measurement,
     LAYOUTS,
+    pipelines=[[{"$group": {"_id": "$m.id", "count": {"$sum": 1}, "most": {"$max": "$w"}}}, {"$sort": {"_id": 1}}]],
 )
 EXPIRING = Collection("expiring", {}, [_index({"expires": 1}, expireAfterSeconds=3600)], _expiring)
 # These take any generated write.
@@ -119,5 +142,7 @@ GENERAL = [
     ]),
     Collection("long_keys", {}, [_index({"s": 1}, unique=True), _index({"l": -1, "g": 1})], _long_keys, LAYOUTS),
     Collection("long_keys_clustered", _CLUSTERED, [_index({"s": 1})], _long_keys, LAYOUTS),
+    Collection("articles", document=_article, level=SEARCH, search_indexes=_SEARCH_INDEXES, pipelines=_SEARCHES),
+    Collection("danish", {"collation": {"locale": "da", "caseFirst": "off"}}, [_index({"s": 1})], _named, SEARCH),
 ]
 ALL = [CASES, SERIES, EXPIRING, *GENERAL]

@@ -15,7 +15,7 @@ import schema
 from generators import data, expressions, filters, updates
 from generators.data import chance, one_of, optional
 from member import Client, has_failed, new_session, wait_for
-from schema import LAYOUTS, TRANSACTIONS, Collection
+from schema import LAYOUTS, SEARCH, TRANSACTIONS, Collection
 from values import Document
 
 _SORTS: list[Document] = [{"n": 1}, {"n": -1, "_id": 1}, {"g": 1, "s": -1}, {"_id": -1}, {"l": 1}, {"d.x": -1}]
@@ -40,6 +40,9 @@ class Workload:
             self.client.run({"create": collection.name, **collection.options})
             if collection.indexes:
                 self.client.run({"createIndexes": collection.name, "indexes": collection.indexes})
+            if collection.search_indexes:
+                self.client.run({"createSearchIndexes": collection.name, "indexes": collection.search_indexes})
+                self.client.attempt(self._insert(collection, 60) | {"ordered": False})
             self.client.attempt(self._insert(collection, documents) | {"ordered": False})
         self.client.run({"create": "view", "viewOn": "indexed", "pipeline": [{"$match": {"g": 1}}, {"$sort": {"_id": 1}}]})
 
@@ -51,6 +54,17 @@ class Workload:
         end = Client.outcomes.total() + count
         while Client.outcomes.total() < end:
             self.rng.choices(list(steps), list(steps.values()))[0]()
+
+    def write_column_blocks(self) -> None:
+        """Flushes series that are long enough to be stored as columns. Later writes change and delete some of their rows."""
+        for series in range(4):
+            fields = {"m": {"site": "ab"[series % 2], "id": series}}
+            rows = [
+                {"_id": next(self._numbers), "at": DatetimeMS(schema.FUTURE_MS + row * 500), "v": row % 5, "w": row / 4} | fields
+                for row in range(100)
+            ]
+            self.client.run({"insert": "series", "documents": rows})
+        self.client.run({"compact": "series", "force": True})
 
     def wait_for_expiry(self) -> None:
         past = {"$lt": DatetimeMS(schema.FUTURE_MS)}
@@ -237,6 +251,11 @@ class Workload:
                 client.fails({"insert": copy, "documents": [{"_id": 20, "k": 1}]})
             client.run({"cloneCollectionAsCapped": copy, "toCollection": f"capped_{suffix}", "size": 400})
             client.run({"collMod": "capped_count", "cappedMax": self.rng.randint(5, 20)})
+        if self.level >= SEARCH:
+            dynamic = {"mappings": {"dynamic": True}}
+            client.run({"createSearchIndexes": copy, "indexes": [{"name": name, "definition": dynamic} for name in ("kept", "dropped")]})
+            client.run({"updateSearchIndex": copy, "name": "kept", "definition": dynamic | {"analyzer": "lucene.english"}})
+            client.run({"dropSearchIndex": copy, "name": "dropped"})
         client.fails(aggregate("cases", {"$project": {"k": {"$literal": 1}}}, {"$limit": 3}, {"$out": copy}))
         client.run(aggregate(copy, {"$match": {"g": {"$gt": 0}}}, {"$sort": {"k": 1}}, {"$out": copy}))
         client.run(aggregate(copy, {"$group": {"_id": "$g", "n": {"$sum": "$k"}}}, {"$out": merged}))

@@ -1,12 +1,13 @@
 //! Continuous backup with real processes, to a real MinIO and to a directory.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bson::{DateTime, Document, doc};
 use end_to_end::load::{self, Load};
 use end_to_end::program::{run, succeeds, text};
-use end_to_end::{Cluster, PATIENCE};
+use end_to_end::{Cluster, PATIENCE, cstore};
 use mongodb::Client;
 use splitmix::Random;
 use test_support::Minio;
@@ -183,6 +184,71 @@ async fn the_bucket_alone_restores_every_write_after_kills_of_members_and_the_st
 
     let new = repository.restored(3, &[]).await;
     assert_eq!(new.hashes().await, hashes);
+    load::verify(&new, &new.client().await, written).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the last release's binary in CSTORE_PREVIOUS"]
+async fn a_secured_cluster_restores_after_a_rolling_upgrade_with_leader_kills() {
+    let previous = std::env::var_os("CSTORE_PREVIOUS").expect("CSTORE_PREVIOUS is set");
+    let minio = Minio::start().expect("MinIO is installed");
+    let repository = Repository::new(Some(&minio), true);
+    let key_file = repository.scratch.path().join("cluster.key");
+    std::fs::write(&key_file, "c".repeat(64)).expect("writable");
+    std::fs::set_permissions(&key_file, PermissionsExt::from_mode(0o600)).expect("permitted");
+    let secured = ["--auth", "--key-file", text(&key_file)];
+    let schedule = ["--backup-wal-interval=1s", "--backup-interval=5s"];
+    let arguments = repository.arguments(&["--backup-to"], &[&schedule[..], &secured].concat());
+    let mut cluster = Cluster::start_program(previous.as_ref(), 3, &arguments).await;
+    let create_root = doc! { "createUser": "root", "pwd": "upgrade", "roles": ["root"] };
+    let admin = cluster.client().await.database("admin");
+    admin.run_command(create_root).await.expect("created");
+    cluster.log_in_as("root", "upgrade");
+    let load = Load::start(&cluster.client().await, 4);
+    until("the first backup", || !repository.backups().is_empty()).await;
+
+    let mut programs = [Path::new(&previous); 3];
+    for upgraded in 0..programs.len() {
+        programs[upgraded] = cstore();
+        // The member's own restart, and then three of the leader, whichever version that has.
+        for round in 0..4 {
+            let leader = cluster.leader().await;
+            let victim = if round == 0 { upgraded } else { leader };
+            cluster.kill(victim);
+            load.progress(500).await;
+            cluster.set_program(programs[victim]);
+            cluster.start_member(victim);
+            cluster.wait_until_connected().await;
+            cluster.wait_until_whole().await;
+        }
+        let index = applied(&cluster).await;
+        let has_backup = || repository.backups().iter().any(|it| *it > index);
+        until("these versions have taken a backup", has_backup).await;
+    }
+    let status = cluster.command(cluster.leader().await, doc! { "cstoreStatus": 1 });
+    let level = status.await.expect("it answers").get_i64("feature_level");
+    assert_eq!(level.ok(), Some(node::FEATURE_LEVEL.into()));
+    let written = load.finish().await;
+    repository.catch_up(&cluster).await;
+    let hashes = cluster.hashes().await;
+    drop(cluster);
+    succeeds(&repository.arguments(&["backup", "--verify"], &[]));
+
+    // From the previous release's backup, the replay crosses the whole upgrade.
+    let list = repository.list();
+    let rows = list.lines().map(|it| Vec::from_iter(it.split_whitespace()));
+    let backups = rows.filter_map(|row| Some((row.get(2)?.parse::<i64>().ok()?, row[0])));
+    let (_, oldest) = backups.min().expect("a backup");
+    let replayed = repository.restored(1, &["--backup", oldest]).await;
+    assert_eq!(replayed.hashes().await, hashes[..1]);
+
+    let mut new = repository.restored(1, &[]).await;
+    assert!(new.stop(0));
+    new.set_arguments(&secured);
+    new.log_in_as("root", "upgrade");
+    new.start_member(0);
+    assert_eq!(new.hashes().await, hashes[..1]);
+    assert!(hashes.iter().all(|it| *it == hashes[0]));
     load::verify(&new, &new.client().await, written).await;
 }
 

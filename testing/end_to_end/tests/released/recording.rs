@@ -14,12 +14,12 @@ use tempfile::TempDir;
 
 use super::{KEEP_HISTORY, by_name, expected, released};
 
-/// Level 9 adds array paths to the catalog, so stored bytes can be compared only below it.
-const HOLD: &str = "--hold-feature-level=8";
-
-/// An unpacked recording. Its members start at the feature level of the latest release.
+/// An unpacked recording.
 pub struct Recording {
     directory: TempDir,
+    /// The flag that holds the feature level. A higher level can rewrite stored bytes, which could
+    /// then not be compared: level 9 adds array paths to the catalog.
+    hold: &'static str,
     /// The states `middle` and `end`, and the query `events`.
     pub expected: Value,
 }
@@ -35,6 +35,10 @@ impl Recording {
         archive.unpack(directory.path()).expect("a tar file");
         Recording {
             directory,
+            hold: match release {
+                "first" | "second" | "third" => "--hold-feature-level=8",
+                _ => "--hold-feature-level=9",
+            },
             expected: expected(&format!("{release}/recording")),
         }
     }
@@ -43,9 +47,14 @@ impl Recording {
         self.directory.path().join(name)
     }
 
+    /// The flag that gives access to the recorded repository.
+    pub fn key_flag(&self) -> String {
+        format!("--backup-key-file={}", text(&self.path("backup.key")))
+    }
+
     /// Starts a member on a recorded data directory.
     pub async fn open(&self, name: &str) -> Cluster {
-        Cluster::start_prepared(1, &[KEEP_HISTORY, HOLD], |_, directory| {
+        Cluster::start_prepared(1, &[KEEP_HISTORY, self.hold], |_, directory| {
             std::fs::rename(self.path(name), directory).expect("it was recorded");
         })
         .await
@@ -54,7 +63,7 @@ impl Recording {
     /// Starts a member on a restored backup.
     pub async fn restore(&self, backup: &str, arguments: &[&str]) -> Cluster {
         let backup = self.path(backup);
-        Cluster::start_prepared(1, &[HOLD], |_, directory| {
+        Cluster::start_prepared(1, &[self.hold], |_, directory| {
             let restore = ["restore", "--from", text(&backup)];
             succeeds(&[&restore, &["--data-dir", text(directory)][..], arguments].concat());
         })

@@ -23,8 +23,9 @@ async fn verify_end(recording: &Recording, cluster: &mut Cluster) {
     cluster.leader().await;
     let raised = async {
         loop {
-            let status = cluster.cstore(&["status", "--json"]).await;
-            if status.replace(' ', "").contains("\"feature_level\":9") {
+            let status = cluster.command(0, doc! { "cstoreStatus": 1 }).await;
+            let level = status.expect("it answers").get_i64("feature_level");
+            if level.ok() == Some(node::FEATURE_LEVEL.into()) {
                 break;
             }
         }
@@ -82,6 +83,26 @@ async fn directory_opens(release: &str, name: &str) {
     verify_user(&mut cluster, "cases", "indexed").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_repository_verifies_and_restores_to_the_same_bytes() {
+    let recording = Recording::unpack("fourth");
+    let (repository, key) = (recording.path("repository"), recording.key_flag());
+    succeeds(&["backup", "--verify", text(&repository), &key]);
+    let mut cluster = recording.restore("repository", &[&key]).await;
+    verify_end(&recording, &mut cluster).await;
+    verify_writable(&cluster).await;
+}
+
+/// The point precedes the backup of SSTables, so this restores the backup that was taken at level 8.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_repository_restores_to_a_time() {
+    let recording = Recording::unpack("fourth");
+    let time = recording.expected["middle"]["time"].as_str();
+    let arguments = [&recording.key_flag(), "--to-time", time.expect("a time")];
+    let cluster = recording.restore("repository", &arguments).await;
+    recording.verify(&cluster, "middle").await;
+}
+
 /// Declares a module of tests for each release, so that they run in parallel.
 macro_rules! releases {
     ($($release:ident: [$($test:ident = $directory:literal),*];)+) => {$(
@@ -118,4 +139,5 @@ releases! {
     first: [];
     second: [];
     third: [the_stopped_directory_opens = "stopped", the_killed_directory_opens = "killed"];
+    fourth: [the_stopped_directory_opens = "stopped", the_killed_directory_opens = "killed"];
 }

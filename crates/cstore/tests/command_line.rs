@@ -66,3 +66,25 @@ fn the_help_explains_when_a_priority_0_member_becomes_leader() {
         "{text}"
     );
 }
+
+#[test]
+fn closed_output_streams_do_not_change_the_exit_code() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let code = |arguments: &str| {
+        let (_, pipe) = std::io::pipe().expect("a pipe");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cstore"));
+        command.args(arguments.split(' ')).current_dir(&directory);
+        command
+            .stdout(pipe.try_clone().expect("a copy"))
+            .stderr(pipe);
+        command.status().expect("cstore runs").code()
+    };
+    assert_eq!(code("init --data-dir data"), Some(0));
+    assert_eq!(code("check --data-dir data"), Some(0));
+    for segment in std::fs::read_dir(directory.path().join("data/wal")).expect("a WAL") {
+        std::fs::write(segment.expect("listed").path(), [7; 8192]).expect("writable");
+    }
+    assert_eq!(code("check --data-dir data"), Some(1));
+    assert_eq!(code("backup --verify missing"), Some(1));
+    assert_eq!(code("status mongodb://me:secret@127.0.0.1"), Some(2));
+}

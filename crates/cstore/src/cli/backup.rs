@@ -72,7 +72,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
             Some(repository) => into_repository(args, &repository)?,
             None if place == Path::new("-") => {
                 let (_, text) = take(args, |_, _| Ok(io::stdout().lock()))?;
-                eprint!("{text}");
+                crate::stderr::line(text.trim_end());
             }
             None => into_file(args, place)?,
         },

@@ -159,7 +159,7 @@ fn hosts(named: &str, port: Option<u16>) -> (Option<&str>, String) {
 
 /// Prints a warning.
 pub(super) fn warn(text: &str) {
-    eprintln!("cstore: {text}");
+    crate::stderr::line(format_args!("cstore: {text}"));
 }
 
 /// The error for documents that the server rejected.

@@ -120,7 +120,7 @@ impl Output {
                     phase != status.phase || time.elapsed() >= LINE_INTERVAL
                 });
                 if bar.is_hidden() && is_due {
-                    eprintln!("{}", status_text(status));
+                    crate::stderr::line(status_text(status));
                     *last = Some((status.phase, Instant::now()));
                 }
             }

@@ -221,13 +221,8 @@ pub fn main() -> ExitCode {
     };
     match outcome {
         Ok(code) => code,
-        Err(CliError::Output(error) | CliError::Transfer(TransferError::Output(error)))
-            if error.kind() == std::io::ErrorKind::BrokenPipe =>
-        {
-            ExitCode::SUCCESS
-        }
         Err(error) => {
-            eprintln!("cstore: {error}");
+            crate::stderr::line(format_args!("cstore: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -238,13 +233,16 @@ pub(crate) fn is_subcommand(name: &str) -> bool {
     name == "help" || Command::has_subcommand(name)
 }
 
-/// Writes text to stdout. Unlike `print!`, returns an error if the pipe is closed.
+/// Writes a report to stdout. A closed pipe is ignored, so that the subcommand finishes its work and
+/// exits with its own verdict. Exports, dumps and backups do not use this function: they fail if
+/// their data cannot be delivered.
 fn print(text: &str) -> Result<(), CliError> {
     use std::io::Write;
     let mut out = std::io::stdout().lock();
-    out.write_all(text.as_bytes())
-        .and_then(|()| out.flush())
-        .map_err(CliError::Output)
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.map_err(CliError::Output),
+    }
 }
 
 /// A number with the singular or the plural of its noun.

@@ -60,7 +60,9 @@ pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitC
     let count = export::run(&args.options, &database, &connect, &warn)?;
     if !args.options.quiet {
         let documents = counted(count, "document", "documents");
-        eprintln!("{documents} exported from {database}.{collection}");
+        crate::stderr::line(format_args!(
+            "{documents} exported from {database}.{collection}"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -79,7 +81,7 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
     );
     match (args.options.quiet, done.used_stdout) {
         (true, _) => {}
-        (false, true) => eprint!("{text}"),
+        (false, true) => crate::stderr::line(text.trim_end()),
         (false, false) => print(&text)?,
     }
     Ok(ExitCode::SUCCESS)

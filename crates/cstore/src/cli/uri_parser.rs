@@ -36,7 +36,7 @@ pub(crate) fn exit(error: &Error) -> ! {
     if !text.contains("://") || !text.contains('@') || !error.use_stderr() {
         error.exit();
     }
-    eprint!("{}", redact_credentials(&text));
+    crate::stderr::line(redact_credentials(&text).trim_end());
     std::process::exit(error.exit_code());
 }
 

@@ -245,11 +245,11 @@ fn new_password(
 ) -> Result<Password, CliError> {
     let primary = client.primary()?;
     if !primary.is_private() {
-        eprintln!(
+        crate::stderr::line(format_args!(
             "WARNING: the connection to {} is not encrypted, so the new password is sent in \
              plaintext; use tls=true",
             primary.address()
-        );
+        ));
     }
     password::read_new(name, args.new_password_file.as_deref())
 }

@@ -119,7 +119,7 @@ pub(crate) fn enter() -> Option<ExitCode> {
     } else {
         EntryError::Exec(wrapper::without_root_user(&words)?.exec())
     };
-    eprintln!("cstore: {error}");
+    crate::stderr::line(format_args!("cstore: {error}"));
     Some(ExitCode::from(match error {
         EntryError::NotFound(..) => 127,
         EntryError::Ownership { .. }

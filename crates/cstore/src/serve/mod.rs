@@ -38,7 +38,10 @@ const USAGE: u8 = 2;
 pub(crate) fn run(flags: ServeFlags) -> ExitCode {
     tune_process();
     let fail = |error: InitdbError, code| {
-        eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
+        crate::stderr::line(format_args!(
+            "{}cstore: {error}",
+            journal::prefix(Severity::Error)
+        ));
         code
     };
     let (options, initialization, settings) = match plan(flags) {
@@ -57,7 +60,10 @@ pub(crate) fn run(flags: ServeFlags) -> ExitCode {
         Err(error) => {
             let (is_text, has_file) = (log.format() == LogFormat::Text, log.file().is_some());
             if is_text || has_file {
-                eprintln!("{}cstore: {error}", journal::prefix(Severity::Error));
+                crate::stderr::line(format_args!(
+                    "{}cstore: {error}",
+                    journal::prefix(Severity::Error)
+                ));
             }
             if !is_text || has_file {
                 let notice = Notice::new(Severity::Error, Part::Control, error.to_string());

@@ -5,6 +5,7 @@
 //! When `rs.initiate` or `rs.add` invites this member to a replica set, the server and the node
 //! restart, while the client sockets stay open.
 
+use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,7 +174,8 @@ pub(super) fn start_node(config: &NodeConfig, wanted: Option<&Path>) -> Result<N
 /// server log if the format is JSON or the log is a file.
 fn announce(log: &Arc<ProgramLog>, text: String) {
     if log.format() == LogFormat::Text {
-        println!("{text}");
+        // A closed stdout must not stop the server.
+        let _ = writeln!(std::io::stdout(), "{text}");
     }
     if log.format() == LogFormat::Json || log.file().is_some() {
         log.notices().say(Part::Control, text);

@@ -69,7 +69,10 @@ async fn supervise(args: DevArgs) -> Result<ExitCode, CliError> {
         () = stop.asked() => None,
         outcome = monitor_nodes(&mut nodes, &args) => Some(outcome),
     };
-    eprintln!("stopping {}", counted(nodes.len(), "node", "nodes"));
+    crate::stderr::line(format_args!(
+        "stopping {}",
+        counted(nodes.len(), "node", "nodes")
+    ));
     // A second Ctrl-C kills the nodes immediately.
     tokio::select! {
         biased;
@@ -91,13 +94,17 @@ async fn monitor_nodes(nodes: &mut Vec<Node>, args: &DevArgs) -> Result<(), CliE
         for node in nodes.iter_mut() {
             match node.has_died()? {
                 Some(Death::Died(how)) => {
-                    eprintln!("{how}");
+                    crate::stderr::line(&how);
                     if args.restart {
                         node.start()?;
-                        eprintln!("{} restarted, pid {}", node.plan.name(), node.pid());
+                        crate::stderr::line(format_args!(
+                            "{} restarted, pid {}",
+                            node.plan.name(),
+                            node.pid()
+                        ));
                     }
                 }
-                Some(Death::Removed(how)) => eprintln!("{how}"),
+                Some(Death::Removed(how)) => crate::stderr::line(&how),
                 None => {}
             }
         }
@@ -135,7 +142,7 @@ async fn wait_until_ready(nodes: &mut Vec<Node>, auth: bool) -> Result<String, C
                     return Err(CliError::Failed(format!("{how}\n{last}")));
                 }
                 Some(Death::Removed(how)) => {
-                    eprintln!("{how}");
+                    crate::stderr::line(&how);
                     nodes.remove(at);
                 }
                 None => at += 1,

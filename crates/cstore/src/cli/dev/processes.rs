@@ -221,7 +221,10 @@ pub(super) async fn stop_all(nodes: &mut [Node]) {
 pub(super) fn kill_all(nodes: &mut [Node]) {
     for node in nodes {
         if let Some(mut child) = node.child.take() {
-            eprintln!("{} did not stop in time; killing it", node.plan.name());
+            crate::stderr::line(format_args!(
+                "{} did not stop in time; killing it",
+                node.plan.name()
+            ));
             let _ = child.kill();
             let _ = child.wait();
         }

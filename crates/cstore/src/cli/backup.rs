@@ -98,8 +98,10 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     part.push(".part");
     let part = PathBuf::from(part);
     let failed = |error: io::Error| file_error(&part, error.to_string());
+    // Reusing a leftover file would give the backup that file's mode.
+    std::fs::remove_file(&part).ok();
     let file = InSyncedPieces {
-        file: File::create(&part).map_err(failed)?,
+        file: File::create_new(&part).map_err(failed)?,
         unsynced_bytes: 0,
     };
     let taken = take(args, |_, _| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {

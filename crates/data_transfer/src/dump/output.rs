@@ -291,7 +291,7 @@ impl Archive {
         let head = writer.head(&origin.server_version, TOOL_VERSION, jobs);
         let archive = Archive {
             writer: Mutex::new(writer),
-            out: Mutex::new(export::Output::create(Some(path))?),
+            out: Mutex::new(export::Output::create_private(path)?),
             gzip: args.gzip,
         };
         archive.put(&head)?;

@@ -271,3 +271,20 @@ fn the_output_file_is_replaced_only_when_the_export_finishes() {
         .count();
     assert_eq!(files, 1, "nothing is left beside it");
 }
+
+#[test]
+fn a_replaced_file_keeps_its_mode_but_an_archive_is_always_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let path = tempfile::NamedTempFile::new()
+        .expect("a file")
+        .into_temp_path();
+    let mode_after = |output: Result<Output, _>| {
+        output.and_then(Output::finish).expect("written");
+        path.metadata().expect("it exists").permissions().mode() & 0o777
+    };
+    for mode in [0o600, 0o400, 0o640, 0o666] {
+        std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).expect("our file");
+        assert_eq!(mode_after(Output::create(Some(&path))), mode);
+        assert_eq!(mode_after(Output::create_private(&path)), mode & 0o700);
+    }
+}

@@ -72,7 +72,7 @@ impl Client {
         for host in &self.known {
             let connected = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
             let entered = connected.and_then(|mut connection| {
-                connection.hello()?;
+                self.hello(&mut connection)?;
                 connection.set_reply_timeout(self.reply_timeout)?;
                 connection.log_in(&self.access)?;
                 Ok(connection)
@@ -84,6 +84,26 @@ impl Client {
         }
         let error = self.tls_mismatch().or(last);
         Err(error.expect("a connection string names at least one host"))
+    }
+
+    /// Sends `hello`, and rejects a member of another replica set than the connection string names.
+    fn hello(&self, connection: &mut Connection) -> Result<RawDocumentBuf, ClientError> {
+        let hello = connection.hello()?;
+        let found = hello.get_str("setName").unwrap_or_default();
+        // A member that has not joined a set yet has no name. It serves no data, only its status.
+        let has_role = |role| hello.get_bool(role).unwrap_or(false);
+        let is_waiting =
+            found.is_empty() && !has_role("isWritablePrimary") && !has_role("secondary");
+        match &self.access.replica_set {
+            Some(expected) if expected != found && !is_waiting => {
+                Err(ClientError::OtherReplicaSet {
+                    address: connection.address().to_owned(),
+                    found: found.to_owned(),
+                    expected: expected.clone(),
+                })
+            }
+            _ => Ok(hello),
+        }
     }
 
     fn tls_mismatch(&self) -> Option<ClientError> {
@@ -98,7 +118,7 @@ impl Client {
         while let Some(host) = waiting.pop_front() {
             let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
             let asked = connected.and_then(|mut connection| {
-                let hello = connection.hello()?;
+                let hello = self.hello(&mut connection)?;
                 connection.set_reply_timeout(self.reply_timeout)?;
                 Ok((connection, hello))
             });
@@ -269,22 +289,8 @@ impl Client {
     /// it is the primary.
     fn connect_if_primary(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
         let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
-        let hello = connection.hello()?;
+        let hello = self.hello(&mut connection)?;
         connection.set_reply_timeout(self.reply_timeout)?;
-        let found = hello.get_str("setName").unwrap_or_default();
-        if let Some(expected) = self
-            .access
-            .replica_set
-            .as_deref()
-            .filter(|expected| *expected != found)
-        {
-            let (expected, found) = (expected.to_owned(), found.to_owned());
-            return Err(ClientError::OtherReplicaSet {
-                address: host.to_owned(),
-                found,
-                expected,
-            });
-        }
         if hello.get_array("hosts").is_ok() {
             let named = listed_members(&hello).map(str::to_owned);
             self.known = self.seeds.iter().cloned().chain(named).collect();

@@ -233,3 +233,13 @@ fn a_member_of_another_replica_set_is_not_used() {
         "{error}"
     );
 }
+
+#[test]
+fn a_secondary_of_another_replica_set_is_never_used() {
+    for (name, is_used) in [("cstore", true), ("other", false)] {
+        let hello = rawdoc! { "secondary": true, "setName": name, "ok": 1.0 };
+        let client = client(&serve(move |_| Some(hello.clone())));
+        assert_eq!(client.secondary().expect("no login").is_some(), is_used);
+        assert_eq!(client.any_member().is_ok(), is_used);
+    }
+}

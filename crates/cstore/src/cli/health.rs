@@ -33,7 +33,7 @@ pub(crate) struct HealthArgs {
     #[arg(long)]
     live: bool,
     /// Retry for up to this long until the check succeeds
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = crate::cli::seconds)]
     wait: u64,
     /// Connect with TLS
     #[arg(long)]

@@ -111,7 +111,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
     /// Time limit for finding a primary and for retrying after a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = seconds)]
     pub wait: u64,
 }
 
@@ -145,6 +145,11 @@ impl ClusterArgs {
     fn client(&self) -> Result<Client, CliError> {
         Ok(Client::new(&self.access()?))
     }
+}
+
+/// Parses a time limit. It is capped at 136 years, so that a deadline cannot overflow.
+fn seconds(text: &str) -> Result<u64, std::num::ParseIntError> {
+    Ok(text.parse::<u64>()?.min(u32::MAX.into()))
 }
 
 /// A subcommand's error.

@@ -24,6 +24,12 @@ const TICK_MS: u64 = 10;
 const AUTOMATIC_ELECTION_TIMEOUT_MS_MIN: u64 = 150;
 /// The minimum size of a WAL segment or a memtable. Smaller ones would be mostly overhead.
 const SIZE_KIB_MIN: u64 = 16;
+/// Larger sizes mean "unlimited" and are lowered to this one, so that sums of them cannot overflow.
+const SIZE_BYTES_MAX: u64 = 1 << 50;
+/// The same for timeouts: 31 days.
+const TICKS_MAX: u64 = 1 << 28;
+/// The runtime panics if it cannot start its threads.
+const WORKER_THREADS_MAX: usize = 1_024;
 
 /// The startup settings of one node.
 pub(crate) struct Settings {
@@ -214,8 +220,7 @@ fn node_config(
     addresses: NodeAddresses,
     notices: Notices,
 ) -> NodeConfig {
-    let ticks =
-        |milliseconds: u64| u32::try_from(milliseconds.div_ceil(TICK_MS)).unwrap_or(u32::MAX / 4);
+    let ticks = |milliseconds: u64| milliseconds.div_ceil(TICK_MS).min(TICKS_MAX) as u32;
     let election_ticks_min = ticks(election_timeout_ms(options));
     let peer_listen = addresses.peer_listen.map(|it| it.to_string());
     let peer_listen = peer_listen.unwrap_or_default();
@@ -228,7 +233,8 @@ fn node_config(
         election_ticks_min,
         election_ticks_max: election_ticks_min.saturating_mul(2),
         fixed_election_timeout: options.election_timeout_ms.is_some(),
-        heartbeat_ticks: ticks(options.heartbeat_ms),
+        // Rounding can make the two equal, which consensus does not allow.
+        heartbeat_ticks: ticks(options.heartbeat_ms).min(election_ticks_min - 1),
         priority: if options.hidden { 0 } else { options.priority },
         non_voting: options.learner,
         hidden: options.hidden,
@@ -286,7 +292,10 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
 
 fn worker_threads(options: &ServeOptions) -> usize {
     let default = || memory(options).worker_threads(super::memory::cpus());
-    options.worker_threads.unwrap_or_else(default)
+    options
+        .worker_threads
+        .unwrap_or_else(default)
+        .min(WORKER_THREADS_MAX)
 }
 
 fn read_token(path: &Path) -> Result<String, SettingsError> {
@@ -305,11 +314,11 @@ fn read_token(path: &Path) -> Result<String, SettingsError> {
 }
 
 fn mib(number: u64) -> u64 {
-    number.saturating_mul(1 << 20)
+    number.saturating_mul(1 << 20).min(SIZE_BYTES_MAX)
 }
 
 fn kib(number: u64) -> u64 {
-    number.saturating_mul(1 << 10)
+    number.saturating_mul(1 << 10).min(SIZE_BYTES_MAX)
 }
 
 fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
@@ -361,6 +370,25 @@ fn check_limits(options: &ServeOptions) -> Result<(), SettingsError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn extreme_values_give_a_valid_configuration() {
+        for (heartbeat_ms, timeout_ms) in [(141, 150), (u64::MAX - 1, u64::MAX)] {
+            let options = ServeOptions {
+                data_dir: Some("d".into()),
+                heartbeat_ms,
+                election_timeout_ms: Some(timeout_ms),
+                worker_threads: Some(usize::MAX),
+                memory_mib: u64::MAX,
+                memtable_kib: Some(u64::MAX),
+                ..ServeOptions::default()
+            };
+            let settings = Settings::resolve(&options).expect("valid");
+            assert!(settings.node.heartbeat_ticks < settings.node.election_ticks_min);
+            assert!(settings.node.election_ticks_min < settings.node.election_ticks_max);
+            assert_eq!(settings.worker_threads, WORKER_THREADS_MAX);
+        }
+    }
 
     #[test]
     fn too_little_memory_is_refused() {

@@ -33,7 +33,11 @@ use storage::{Cost, Counters};
 use transfer::Level;
 
 /// Documents per batch when loading the collection for reads and updates.
-const LOAD_BATCH: i64 = 1000;
+const LOAD_BATCH: u32 = 1000;
+/// The size of the documents in one command, which must fit in a message.
+const BATCH_BYTES_MAX: u32 = 40_000_000;
+/// The lowest rate. At far lower ones, the start time of an operation would overflow.
+const RATE_MIN: f64 = 1e-9;
 
 /// The flags of `bench`.
 #[derive(clap::Args, Clone, Debug)]
@@ -103,7 +107,7 @@ pub(crate) struct BenchArgs {
 
 fn positive(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
-        Ok(number) if number.is_finite() && number > 0.0 => Ok(number),
+        Ok(number) if number.is_finite() && number > 0.0 => Ok(number.max(RATE_MIN)),
         _ => Err("expected a number greater than 0".to_owned()),
     }
 }
@@ -178,7 +182,9 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, CliError> {
             "--duration and --warmup must be positive numbers of seconds".to_owned(),
         ));
     }
-    if u64::from(args.batch) * u64::from(args.document_bytes) > 40_000_000 {
+    if u64::from(args.workload.batch(args)) * u64::from(args.document_bytes)
+        > u64::from(BATCH_BYTES_MAX)
+    {
         return Err(CliError::Failed(
             "the batch exceeds the 40 MB limit; lower --batch or --document-bytes".to_owned(),
         ));
@@ -247,8 +253,9 @@ fn prepare(client: &mut Client, args: &BenchArgs) -> Result<(), CliError> {
     }
     let command = rawdoc! { "insert": args.collection.as_str() };
     let count = i64::from(args.documents);
-    for start in (0..count).step_by(LOAD_BATCH as usize) {
-        let ids = start..count.min(start + LOAD_BATCH);
+    let step = LOAD_BATCH.min(BATCH_BYTES_MAX / args.document_bytes);
+    for start in (0..count).step_by(step as usize) {
+        let ids = start..count.min(start + i64::from(step));
         let batch: Vec<RawDocumentBuf> = ids
             .map(|id| {
                 let mut document = prepared::document(id, args.document_bytes as usize);

@@ -33,7 +33,7 @@ pub(crate) struct AddArgs {
     #[arg(long)]
     learner: bool,
     /// Time limit for the node to catch up
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = crate::cli::seconds)]
     timeout: u64,
     #[command(flatten)]
     change: ChangeArgs,

@@ -269,9 +269,10 @@ fn endpoint(sources: &[Source], owner: &Source, names: &[&str]) -> Result<Option
     // credentials either to it or to Amazon.
     if !std::ptr::eq(source, owner) && source.has_credentials() && !same_keys {
         let (owner, source) = (&owner.name, &source.name);
+        let suffix = if names == STS_ENDPOINT { "_STS" } else { "" };
         return Err(format!(
             "the credentials come from {owner}, but the endpoint in {source} belongs to other \
-             credentials; set AWS_ENDPOINT_URL in {owner}"
+             credentials; set AWS_ENDPOINT_URL{suffix} in {owner}"
         ));
     }
     let url = Url::parse(text).ok().filter(|url| {

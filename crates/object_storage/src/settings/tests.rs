@@ -298,3 +298,12 @@ fn a_missing_profile_or_services_section_is_an_error() {
         assert_rejected("", &[(path, &dangling)], "[services typo]");
     }
 }
+
+#[test]
+fn a_conflicting_sts_endpoint_names_its_own_variable() {
+    assert_rejected(
+        &format!("{KEYS} AWS_ENDPOINT_URL_STS=http://b"),
+        &[("given", "web_identity_token_file = t\nrole_arn = arn")],
+        "set AWS_ENDPOINT_URL_STS in the credentials file",
+    );
+}

@@ -10,6 +10,7 @@
 //! lack. A document that is used as `_id` is kept exactly.
 #![forbid(unsafe_code)]
 
+mod checksum;
 mod decimal;
 mod error;
 mod extended_json;

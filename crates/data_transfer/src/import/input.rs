@@ -77,6 +77,16 @@ impl Input {
         has(b"PAR1", 0) || (has(b"PARE", 0) && has(b"PARE", self.length - 4))
     }
 
+    /// Whether the input has both of Parquet's magic numbers, and between them a footer length
+    /// below 16 MiB. Its last byte is zero, which rules out text.
+    pub fn is_complete_parquet(&self) -> bool {
+        let mut end = [0; 5];
+        self.length >= 12
+            && self.looks_like_parquet()
+            && self.file.read_exact_at(&mut end, self.length - 5).is_ok()
+            && matches!(&end, b"\0PAR1" | b"\0PARE")
+    }
+
     /// Rewinds the file and returns a reader of its decoded text.
     pub fn text(
         &self,

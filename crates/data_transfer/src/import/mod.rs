@@ -241,11 +241,12 @@ fn format_of_file(args: &ImportOptions, input: &Input) -> Option<Format> {
         .and_then(|ending| ending.to_str())
         .map(str::to_ascii_lowercase);
     match ending.as_deref() {
+        _ if input.is_complete_parquet() => Some(Format::Parquet),
         Some("csv") => Some(Format::Csv),
         Some("tsv" | "tab") => Some(Format::Tsv),
         Some("json" | "jsonl" | "ndjson") => Some(Format::Json),
-        // The extension `.parquet` is ignored, because a text file may have it. The magic number is
-        // ignored if a flag implies CSV, because a header line may start with it.
+        // The extension `.parquet` is ignored, because a text file may have it. A leading magic
+        // number alone is ignored if a flag implies CSV, because a header line may start with it.
         _ => (input.looks_like_parquet() && !args.implies_csv()).then_some(Format::Parquet),
     }
 }

@@ -50,8 +50,8 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Reads the footer, and rejects unsupported types and codecs. The reader moves the file's
-    /// offset.
+    /// Verifies the checksum of an exported file, reads the footer, and rejects unsupported types
+    /// and codecs. The reader moves the file's offset.
     pub fn open(file: File, nulls: Nulls) -> Result<Reader, Error> {
         let length = file.metadata()?.len();
         match magic_at(&file, 0)? {
@@ -65,6 +65,7 @@ impl Reader {
         if length < 12 || magic_at(&file, length - 4)? != Some(MAGIC) {
             return Err(Error::Truncated);
         }
+        crate::checksum::verify(&file, length)?;
         catch_panic(|| Reader::from_footer(file, length, nulls))
     }
 

@@ -34,8 +34,26 @@ fn truncated_and_encrypted_files_are_rejected_with_the_cause() {
 }
 
 #[test]
-fn a_changed_byte_gives_an_error_or_all_rows() {
+fn a_flipped_bit_never_changes_a_document() {
     let file = sample();
+    let expected = read(&file).expect("intact");
+    for offset in 0..file.len() {
+        let mut changed = file.clone();
+        changed[offset] ^= 1 << (offset % 8);
+        if let Ok(documents) = read(&changed) {
+            assert_eq!(documents, expected, "offset {offset}");
+        }
+    }
+}
+
+#[test]
+fn without_a_checksum_a_changed_byte_gives_an_error_or_all_rows() {
+    // Earlier releases wrote the same bytes without the checksum record.
+    let mut file = sample();
+    let record = file.windows(8).position(|it| it == b"CSTOREP1");
+    let record = record.expect("a checksum");
+    file.drain(record..record + 16);
+    assert_eq!(read(&file), read(&sample()));
     let mut errors = 0;
     for offset in 0..file.len() {
         for mask in [0x01, 0xff] {

@@ -24,6 +24,7 @@ use parquet::schema::types::SchemaDescriptor;
 use snap::read::FrameDecoder;
 use snap::write::FrameEncoder;
 
+use crate::checksum::ChecksumWriter;
 use crate::{Error, hints};
 use inference::Inference;
 use row_group::RowGroup;
@@ -74,7 +75,7 @@ impl Writer {
         let mut spool = FrameDecoder::new(spool);
 
         let (schema, notices) = self.inference.finish();
-        let mut file = begin(&schema, out).map_err(Error::of_writing)?;
+        let mut file = begin(&schema, ChecksumWriter::new(out)).map_err(Error::of_writing)?;
         let mut group = RowGroup::new(&schema);
         for row in 1..=self.documents {
             let bytes = read_document(&mut spool).map_err(Error::Spool)?;
@@ -87,7 +88,9 @@ impl Writer {
             }
             progress(row);
         }
-        file.close().map_err(Error::of_writing)?;
+        file.flush()?;
+        file.inner_mut().begin_footer();
+        file.into_inner().map_err(Error::of_writing)?.finish()?;
         Ok(notices)
     }
 }

@@ -54,6 +54,9 @@ fn errors_name_the_flag_or_the_row() {
     let file = file(&[rawdoc! { "_id": 1 }, rawdoc! { "_id": [2] }]);
     refused("x", &file, &[], &["row 2: invalid document", "_id"]);
     refused("x", &file[..file.len() - 1], &[], &["truncated"]);
+    for flag in ["--headerline", "--fields=a"] {
+        refused("x", &file, &[flag], &["does not apply to Parquet"]);
+    }
     refused("x", b"", &["--type=parquet"], &["not a Parquet file"]);
     refused(
         "x",

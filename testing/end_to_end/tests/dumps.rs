@@ -260,3 +260,58 @@ async fn an_oplog_is_applied_before_indexes_and_validators_have_a_say() {
     let taken = seats.insert_one(doc! { "seat": "a" }).await;
     assert!(taken.expect_err("unique").to_string().contains("E11000"));
 }
+
+/// The archive is from `mongodump --oplog` of MongoDB 8.0, and the expected values are that
+/// server's. During the dump, `old` had inserts, deletes and updates before and after it was read,
+/// and index changes; `new` was created, `dropped` dropped, and `again` dropped and created.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_restores_the_time_series_that_changed_during_the_dump() {
+    let cluster = Cluster::start(1).await;
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/time_series.archive.gz");
+    cluster.cstore(&["restore", "--oplogReplay", archive]).await;
+    let database = cluster.client().await.database("d");
+    let old = (0..5).chain(9..12).chain(17..48).chain(49..56).collect();
+    for (name, filter, ids) in [
+        (
+            "old",
+            doc! { "$expr": { "$eq": ["$v", { "$multiply": ["$_id", 1.5] }] } },
+            old,
+        ),
+        ("old", doc! { "m.k": [1, 2, 3] }, vec![50, 51, 55]),
+        ("old", doc! { "extra.x": 1 }, vec![52, 53]),
+        ("new", doc! {}, vec![56, 57, 58]),
+        ("view", doc! {}, vec![56, 57, 58]),
+        ("again", doc! {}, vec![59]),
+        ("dropped", doc! {}, vec![]),
+        ("plain", doc! {}, vec![0, 1]),
+    ] {
+        let collection = database.collection::<Document>(name);
+        let found = collection
+            .find(filter)
+            .sort(doc! { "_id": 1 })
+            .await
+            .expect("read");
+        let found = found.map_ok(|it| it.get_i32("_id").expect("a number"));
+        assert_eq!(
+            found.try_collect::<Vec<_>>().await.expect("read on"),
+            ids,
+            "{name}"
+        );
+    }
+    for (name, mut keys) in [
+        (
+            "old",
+            vec![
+                doc! { "v": 1 },
+                doc! { "m.k": 1, "v": -1 },
+                doc! { "p": "2dsphere" },
+            ],
+        ),
+        ("new", vec![doc! { "t": -1 }]),
+    ] {
+        keys.insert(0, doc! { "m": 1, "t": 1 });
+        let listed = database.collection::<Document>(name).list_indexes().await;
+        let listed = listed.expect("listed").map_ok(|index| index.keys);
+        assert_eq!(listed.try_collect::<Vec<_>>().await.expect("read on"), keys);
+    }
+}

@@ -12,7 +12,9 @@ mod oplog;
 mod options;
 mod plan;
 mod source;
+mod time_series;
 
+use std::fmt::Display;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,6 +23,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bson::raw::cstr;
 use bson::{RawArrayBuf, RawDocumentBuf, doc, rawdoc};
 use client::{Access, Client, ClientError};
+use state_machine::Namespace;
 
 use crate::progress::{TransferProgress, Unit};
 use crate::senders::{Destination, Senders};
@@ -31,6 +34,7 @@ use deferred_indexes::DeferredIndexes;
 pub use options::RestoreOptions;
 use plan::{Plan, Target};
 use source::{Content, Source};
+use time_series::TimeSeries;
 
 /// A batch is sent when it reaches either bound.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -67,7 +71,7 @@ pub fn run(
         false => Some(2 * source.bytes),
     };
     let progress = TransferProgress::new(total, quiet);
-    let restored = restore(dump, connect, &mut source, &plan, &progress);
+    let restored = restore(dump, connect, &mut source, &plan, &progress, warn);
     progress.finish();
     for what in &plan.left_out {
         warn(&format!("skipped {what}"));
@@ -113,10 +117,28 @@ impl Restored {
             self.documents += 1;
             return;
         };
-        self.refused += 1;
-        if self.failures.len() < FAILURES_SHOWN {
-            self.failures.push(format!("{}: {error}", target.name()));
-        }
+        self.reject(target.name(), 1, [error.to_string()]);
+    }
+
+    /// Adds the results of a collection's inserts.
+    fn add(&mut self, name: impl Display, destination: &Destination) {
+        let totals = destination.totals();
+        self.documents += totals.written;
+        self.reject(name, totals.failed, totals.failures);
+    }
+
+    fn reject(
+        &mut self,
+        name: impl Display,
+        count: u64,
+        reasons: impl IntoIterator<Item = String>,
+    ) {
+        self.refused += count;
+        let shown = reasons
+            .into_iter()
+            .take(FAILURES_SHOWN - self.failures.len());
+        self.failures
+            .extend(shown.map(|why| format!("{name}: {why}")));
     }
 }
 
@@ -126,6 +148,7 @@ fn restore(
     source: &mut Source,
     plan: &Plan,
     progress: &TransferProgress,
+    warn: &dyn Fn(&str),
 ) -> Result<Restored, TransferError> {
     let oplog = plan.oplog.filter(|_| dump.oplog_replay);
     let mut places = vec![None; source.entries.len()];
@@ -167,37 +190,47 @@ fn restore(
     let destinations: Vec<_> = plan
         .targets
         .iter()
-        .map(|target| destination(target, dump))
+        .map(|it| destination(&it.namespace(), &it.options, dump))
         .collect();
     let senders = Senders::start(&access, Client::new(&access), dump.senders());
     let mut batches = Batches::new(&senders, &destinations);
     let mut entries = tempfile::tempfile().map_err(TransferError::Output)?;
-    let sent = source.read(&is_wanted, progress, &mut |place, document| match (
-        places[place],
-        document,
-    ) {
-        (Some(target), Some(document)) => batches.push(target, document),
+    let mut series = TimeSeries::new()?;
+    // For each target whose buckets wait for the oplog, its number in `series`.
+    let held_back: Vec<_> = plan
+        .targets
+        .iter()
+        .map(|target| {
+            let entry = &source.entries[target.place];
+            let options = entry.metadata.as_ref().map(|it| it.options.clone());
+            (oplog.is_some() && entry.has_buckets())
+                .then(|| series.create(target.namespace(), options))
+        })
+        .collect();
+    let mut take = |place: usize, document: Option<RawDocumentBuf>| match (places[place], document)
+    {
+        (Some(target), Some(document)) => match held_back[target] {
+            Some(number) => series.add_dumped(number, &document),
+            None => batches.push(target, document),
+        },
         (Some(target), None) => batches.flush(target),
         (None, Some(entry)) => entries
             .write_all(entry.as_bytes())
             .map_err(TransferError::Output),
         (None, None) => Ok(()),
-    });
+    };
+    let sent = match oplog {
+        Some(_) => source.read_packed(&is_wanted, progress, &mut take),
+        None => source.read(&is_wanted, progress, &mut take),
+    };
     senders.finish()?;
     sent?;
     let mut filled = Vec::new();
     for (target, destination) in plan.targets.iter().zip(&destinations) {
-        let totals = destination.totals();
-        if totals.written > 0 {
+        if destination.totals().written > 0 {
             filled.push(target);
         }
-        restored.documents += totals.written;
-        restored.refused += totals.failed;
-        let room = FAILURES_SHOWN.saturating_sub(restored.failures.len());
-        let failures = totals.failures.into_iter().take(room);
-        restored
-            .failures
-            .extend(failures.map(|why| format!("{}: {why}", target.name())));
+        restored.add(target.name(), destination);
     }
     let of_database = match dump.restore_db_users_and_roles {
         true => dump.db.as_deref().unwrap_or_default(),
@@ -213,7 +246,13 @@ fn restore(
     }
     if oplog.is_some() {
         progress.say("applying the oplog");
-        restored.entries = oplog::replay(&mut client, entries, &mut indexes, progress)?;
+        let (count, warnings) =
+            oplog::replay(&mut client, entries, &mut indexes, &mut series, progress)?;
+        restored.entries = count;
+        let warn = |line: &str| progress.aside(|| warn(line));
+        warnings.iter().for_each(|line| warn(line));
+        progress.say("restoring time series");
+        fill_time_series(&access, series, dump, &mut restored, &warn)?;
     }
     if !dump.no_index_restore && indexes.iter().next().is_some() {
         restored
@@ -221,6 +260,48 @@ fn restore(
             .extend(build(&mut client, &indexes, progress)?);
     }
     Ok(restored)
+}
+
+/// Inserts the measurements that the oplog has left. A bucket that cannot be restored counts as one
+/// rejected document, unless `--skip-unsupported` allows leaving it out.
+fn fill_time_series(
+    access: &Access,
+    series: TimeSeries,
+    dump: &RestoreOptions,
+    restored: &mut Restored,
+    warn: &dyn Fn(&str),
+) -> Result<(), TransferError> {
+    let names = series.names();
+    let destinations: Vec<_> = names
+        .iter()
+        .map(|it| destination(it, &doc! {}, dump))
+        .collect();
+    let senders = Senders::start(access, Client::new(access), dump.senders());
+    let mut batches = Batches::new(&senders, &destinations);
+    let mut current = None;
+    let sent = series.unpack(|number, unpacked| {
+        // Keep one pending batch, however many series there are.
+        if let Some(previous) = current.replace(number).filter(|it| *it != number) {
+            batches.flush(previous)?;
+        }
+        let name = &names[number];
+        match unpacked {
+            Ok(all) => all
+                .into_iter()
+                .try_for_each(|it| batches.push(number, it))?,
+            Err(why) if dump.skip_unsupported => {
+                warn(&format!("skipped a bucket of {name}: {why}"))
+            }
+            Err(why) => restored.reject(name, 1, [why]),
+        }
+        Ok(())
+    });
+    let sent = sent.and_then(|()| current.map_or(Ok(()), |last| batches.flush(last)));
+    senders.finish()?;
+    for (name, destination) in names.iter().zip(&destinations) {
+        restored.add(name, destination);
+    }
+    sent
 }
 
 /// Whether an index is built after the documents are restored. An index with `prepareUnique` is
@@ -339,7 +420,11 @@ fn make(client: &mut Client, target: &Target, dump: &RestoreOptions) -> Result<(
     Ok(())
 }
 
-fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
+fn destination(
+    target: &Namespace,
+    options: &bson::Document,
+    dump: &RestoreOptions,
+) -> Arc<Destination> {
     let mut command = rawdoc! {
         "insert": &*target.collection,
         "ordered": dump.stops(),
@@ -351,9 +436,9 @@ fn destination(target: &Target, dump: &RestoreOptions) -> Arc<Destination> {
     }
     // Parallel batches reorder documents. That is harmless in a clustered collection, which is
     // stored in `_id` order.
-    let in_flight_max = if target.options.get_document("clusteredIndex").is_ok() {
+    let in_flight_max = if options.get_document("clusteredIndex").is_ok() {
         dump.senders()
-    } else if target.options.contains_key("capped") {
+    } else if options.contains_key("capped") {
         // Insertion order decides which documents a capped collection evicts.
         1
     } else {

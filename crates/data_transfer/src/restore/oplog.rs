@@ -3,19 +3,25 @@
 //!
 //! Operations are sent in `applyOps` batches and are idempotent. Transactions take effect at their
 //! commit entries. Index operations are only recorded, and the indexes are built afterwards.
+//! Writes to buckets go to [`TimeSeries`]. Every operation that is not applied is reported, except
+//! for the source's own bookkeeping.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
 use bson::raw::{RawArrayBuf, RawBsonRef, RawDocument, cstr};
-use bson::{Document, RawDocumentBuf, rawdoc};
+use bson::{Document, RawDocumentBuf, doc, rawdoc};
 use client::Client;
+use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
 use super::deferred_indexes::DeferredIndexes;
+use super::plan::skip_reason;
+use super::time_series::{TimeSeries, series_of};
 use crate::TransferError;
-use crate::dump_format::Documents;
+use crate::dump_format::{Documents, ROLES, USERS};
 use crate::progress::{CountingReader, TransferProgress};
+use crate::supported::raw;
 
 const BATCH_OPERATIONS_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -26,14 +32,24 @@ const SKIPPED_COMMANDS: [&str; 4] = [
     "setMultikeyMetadata",
     "dropIdent",
 ];
+/// Prefixes of the namespaces in which MongoDB keeps sessions, keys and other state of its own.
+const BOOKKEEPING: [&str; 5] = [
+    "admin.system.keys",
+    "admin.system.version",
+    "config.image_collection",
+    "config.system.",
+    "config.transactions",
+];
+const VIEWS: &str = "system.views";
 
-/// Applies the oplog entries in a file, and returns the number of entries.
+/// Applies the oplog entries in a file. Returns their number, and warnings about omissions.
 pub(super) fn replay(
     client: &mut Client,
     mut entries: File,
     indexes: &mut DeferredIndexes,
+    series: &mut TimeSeries,
     progress: &TransferProgress,
-) -> Result<u64, TransferError> {
+) -> Result<(u64, Vec<String>), TransferError> {
     progress.at_of(0, entries.stream_position().map_err(TransferError::Output)?);
     entries.rewind().map_err(TransferError::Output)?;
     let entries = CountingReader::new(entries, progress.clone());
@@ -41,6 +57,8 @@ pub(super) fn replay(
     let mut replay = Replay {
         server: client,
         indexes,
+        series,
+        omissions: BTreeMap::new(),
         batch: RawArrayBuf::new(),
         count: 0,
         open: HashMap::new(),
@@ -54,7 +72,9 @@ pub(super) fn replay(
         applied += 1;
     }
     replay.flush()?;
-    Ok(applied)
+    let omissions = replay.omissions.into_iter();
+    let warnings = omissions.map(|(what, count)| format!("{what} (oplog operations: {count})"));
+    Ok((applied, warnings.collect()))
 }
 
 /// The receiver of replayed commands.
@@ -72,6 +92,9 @@ impl Server for Client {
 struct Replay<'a> {
     server: &'a mut dyn Server,
     indexes: &'a mut DeferredIndexes,
+    series: &'a mut TimeSeries,
+    /// The number of operations to which each warning applies.
+    omissions: BTreeMap<String, u64>,
     batch: RawArrayBuf,
     count: usize,
     /// The operations of uncommitted transactions, keyed by session id and transaction number.
@@ -94,6 +117,9 @@ impl Replay<'_> {
                 let flag = |name: &str| object.get_bool(name).unwrap_or(false);
                 let mut all = self.open.remove(&transaction).unwrap_or_default();
                 all.extend(operations);
+                if client::integer(object, "count").is_some_and(|count| count > all.len() as i64) {
+                    self.warn_of_incomplete_transaction();
+                }
                 match flag("partialTxn") || flag("prepare") {
                     true => {
                         self.open.insert(transaction, all);
@@ -105,6 +131,9 @@ impl Replay<'_> {
                 }
             }
             ("commitTransaction", Some(transaction)) => {
+                if !self.open.contains_key(&transaction) {
+                    self.warn_of_incomplete_transaction();
+                }
                 let all = self.open.remove(&transaction).unwrap_or_default();
                 all.iter()
                     .try_for_each(|operation| self.operation(operation))
@@ -125,27 +154,37 @@ impl Replay<'_> {
 
     /// Applies one operation.
     fn operation(&mut self, operation: &RawDocument) -> Result<(), TransferError> {
-        let namespace = text(operation, "ns");
-        let database = namespace.split('.').next().unwrap_or_default();
-        let is_internal = matches!(database, "config" | "local" | "")
-            || namespace.starts_with("admin.system.")
-            || namespace.contains(".system.buckets.");
-        if text(operation, "op") == "n" || is_internal {
+        let (kind, namespace) = (text(operation, "op"), text(operation, "ns"));
+        if kind == "n" || (kind != "c" && self.skips(namespace)) {
             return Ok(());
         }
+        let (database, collection) = namespace.split_once('.').unwrap_or_default();
         let object = operation
             .get_document("o")
             .map_err(|_| malformed(operation))?;
-        // The collection UUID (`ui`) is omitted, because the restored collections have new UUIDs.
-        let kind = text(operation, "op");
-        let mut sent = rawdoc! { "op": kind, "ns": namespace };
-        match kind {
-            "c" => match self.command(database, object)? {
-                Some(command) => sent.append(cstr!("o"), command),
-                None => return Ok(()),
-            },
-            _ => sent.append(cstr!("o"), object),
+        if kind == "c" {
+            return self.command(database, object);
         }
+        if let Some(series) = series_of(namespace) {
+            let (named, written) = match (kind, operation.get_document("o2")) {
+                ("i", _) => (object, Some(object)),
+                ("u", Ok(selector)) => (selector, Some(object)),
+                ("d", _) => (object, None),
+                _ => return Err(malformed(operation)),
+            };
+            let id = named.get_object_id("_id").map_err(|_| malformed(operation));
+            return self.series.add_write(series, id?, written);
+        }
+        // MongoDB presents a time series as a view of its buckets. Here the series has that name.
+        if collection == VIEWS
+            && let Some(series) = text(object, "viewOn").strip_prefix(BUCKETS_PREFIX)
+            && text(object, "_id").split_once('.') == Some((database, series))
+        {
+            return Ok(());
+        }
+        // The collection UUID (`ui`) is omitted, because the restored collections have new UUIDs.
+        let mut sent = rawdoc! { "op": kind, "ns": namespace };
+        sent.append(cstr!("o"), object);
         if kind == "u" {
             let selector = operation.get_document("o2");
             sent.append(cstr!("o2"), selector.map_err(|_| malformed(operation))?);
@@ -153,7 +192,11 @@ impl Replay<'_> {
             // before the scan reached it. A later entry deletes the document again.
             sent.append(cstr!("b"), true);
         }
-        self.batch.push(sent);
+        self.send(sent)
+    }
+
+    fn send(&mut self, operation: RawDocumentBuf) -> Result<(), TransferError> {
+        self.batch.push(operation);
         self.count += 1;
         match self.count >= BATCH_OPERATIONS_MAX || self.batch.as_bytes().len() >= BATCH_BYTES_MAX {
             true => self.flush(),
@@ -161,21 +204,84 @@ impl Replay<'_> {
         }
     }
 
-    /// Applies a catalog command to the deferred indexes, and returns the part that the server
-    /// still has to run, if any.
-    fn command(
-        &mut self,
-        database: &str,
-        object: &RawDocument,
-    ) -> Result<Option<RawDocumentBuf>, TransferError> {
-        let command = Document::try_from(object).map_err(|_| malformed(object))?;
-        let name = command.keys().next().ok_or_else(|| malformed(object))?;
-        if SKIPPED_COMMANDS.contains(&name.as_str()) {
-            return Ok(None);
+    /// Applies a catalog command to the time series and the deferred indexes, and sends the part
+    /// that the server still has to run.
+    fn command(&mut self, database: &str, object: &RawDocument) -> Result<(), TransferError> {
+        let mut command = Document::try_from(object).map_err(|_| malformed(object))?;
+        let verb = command.keys().next().cloned();
+        let verb = &*verb.ok_or_else(|| malformed(object))?;
+        let target = text(object, verb);
+        let namespace = match verb {
+            "renameCollection" => target.to_owned(),
+            _ => format!("{database}.{target}"),
+        };
+        // The collection of views does not exist here; each view has operations of its own.
+        if SKIPPED_COMMANDS.contains(&verb)
+            || (verb, target) == ("create", VIEWS)
+            || self.skips(&namespace)
+        {
+            return Ok(());
+        }
+        if let Some(series) = series_of(&namespace) {
+            if verb == "renameCollection" {
+                let to = series_of(text(object, "to")).filter(|to| to.database == series.database);
+                let to = to.ok_or_else(|| malformed(object))?;
+                let commands = self.series.rename(&series, &to);
+                let commands =
+                    commands.ok_or_else(|| failed(format!("the dump lacks {series}")))?;
+                let rename = doc! { verb: series.to_string(), "to": to.to_string() };
+                self.indexes.follow(database, rename);
+                return commands
+                    .iter()
+                    .try_for_each(|it| self.send_command(&to.database, it));
+            }
+            let Some(converted) = self.series.follow(series, verb, command) else {
+                self.warn(format!("skipped {verb} on {namespace}: the dump lacks it"));
+                return Ok(());
+            };
+            command = converted;
+        } else if verb == "dropDatabase" {
+            self.series.drop_database(database);
+        } else if verb == "create" && command.contains_key("timeseries") {
+            self.warn(format!(
+                "the time series {namespace} is restored empty: the oplog of Collection Store \
+                 omits measurements; use cstore dump"
+            ));
         }
         let left = self.indexes.follow(database, command);
-        let left = left.map(|command| RawDocumentBuf::try_from(&command));
-        left.transpose().map_err(|_| malformed(object))
+        left.map_or(Ok(()), |command| self.send_command(database, &command))
+    }
+
+    fn send_command(&mut self, database: &str, command: &Document) -> Result<(), TransferError> {
+        self.send(rawdoc! { "op": "c", "ns": format!("{database}.$cmd"), "o": raw(command)? })
+    }
+
+    /// Whether an operation on this namespace is left out, in which case it is reported.
+    fn skips(&mut self, namespace: &str) -> bool {
+        if BOOKKEEPING.iter().any(|it| namespace.starts_with(it)) {
+            return true;
+        }
+        let reason = match namespace.split_once('.') {
+            None => Some("not a collection"),
+            Some(("admin", USERS | ROLES)) => Some("changes of users and roles are not replayed"),
+            Some((database, VIEWS)) => skip_reason(database, ""),
+            Some((database, name)) => {
+                skip_reason(database, name.trim_start_matches(BUCKETS_PREFIX))
+            }
+        };
+        if let Some(reason) = reason {
+            self.warn(format!("skipped {namespace}: {reason}"));
+        }
+        reason.is_some()
+    }
+
+    /// Not an error: the dump has these writes if they were committed before it read them.
+    fn warn_of_incomplete_transaction(&mut self) {
+        self.warn("the oplog starts after the first writes of a transaction".to_owned());
+    }
+
+    fn warn(&mut self, omission: String) {
+        *self.omissions.entry(omission).or_default() += 1;
     }
 
     fn flush(&mut self) -> Result<(), TransferError> {
@@ -249,10 +355,17 @@ mod tests {
     }
 
     fn applied(entries: &[RawDocumentBuf]) -> Vec<String> {
+        replayed(entries, &mut TimeSeries::new().expect("temporary files")).0
+    }
+
+    /// The namespaces that the server received, and the warnings.
+    fn replayed(entries: &[RawDocumentBuf], series: &mut TimeSeries) -> (Vec<String>, Vec<String>) {
         let mut log = Log::default();
         let mut replay = Replay {
             server: &mut log,
             indexes: &mut DeferredIndexes::default(),
+            series,
+            omissions: BTreeMap::new(),
             batch: RawArrayBuf::new(),
             count: 0,
             open: HashMap::new(),
@@ -261,7 +374,8 @@ mod tests {
             replay.entry(entry).expect("applied");
         }
         replay.flush().expect("applied");
-        log.0
+        let warnings = replay.omissions.into_keys().collect();
+        (log.0, warnings)
     }
 
     fn insert(namespace: &str) -> RawDocumentBuf {
@@ -270,6 +384,27 @@ mod tests {
 
     fn of_transaction(number: i64, object: RawDocumentBuf) -> RawDocumentBuf {
         rawdoc! { "op": "c", "ns": "admin.$cmd", "lsid": { "id": 1 }, "txnNumber": number, "o": object }
+    }
+
+    #[test]
+    fn every_omission_is_reported() {
+        let bucket = rawdoc! { "_id": bson::oid::ObjectId::new() };
+        let entries = [
+            insert("admin.system.users"),
+            insert("a.system.js"),
+            insert("config.mine"),
+            of_transaction(1, rawdoc! { "commitTransaction": 1 }),
+            insert("a.my.system.buckets.c"),
+            rawdoc! { "op": "c", "ns": "a.$cmd", "o": { "create": "own", "timeseries": {} } },
+            rawdoc! { "op": "i", "ns": "a.system.buckets.unknown", "o": bucket },
+        ];
+        let mut series = TimeSeries::new().expect("temporary files");
+        let (sent, warnings) = replayed(&entries, &mut series);
+        assert_eq!(sent, ["a.my.system.buckets.c", "a.$cmd"]);
+        assert_eq!(warnings.len(), 5, "{warnings:?}");
+        let unpacked = series.unpack(|_, bucket| bucket.map(drop).map_err(failed));
+        let error = unpacked.expect_err("its options are unknown").to_string();
+        assert!(error.contains("the dump lacks"), "{error}");
     }
 
     #[test]

@@ -31,6 +31,10 @@ pub(super) struct Target {
 }
 
 impl Target {
+    pub fn namespace(&self) -> Namespace {
+        Namespace::new(&self.database, &self.collection)
+    }
+
     pub fn name(&self) -> String {
         format!("{}.{}", self.database, self.collection)
     }
@@ -85,7 +89,8 @@ impl Plan {
             if !is_meant(&args.collection, &entry.collection) {
                 continue;
             }
-            if let Some(problem) = time_series_problem(entry, args) {
+            if entry.collection.starts_with(BUCKETS_PREFIX) {
+                let problem = "the dump has no metadata for these buckets of a time series";
                 let list = if args.skip_unsupported {
                     &mut plan.left_out
                 } else {
@@ -94,7 +99,7 @@ impl Plan {
                 list.push(format!("{name}: {problem}"));
                 continue;
             }
-            if let Some(reason) = skip_reason(entry) {
+            if let Some(reason) = skip_reason(&entry.database, &entry.collection) {
                 plan.left_out.push(format!("{name}: {reason}"));
                 continue;
             }
@@ -171,20 +176,9 @@ fn access_target(entry: &Entry, place: usize, args: &RestoreOptions) -> Option<O
     }))
 }
 
-/// The reason why the measurements of a time series would be lost or incomplete, if any.
-fn time_series_problem(entry: &Entry, args: &RestoreOptions) -> Option<&'static str> {
-    if entry.collection.starts_with(BUCKETS_PREFIX) {
-        Some("the dump has no metadata for these buckets of a time series")
-    } else if entry.has_buckets() && args.oplog_replay {
-        Some("--oplog-replay cannot apply MongoDB's writes to the buckets of a time series")
-    } else {
-        None
-    }
-}
-
-/// The reason why an entry is skipped, if any.
-fn skip_reason(entry: &Entry) -> Option<&'static str> {
-    match (entry.database.as_str(), entry.collection.as_str()) {
+/// The reason why a collection is skipped, if any.
+pub(super) fn skip_reason(database: &str, collection: &str) -> Option<&'static str> {
+    match (database, collection) {
         ("config" | "local", _) => Some("internal to the source cluster"),
         (_, "system.js") => Some("server-side JavaScript is not supported"),
         (_, name) if name.starts_with("system.") => Some("internal to the source server"),
@@ -212,7 +206,7 @@ fn describe(
     } else {
         (&metadata.indexes[..], &metadata.search_indexes[..])
     };
-    let namespace = Namespace::new(&target.database, &target.collection);
+    let namespace = target.namespace();
     let supported = Supported::part_of(&namespace, options, indexes, search_indexes, unsupported)?;
     (target.options, target.indexes) = (supported.options, supported.indexes);
     target.search_indexes = supported.search_indexes;

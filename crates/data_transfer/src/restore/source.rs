@@ -148,16 +148,26 @@ impl Source {
         matches!(self.kind, Kind::Stream(_))
     }
 
-    /// Passes every document of the wanted entries to `take`.
+    /// Passes every document of the wanted entries to `take`, with buckets unpacked.
     pub fn read(
         &mut self,
         is_wanted: &dyn Fn(usize) -> bool,
         progress: &TransferProgress,
         take: Take<'_>,
     ) -> Result<(), TransferError> {
-        let entries = &self.entries;
-        let take: Take<'_> =
-            &mut |place, document| entries[place].unpack(place, document, &mut *take);
+        let entries = self.entries.clone();
+        self.read_packed(is_wanted, progress, &mut |place, document| {
+            entries[place].unpack(place, document, &mut *take)
+        })
+    }
+
+    /// Like [`Source::read`], but passes buckets as they are.
+    pub fn read_packed(
+        &mut self,
+        is_wanted: &dyn Fn(usize) -> bool,
+        progress: &TransferProgress,
+        take: Take<'_>,
+    ) -> Result<(), TransferError> {
         match &mut self.kind {
             Kind::Folder => {
                 let entries = self.entries.iter().enumerate();

@@ -1,8 +1,8 @@
 //! Applies the diff of a `$v: 2` oplog entry to a bucket.
 //!
 //! Besides the sections of an ordinary diff, MongoDB 8 logs `b: {name: {o: offset, d: bytes}}`,
-//! which overwrites and extends a compressed column. The dumped bucket may be newer than the diff.
-//! A part that does not fit it is therefore not an error: a later entry replaces that field.
+//! which replaces the end of a compressed column. The dumped bucket may be newer than the diff.
+//! A part that does not fit it is therefore not an error: a later entry supersedes it.
 
 use bson::{Bson, Document};
 
@@ -66,12 +66,34 @@ fn patch_column(columns: &mut Document, name: &str, patch: &Document) -> Option<
     };
     match columns.get_mut(name) {
         Some(Bson::Binary(column)) if offset <= column.bytes.len() => {
-            let end = offset + new.bytes.len();
-            column.bytes.resize(column.bytes.len().max(end), 0);
-            column.bytes[offset..end].copy_from_slice(&new.bytes);
+            column.bytes.truncate(offset);
+            column.bytes.extend_from_slice(&new.bytes);
         }
-        // Unless a later entry replaces the column, unpacking fails instead of omitting values.
+        // Invalidate the column, so that unpacking fails instead of omitting values unless a later
+        // entry repairs it. Columns can shrink, and that entry then needs the leading bytes.
+        Some(Bson::Binary(column)) => column.bytes.push(0xff),
         _ => drop(columns.insert(name, Bson::Null)),
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bson::{Binary, doc, spec::BinarySubtype};
+
+    #[test]
+    fn column_patches_give_the_last_state_from_any_dumped_state() {
+        let column = |text: &str| Binary {
+            subtype: BinarySubtype::Column,
+            bytes: text.into(),
+        };
+        for dumped in ["abcde.", "abcdef.", "aX.", "aXY."] {
+            let mut data = doc! { "v": column(dumped) };
+            for (offset, end) in [(5, "f."), (1, "X."), (2, "Y.")] {
+                let diff = doc! { "b": { "v": { "o": offset, "d": column(end) } } };
+                super::apply(&mut data, &diff).expect("well-formed");
+            }
+            assert_eq!(data, doc! { "v": column("aXY.") }, "{dumped}");
+        }
+    }
 }

@@ -28,6 +28,8 @@ const SIZE_KIB_MIN: u64 = 16;
 const SIZE_BYTES_MAX: u64 = 1 << 50;
 /// The same for timeouts: 31 days.
 const TICKS_MAX: u64 = 1 << 28;
+/// A memtable allocates its hash table in advance, in proportion to its size.
+const MEMTABLE_BYTES_MAX: u64 = 4 << 30;
 /// The runtime panics if it cannot start its threads.
 const WORKER_THREADS_MAX: usize = 1_024;
 
@@ -285,7 +287,7 @@ fn memory(options: &ServeOptions) -> MemoryBudget {
         budget = budget.with_cache(mib(cache));
     }
     if let Some(memtable) = options.memtable_kib {
-        budget = budget.with_memtables(kib(memtable));
+        budget = budget.with_memtables(kib(memtable).min(MEMTABLE_BYTES_MAX));
     }
     budget
 }
@@ -387,6 +389,8 @@ mod tests {
             assert!(settings.node.heartbeat_ticks < settings.node.election_ticks_min);
             assert!(settings.node.election_ticks_min < settings.node.election_ticks_max);
             assert_eq!(settings.worker_threads, WORKER_THREADS_MAX);
+            let [(_, memtables), ..] = settings.server.memory.parts();
+            assert!(memtables < 16 * MEMTABLE_BYTES_MAX);
         }
     }
 

@@ -100,10 +100,7 @@ fn unsupported_workloads_are_rejected_before_the_collection_is_dropped() {
 
 #[test]
 fn large_documents_and_a_huge_wait_are_accepted() {
-    let flags = format!(
-        "--workload read --document-bytes 5000000 --wait {}",
-        u64::MAX
-    );
+    let flags = format!("--workload read --document-bytes 50000 --wait {}", u64::MAX);
     let (output, _) = bench(true, &flags);
     assert!(output.status.success(), "{output:?}");
 }

@@ -81,8 +81,8 @@ fn closed_output_streams_do_not_change_the_exit_code() {
     };
     assert_eq!(code("init --data-dir data"), Some(0));
     assert_eq!(code("check --data-dir data"), Some(0));
-    for segment in std::fs::read_dir(directory.path().join("data/wal")).expect("a WAL") {
-        std::fs::write(segment.expect("listed").path(), [7; 8192]).expect("writable");
+    for name in ["data/identity", "data/identity.copy"] {
+        std::fs::write(directory.path().join(name), "corrupt").expect("writable");
     }
     assert_eq!(code("check --data-dir data"), Some(1));
     assert_eq!(code("backup --verify missing"), Some(1));

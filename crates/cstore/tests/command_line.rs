@@ -88,3 +88,21 @@ fn closed_output_streams_do_not_change_the_exit_code() {
     assert_eq!(code("backup --verify missing"), Some(1));
     assert_eq!(code("status mongodb://me:secret@127.0.0.1"), Some(2));
 }
+
+#[test]
+fn check_reports_a_lost_wal_and_a_lost_engine_pointer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path().to_str().expect("UTF-8");
+    assert!(cstore(&["init", "--data-dir", data]).status.success());
+    let assert_reported = |what: &str| {
+        let output = cstore(&["check", "--data-dir", data]);
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(!output.status.success() && text.contains(what), "{text}");
+    };
+    std::fs::write(format!("{data}/wal/0000000000000001.wal"), "garbage").expect("writable");
+    assert_reported("the WAL is empty");
+    std::fs::remove_dir_all(format!("{data}/wal")).expect("writable");
+    assert_reported("the WAL is empty");
+    std::fs::create_dir_all(format!("{data}/engine/1")).expect("writable");
+    assert_reported("generation 1 exists");
+}

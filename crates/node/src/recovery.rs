@@ -153,15 +153,7 @@ pub(crate) fn recover<D: Disk>(
                 ),
             ));
         }
-        Fit::Gap => {
-            return Err(broken(
-                data_dir,
-                format!(
-                    "the WAL starts after entry {} but the storage engine is at entry {}",
-                    log_start.index, applied.index
-                ),
-            ));
-        }
+        Fit::Gap => return Err(broken(data_dir, gap(log_start.index, applied_at.index))),
     }
     engine_dirs::installed(disk, &root, applied_at.index)?;
     let membership = membership_of(data_dir, &applied, identity)?;
@@ -213,6 +205,30 @@ pub(crate) fn log_holds_everything<D: Disk>(
     let group = found.before().remove(&GROUP.0).unwrap_or_default();
     let from_the_first = group.entries.is_some_and(|entries| *entries.start() == 1);
     Ok(from_the_first && judge(&found, LogIndex(0)).is_ok())
+}
+
+/// The reason why startup would reject a WAL whose checksums are intact, if any. `applied` is the
+/// engine's position, if it is known and no snapshot is being installed.
+pub fn missing_from_log<D: Disk>(
+    found: &Examination<D>,
+    applied: Option<LogIndex>,
+) -> Option<String> {
+    match judge(found, applied.unwrap_or(LogIndex(0))) {
+        Err(Problem::Log | Problem::Unreadable(_, CodecError::Version(_))) => None,
+        Err(Problem::Unreadable(what, error)) => Some(format!("{what}: {error}")),
+        Err(Problem::Other(what)) => Some(what),
+        Ok(_) => {
+            let start = LogIndex(found.before().get(&GROUP.0)?.start.index);
+            applied.filter(|it| *it < start).map(|it| gap(start, it))
+        }
+    }
+}
+
+fn gap(log_start: LogIndex, applied: LogIndex) -> String {
+    format!(
+        "the WAL starts after entry {log_start} but the storage engine is at entry {}",
+        applied.0
+    )
 }
 
 /// The reason why a WAL cannot be used.

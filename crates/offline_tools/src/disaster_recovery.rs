@@ -20,7 +20,7 @@ use node::directory::lock::{lock, refuse_unusable, take_directory};
 use node::directory::peers_file::{self, KnownPeers};
 use node::directory::{engine_dirs, markers, small_file};
 use node::recovery::new_history::first_term;
-use node::recovery::{Fit, reconcile};
+use node::recovery::{Fit, missing_from_log, reconcile};
 use node::{GROUP, MemberContext, StartError, hex, is_readmitted, reannounced};
 use platform::{Disk, Entropy};
 use state_machine::StateMachine;
@@ -79,6 +79,7 @@ pub fn examine_directory_with<D: Disk>(
     let found = Examination::of(disk.clone(), &log_dir(data_dir))?;
     describe_log(&found, &mut report);
     let root = engine_root(data_dir);
+    let mut applied = None;
     if let Some(generation) = engine_dirs::current(disk, &root)? {
         let directory = root.join(generation.to_string());
         match engines().verify(&directory) {
@@ -87,16 +88,25 @@ pub fn examine_directory_with<D: Disk>(
                 report
                     .lines
                     .push(format!("engine {}: intact", directory.display()));
-                if let Err(fault) = content::examine(&engines(), &directory, &mut report, progress)
-                {
-                    if fault.is_descriptor_shortage() {
-                        return Err(fault.into());
-                    }
-                    report.damage.push(fault.to_string());
+                match content::examine(&engines(), &directory, &mut report, progress) {
+                    // An interrupted install leaves the engine ahead of the WAL.
+                    Ok(index) if engine_dirs::is_installing(disk, &root, LogIndex(index))? => {}
+                    Ok(index) => applied = Some(LogIndex(index)),
+                    Err(fault) if fault.is_descriptor_shortage() => return Err(fault.into()),
+                    Err(fault) => report.damage.push(fault.to_string()),
                 }
             }
             Err(fault) => report.damage.push(fault.to_string()),
         }
+    } else if let Err(error @ StartError::Inconsistent { .. }) =
+        engine_dirs::refuse_generations(disk, &root)
+    {
+        report.damage.push(error.to_string());
+    } else {
+        applied = Some(LogIndex(0));
+    }
+    if found.damage().is_empty() {
+        report.damage.extend(missing_from_log(&found, applied));
     }
     Ok(report)
 }

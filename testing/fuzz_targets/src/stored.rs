@@ -169,7 +169,11 @@ pub(crate) fn data_directory(mut data: &[u8]) -> bool {
     let Ok(report) = examine_directory(&disk, directory) else {
         return false;
     };
-    report.damage.is_empty()
+    // The input has no WAL.
+    report
+        .damage
+        .iter()
+        .all(|it| it.starts_with("the WAL is empty"))
 }
 
 pub(crate) fn data_directory_seeds() -> Vec<Vec<u8>> {

@@ -56,7 +56,7 @@ fn generations<D: Disk>(disk: &D, root: &Path) -> Result<Vec<String>, StartError
 /// Fails if any generation exists; called when `CURRENT` is missing. That file is written before
 /// the first generation is created and is never deleted, so such generations hold real data and
 /// must not be removed as leftovers.
-fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
+pub fn refuse_generations<D: Disk>(disk: &D, root: &Path) -> Result<(), StartError> {
     match generations(disk, root)?.first() {
         None => Ok(()),
         Some(name) => Err(StartError::Inconsistent {

@@ -9,13 +9,13 @@ use storage_engine::Engines;
 
 use super::DirectoryReport;
 
-/// Adds the totals and every inconsistency to `report`.
+/// Adds the totals and every inconsistency to `report`. Returns the applied index.
 pub(super) fn examine(
     engines: &dyn Engines,
     directory: &Path,
     report: &mut DirectoryReport,
     progress: &(dyn Fn(u64, u64) + Sync),
-) -> Result<(), StorageFault> {
+) -> Result<u64, StorageFault> {
     let machine = StateMachine::open(engines.open_to_read(directory)?)?;
     let snapshot = machine.reader().snapshot();
     let bytes = snapshot.bytes_to_inspect(snapshot.catalog().collections(), true)?;
@@ -43,5 +43,5 @@ pub(super) fn examine(
         "state as of entry {}: {collections} collections, {documents} documents, {entries} index entries verified",
         snapshot.as_of()
     ));
-    Ok(())
+    Ok(machine.applied().index)
 }

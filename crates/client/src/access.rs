@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bson::RawDocumentBuf;
 use parking_lot::Mutex;
 use tls::{ClientOptions, ClientTls, TlsError};
 
@@ -123,7 +124,27 @@ impl Access {
         })
     }
 
-    /// Connects to a member and logs in.
+    /// Sends `hello`, and rejects a member of another replica set than the connection string names.
+    pub(crate) fn hello(&self, connection: &mut Connection) -> Result<RawDocumentBuf, ClientError> {
+        let hello = connection.hello()?;
+        let found = hello.get_str("setName").unwrap_or_default();
+        // A member that has not joined a set yet has no name. It serves no data, only its status.
+        let has_role = |role| hello.get_bool(role).unwrap_or(false);
+        let is_waiting =
+            found.is_empty() && !has_role("isWritablePrimary") && !has_role("secondary");
+        match &self.replica_set {
+            Some(expected) if expected != found && !is_waiting => {
+                Err(ClientError::OtherReplicaSet {
+                    address: connection.address().to_owned(),
+                    found: found.to_owned(),
+                    expected: expected.clone(),
+                })
+            }
+            _ => Ok(hello),
+        }
+    }
+
+    /// Connects to a member, checks the name of its replica set, and logs in.
     pub fn enter(
         &self,
         address: &str,
@@ -131,6 +152,9 @@ impl Access {
         reply_timeout: Duration,
     ) -> Result<Connection, ClientError> {
         let mut connection = self.connect(address, connect_timeout, reply_timeout)?;
+        if self.replica_set.is_some() {
+            self.hello(&mut connection)?;
+        }
         connection.log_in(self)?;
         Ok(connection)
     }

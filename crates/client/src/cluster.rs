@@ -66,13 +66,14 @@ impl Client {
         Ok(self.primary.as_mut().expect("found above"))
     }
 
-    /// A connection to any member that answers, the primary or not.
+    /// A connection to any member that answers, the primary or not. It is meant for diagnostics,
+    /// and so does not check the name of the replica set.
     pub fn any_member(&self) -> Result<Connection, ClientError> {
         let mut last = None;
         for host in &self.known {
             let connected = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
             let entered = connected.and_then(|mut connection| {
-                self.hello(&mut connection)?;
+                connection.hello()?;
                 connection.set_reply_timeout(self.reply_timeout)?;
                 connection.log_in(&self.access)?;
                 Ok(connection)
@@ -84,26 +85,6 @@ impl Client {
         }
         let error = self.tls_mismatch().or(last);
         Err(error.expect("a connection string names at least one host"))
-    }
-
-    /// Sends `hello`, and rejects a member of another replica set than the connection string names.
-    fn hello(&self, connection: &mut Connection) -> Result<RawDocumentBuf, ClientError> {
-        let hello = connection.hello()?;
-        let found = hello.get_str("setName").unwrap_or_default();
-        // A member that has not joined a set yet has no name. It serves no data, only its status.
-        let has_role = |role| hello.get_bool(role).unwrap_or(false);
-        let is_waiting =
-            found.is_empty() && !has_role("isWritablePrimary") && !has_role("secondary");
-        match &self.access.replica_set {
-            Some(expected) if expected != found && !is_waiting => {
-                Err(ClientError::OtherReplicaSet {
-                    address: connection.address().to_owned(),
-                    found: found.to_owned(),
-                    expected: expected.clone(),
-                })
-            }
-            _ => Ok(hello),
-        }
     }
 
     fn tls_mismatch(&self) -> Option<ClientError> {
@@ -118,7 +99,7 @@ impl Client {
         while let Some(host) = waiting.pop_front() {
             let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
             let asked = connected.and_then(|mut connection| {
-                let hello = self.hello(&mut connection)?;
+                let hello = self.access.hello(&mut connection)?;
                 connection.set_reply_timeout(self.reply_timeout)?;
                 Ok((connection, hello))
             });
@@ -289,7 +270,7 @@ impl Client {
     /// it is the primary.
     fn connect_if_primary(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
         let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
-        let hello = self.hello(&mut connection)?;
+        let hello = self.access.hello(&mut connection)?;
         connection.set_reply_timeout(self.reply_timeout)?;
         if hello.get_array("hosts").is_ok() {
             let named = listed_members(&hello).map(str::to_owned);

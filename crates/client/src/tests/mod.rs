@@ -235,11 +235,15 @@ fn a_member_of_another_replica_set_is_not_used() {
 }
 
 #[test]
-fn a_secondary_of_another_replica_set_is_never_used() {
+fn a_secondary_of_another_replica_set_serves_only_diagnostics() {
     for (name, is_used) in [("cstore", true), ("other", false)] {
         let hello = rawdoc! { "secondary": true, "setName": name, "ok": 1.0 };
-        let client = client(&serve(move |_| Some(hello.clone())));
+        let address = serve(move |_| Some(hello.clone()));
+        let client = client(&address);
         assert_eq!(client.secondary().expect("no login").is_some(), is_used);
-        assert_eq!(client.any_member().is_ok(), is_used);
+        assert!(client.any_member().is_ok());
+        let limit = Duration::from_secs(5);
+        let access = access("mongodb://127.0.0.1/?replicaSet=cstore", limit);
+        assert_eq!(access.enter(&address, limit, limit).is_ok(), is_used);
     }
 }

@@ -378,3 +378,26 @@ async fn the_printed_command_starts_a_set_of_the_original_name() {
         Some("rs0")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_is_written_through_a_symbolic_link() {
+    let (cluster, scratch) = (Cluster::start(1).await, scratch());
+    let file = scratch.path().join("file");
+    for (name, target) in [
+        ("dangling", "file"),
+        ("existing", "file"),
+        ("pipe", "/dev/fd/1"),
+    ] {
+        let link = scratch.path().join(name);
+        std::os::unix::fs::symlink(target, &link).expect("writable");
+        let output = cluster
+            .run_cstore(&["backup", "--force", "--out", text(&link)])
+            .await;
+        assert!(output.status.success() && link.is_symlink(), "{output:?}");
+        if name == "pipe" {
+            std::fs::write(&file, output.stdout).expect("writable");
+        }
+        succeeds(&["backup", "--verify", text(&file)]);
+        std::fs::write(&file, "").expect("writable");
+    }
+}

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -94,6 +95,15 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
             out.display()
         )));
     }
+    if out.metadata().is_ok_and(|it| !it.is_file()) {
+        return into_device(args, out);
+    }
+    // Replace the target of a symbolic link, not the link. The target need not exist yet.
+    let targets = std::iter::successors(Some(out.to_owned()), |link| {
+        Some(link.parent()?.join(link.read_link().ok()?))
+    });
+    let target = targets.take(SYMLINKS_MAX).find(|it| !it.is_symlink());
+    let out = &target.ok_or_else(|| file_error(out, "too many symbolic links".to_owned()))?;
     let mut part = out.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
@@ -125,6 +135,26 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Writes to a device or a named pipe, which a rename would replace.
+fn into_device(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
+    let failed = |error: io::Error| file_error(out, error.to_string());
+    let device = File::options().write(true).open(out).map_err(failed)?;
+    let (device, text) = take(args, |_, _| Ok(device))?;
+    if device
+        .metadata()
+        .map_err(failed)?
+        .file_type()
+        .is_block_device()
+    {
+        device.sync_all().map_err(failed)?;
+    }
+    // The device may be standard output.
+    crate::stderr::line(text.trim_end());
+    Ok(())
+}
+
+/// As in Linux's path resolution.
+const SYMLINKS_MAX: usize = 40;
 /// Bytes written between syncs.
 const PIECE_BYTES: usize = 1 << 20;
 

@@ -315,3 +315,19 @@ async fn an_oplog_restores_the_time_series_that_changed_during_the_dump() {
         assert_eq!(listed.try_collect::<Vec<_>>().await.expect("read on"), keys);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_pipe_fails_a_dump_but_not_an_export() {
+    let cluster = Cluster::start(1).await;
+    let collection = cluster.client().await.database("d").collection("c");
+    collection.insert_one(doc! {}).await.expect("inserted");
+    for (arguments, code) in [("export -d d -c c", 0), ("dump --archive=-", 1)] {
+        let (_, pipe) = std::io::pipe().expect("a pipe");
+        let mut command = Command::new(cstore());
+        command
+            .args(arguments.split(' '))
+            .args(["--uri", &cluster.uri()]);
+        let output = command.stdout(pipe).output().expect("cstore runs");
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+}

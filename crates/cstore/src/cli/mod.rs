@@ -239,7 +239,7 @@ pub(crate) fn is_subcommand(name: &str) -> bool {
 }
 
 /// Writes a report to stdout. A closed pipe is ignored, so that the subcommand finishes its work and
-/// exits with its own verdict. Exports, dumps and backups do not use this function: they fail if
+/// exits with its own verdict. Dumps and backups do not use this function: they fail if
 /// their data cannot be delivered.
 fn print(text: &str) -> Result<(), CliError> {
     use std::io::Write;

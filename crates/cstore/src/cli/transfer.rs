@@ -1,9 +1,10 @@
 //! `cstore import`, `export` and `dump`: connection flags and summaries around `data_transfer`.
 
+use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use data_transfer::{dump, export, import};
+use data_transfer::{TransferError, dump, export, import};
 use indicatif::{HumanBytes, HumanCount};
 
 use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, warn};
@@ -57,7 +58,18 @@ pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitC
 pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitCode, CliError> {
     let (database, collection) = (args.server.database(), &args.options.collection);
     let connect = || args.server.connection.access();
-    let count = export::run(&args.options, &database, &connect, &warn)?;
+    let is_stdout = args
+        .options
+        .out
+        .as_ref()
+        .is_none_or(|it| it.as_os_str() == "-");
+    let count = match export::run(&args.options, &database, &connect, &warn) {
+        // A reader such as `head` has all that it wants. One that failed has its own exit code.
+        Err(TransferError::Output(error)) if is_stdout && error.kind() == ErrorKind::BrokenPipe => {
+            return Ok(ExitCode::SUCCESS);
+        }
+        count => count?,
+    };
     if !args.options.quiet {
         let documents = counted(count, "document", "documents");
         crate::stderr::line(format_args!(

@@ -12,7 +12,7 @@ pub struct ExportOptions {
     pub collection: String,
     /// Output file or s3://BUCKET/KEY, created only if the export succeeds [default: standard output]
     #[arg(long, short, value_name = "FILE")]
-    pub(crate) out: Option<PathBuf>,
+    pub out: Option<PathBuf>,
     /// Read S3 credentials from this file instead of the AWS_* environment variables
     #[arg(long, value_name = "FILE")]
     pub(crate) s3_credentials_file: Option<PathBuf>,

@@ -331,3 +331,48 @@ async fn a_closed_pipe_fails_a_dump_but_not_an_export() {
         assert_eq!(output.status.code(), Some(code), "{output:?}");
     }
 }
+
+/// A dump that consists of a cluster's whole oplog.
+async fn dump_oplog(client: &Client) -> tempfile::TempDir {
+    let oplog = client
+        .database("local")
+        .collection::<RawDocumentBuf>("oplog.rs");
+    let entries = oplog
+        .find(doc! {})
+        .await
+        .expect("read")
+        .map_ok(RawDocumentBuf::into_bytes);
+    let bytes = entries.try_concat().await.expect("read on");
+    let dump = tempfile::tempdir().expect("a directory");
+    std::fs::write(dump.path().join("oplog.bson"), bytes).expect("writable");
+    dump
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_indexes_of_an_oplog_keep_their_collations() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let run = async |command| {
+        client
+            .database("d")
+            .run_command(command)
+            .await
+            .expect("accepted")
+    };
+    run(doc! { "create": "c", "collation": { "locale": "fr" } }).await;
+    run(doc! { "createIndexes": "c", "indexes": [
+        { "name": "simple", "key": { "a": 1 }, "collation": { "locale": "simple" } },
+        { "name": "inherited", "key": { "b": 1 } },
+    ] })
+    .await;
+    let before = run(doc! { "listIndexes": "c" }).await;
+    let dump = dump_oplog(&client).await;
+    run(doc! { "drop": "c" }).await;
+    cluster
+        .cstore(&["restore", "--oplogReplay", text(dump.path())])
+        .await;
+    assert_eq!(
+        run(doc! { "listIndexes": "c" }).await.get("cursor"),
+        before.get("cursor")
+    );
+}

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use bson::{Bson, Document};
+use bson::{Bson, Document, doc};
 
 /// Index specifications, by database and collection.
 #[derive(Debug, Default)]
@@ -34,7 +34,13 @@ impl DeferredIndexes {
                     _ => vec![Bson::Document(command.into_iter().skip(1).collect())],
                 };
                 for index in indexes.iter().filter_map(Bson::as_document) {
-                    self.add(database, &target, index.clone());
+                    // The oplog omits the simple collation, but an index that is created without
+                    // one inherits the collection's.
+                    let mut index = index.clone();
+                    if !index.contains_key("collation") {
+                        index.insert("collation", doc! { "locale": "simple" });
+                    }
+                    self.add(database, &target, index);
                 }
                 return None;
             }
@@ -107,8 +113,6 @@ fn is_named(index: &Document, named: &Bson) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use bson::doc;
-
     use super::*;
 
     #[test]
@@ -137,7 +141,7 @@ mod tests {
         ] {
             assert_eq!(indexes.follow("a", command).is_some(), is_sent);
         }
-        let left = doc! { "name": "k", "key": { "k": -1 }, "hidden": true };
+        let left = doc! { "name": "k", "key": { "k": -1 }, "collation": { "locale": "simple" }, "hidden": true };
         assert_eq!(indexes.iter().collect::<Vec<_>>(), [("a", "new", &left)]);
     }
 }

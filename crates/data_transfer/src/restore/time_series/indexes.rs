@@ -22,3 +22,18 @@ pub(super) fn convert(index: &mut Document, meta_field: &str) {
         };
     }
 }
+
+/// Gives the index that `create` adds the collation of its series. On this server, unlike in
+/// MongoDB, it inherits that collation, and another one would conflict with it.
+pub(super) fn match_default_index(index: &mut Document, options: &Document) {
+    if let Ok(series) = options.get_document("timeseries")
+        && let (Ok(meta), Ok(time)) = (series.get_str("metaField"), series.get_str("timeField"))
+        && let Some(collation) = options.get("collation")
+        && index
+            .get_str("name")
+            .is_ok_and(|it| it == format!("{meta}_1_{time}_1"))
+        && !index.contains_key("collation")
+    {
+        index.insert("collation", collation);
+    }
+}

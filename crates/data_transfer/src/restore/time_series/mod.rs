@@ -127,7 +127,8 @@ impl TimeSeries {
         } else {
             let options = self.all[*self.by_name.get(&name)?].options.as_ref()?;
             let convert = |index: &mut Document| {
-                indexes::convert(index, meta_field(options).unwrap_or("meta"))
+                indexes::convert(index, meta_field(options).unwrap_or("meta"));
+                indexes::match_default_index(index, options);
             };
             match body.get_array_mut("indexes") {
                 Ok(listed) => listed

@@ -196,6 +196,10 @@ impl Replay<'_> {
     }
 
     fn send(&mut self, operation: RawDocumentBuf) -> Result<(), TransferError> {
+        // A large document needs a command of its own to stay within the size limit.
+        if operation.as_bytes().len() >= BATCH_BYTES_MAX {
+            self.flush()?;
+        }
         self.batch.push(operation);
         self.count += 1;
         match self.count >= BATCH_OPERATIONS_MAX || self.batch.as_bytes().len() >= BATCH_BYTES_MAX {
@@ -339,6 +343,7 @@ mod tests {
 
     impl Server for Log {
         fn run(&mut self, _: &str, command: &RawDocument) -> Result<(), TransferError> {
+            assert!(command.as_bytes().len() <= 16 << 20);
             let (name, value) = command.iter().next().expect("a command").expect("sound");
             match value {
                 RawBsonRef::Array(operations) => {
@@ -384,6 +389,13 @@ mod tests {
 
     fn of_transaction(number: i64, object: RawDocumentBuf) -> RawDocumentBuf {
         rawdoc! { "op": "c", "ns": "admin.$cmd", "lsid": { "id": 1 }, "txnNumber": number, "o": object }
+    }
+
+    #[test]
+    fn a_batch_fits_in_a_command() {
+        let of =
+            |mib: usize| rawdoc! { "op": "i", "ns": "a.c", "o": { "x": "x".repeat(mib << 20) } };
+        assert_eq!(applied(&[of(3), of(15)]).len(), 2);
     }
 
     #[test]

@@ -376,3 +376,37 @@ async fn the_indexes_of_an_oplog_keep_their_collations() {
         before.get("cursor")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_series_in_our_own_oplog_fails_the_dump_and_the_restore() {
+    let cluster = Cluster::start(1).await;
+    let uri = format!("mongodb://{}/?appName=mongodump", cluster.listen(0));
+    let client = Client::with_uri_str(uri).await.expect("valid");
+    let run = async |database, command| client.database(database).run_command(command).await;
+    let read = doc! { "find": "oplog.rs", "oplogReplay": true };
+    run(
+        "d",
+        doc! { "create": "s", "timeseries": { "timeField": "t" } },
+    )
+    .await
+    .expect("created");
+    let error = run("local", read.clone()).await.expect_err("incomplete");
+    assert!(error.to_string().contains("time series d.s"), "{error}");
+    let dump = dump_oplog(&client).await;
+    let restore = [
+        "restore",
+        "--oplogReplay",
+        text(dump.path()),
+        "--skip-unsupported",
+    ];
+    let error = cluster.cstore_refuses(&restore[..3]).await;
+    assert!(error.contains("the measurements of d.s"), "{error}");
+    cluster.cstore(&restore).await;
+
+    run("d", doc! { "drop": "s" }).await.expect("dropped");
+    run("local", read).await.expect("nothing is missing");
+    let dump = dump_oplog(&client).await;
+    cluster
+        .cstore(&["restore", "--oplogReplay", text(dump.path())])
+        .await;
+}

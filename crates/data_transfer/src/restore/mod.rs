@@ -97,6 +97,8 @@ pub struct Restored {
     pub failures: Vec<String>,
     /// One error for each index that could not be built.
     pub refused_indexes: Vec<String>,
+    /// Whether the oplog shows that data are missing from the dump. The warnings name them.
+    pub is_incomplete: bool,
 }
 
 /// Whether the path is a dump: a directory, an archive or a file of documents.
@@ -246,11 +248,15 @@ fn restore(
     }
     if oplog.is_some() {
         progress.say("applying the oplog");
-        let (count, warnings) =
-            oplog::replay(&mut client, entries, &mut indexes, &mut series, progress)?;
-        restored.entries = count;
+        let replayed = oplog::replay(&mut client, entries, &mut indexes, &mut series, progress)?;
+        restored.entries = replayed.entries;
         let warn = |line: &str| progress.aside(|| warn(line));
-        warnings.iter().for_each(|line| warn(line));
+        replayed.warnings.iter().for_each(|line| warn(line));
+        replayed
+            .missing
+            .iter()
+            .for_each(|what| warn(&format!("could not restore {what}")));
+        restored.is_incomplete = !replayed.missing.is_empty() && !dump.skip_unsupported;
         progress.say("restoring time series");
         fill_time_series(&access, series, dump, &mut restored, &warn)?;
     }

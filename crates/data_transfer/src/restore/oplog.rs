@@ -6,7 +6,7 @@
 //! Writes to buckets go to [`TimeSeries`]. Every operation that is not applied is reported, except
 //! for the source's own bookkeeping.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
 use std::io::{BufReader, Seek};
 
@@ -42,14 +42,22 @@ const BOOKKEEPING: [&str; 5] = [
 ];
 const VIEWS: &str = "system.views";
 
-/// Applies the oplog entries in a file. Returns their number, and warnings about omissions.
+/// The result of a replay.
+pub(super) struct Replayed {
+    pub entries: u64,
+    pub warnings: Vec<String>,
+    /// Data that the source had, but that the dump does not allow restoring.
+    pub missing: Vec<String>,
+}
+
+/// Applies the oplog entries in a file.
 pub(super) fn replay(
     client: &mut Client,
     mut entries: File,
     indexes: &mut DeferredIndexes,
     series: &mut TimeSeries,
     progress: &TransferProgress,
-) -> Result<(u64, Vec<String>), TransferError> {
+) -> Result<Replayed, TransferError> {
     progress.at_of(0, entries.stream_position().map_err(TransferError::Output)?);
     entries.rewind().map_err(TransferError::Output)?;
     let entries = CountingReader::new(entries, progress.clone());
@@ -59,6 +67,7 @@ pub(super) fn replay(
         indexes,
         series,
         omissions: BTreeMap::new(),
+        empty_series: BTreeSet::new(),
         batch: RawArrayBuf::new(),
         count: 0,
         open: HashMap::new(),
@@ -74,7 +83,16 @@ pub(super) fn replay(
     replay.flush()?;
     let omissions = replay.omissions.into_iter();
     let warnings = omissions.map(|(what, count)| format!("{what} (oplog operations: {count})"));
-    Ok((applied, warnings.collect()))
+    let missing = replay.empty_series.iter().map(|name| {
+        format!(
+            "the measurements of {name}: the oplog of Collection Store omits them; use cstore dump"
+        )
+    });
+    Ok(Replayed {
+        entries: applied,
+        warnings: warnings.collect(),
+        missing: missing.collect(),
+    })
 }
 
 /// The receiver of replayed commands.
@@ -95,6 +113,8 @@ struct Replay<'a> {
     series: &'a mut TimeSeries,
     /// The number of operations to which each warning applies.
     omissions: BTreeMap<String, u64>,
+    /// The time series that an oplog of Collection Store has created.
+    empty_series: BTreeSet<String>,
     batch: RawArrayBuf,
     count: usize,
     /// The operations of uncommitted transactions, keyed by session id and transaction number.
@@ -246,11 +266,14 @@ impl Replay<'_> {
             command = converted;
         } else if verb == "dropDatabase" {
             self.series.drop_database(database);
+            self.empty_series
+                .retain(|it| it.split('.').next() != Some(database));
         } else if verb == "create" && command.contains_key("timeseries") {
-            self.warn(format!(
-                "the time series {namespace} is restored empty: the oplog of Collection Store \
-                 omits measurements; use cstore dump"
-            ));
+            self.empty_series.insert(namespace);
+        } else if verb == "drop" {
+            self.empty_series.remove(&namespace);
+        } else if verb == "renameCollection" && self.empty_series.remove(&namespace) {
+            self.empty_series.insert(text(object, "to").to_owned());
         }
         let left = self.indexes.follow(database, command);
         left.map_or(Ok(()), |command| self.send_command(database, &command))
@@ -371,6 +394,7 @@ mod tests {
             indexes: &mut DeferredIndexes::default(),
             series,
             omissions: BTreeMap::new(),
+            empty_series: BTreeSet::new(),
             batch: RawArrayBuf::new(),
             count: 0,
             open: HashMap::new(),
@@ -407,13 +431,12 @@ mod tests {
             insert("config.mine"),
             of_transaction(1, rawdoc! { "commitTransaction": 1 }),
             insert("a.my.system.buckets.c"),
-            rawdoc! { "op": "c", "ns": "a.$cmd", "o": { "create": "own", "timeseries": {} } },
             rawdoc! { "op": "i", "ns": "a.system.buckets.unknown", "o": bucket },
         ];
         let mut series = TimeSeries::new().expect("temporary files");
         let (sent, warnings) = replayed(&entries, &mut series);
-        assert_eq!(sent, ["a.my.system.buckets.c", "a.$cmd"]);
-        assert_eq!(warnings.len(), 5, "{warnings:?}");
+        assert_eq!(sent, ["a.my.system.buckets.c"]);
+        assert_eq!(warnings.len(), 4, "{warnings:?}");
         let unpacked = series.unpack(|_, bucket| bucket.map(drop).map_err(failed));
         let error = unpacked.expect_err("its options are unknown").to_string();
         assert!(error.contains("the dump lacks"), "{error}");

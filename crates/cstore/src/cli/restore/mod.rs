@@ -43,7 +43,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, CliError> {
     print(&format!("{text}\n"))?;
     done.refused_indexes.iter().for_each(|why| warn(why));
     match done.refused {
-        0 if done.refused_indexes.is_empty() => Ok(ExitCode::SUCCESS),
+        0 if done.refused_indexes.is_empty() && !done.is_incomplete => Ok(ExitCode::SUCCESS),
         0 => Ok(ExitCode::FAILURE),
         refused => Err(rejected(refused, &done.failures)),
     }

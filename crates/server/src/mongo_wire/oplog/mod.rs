@@ -25,7 +25,8 @@ use self::cursor::{OplogCursor, OplogRows, Order};
 use super::batches::{self, Shape};
 use super::invocation::{Answer, Invocation};
 use super::query_options::spilling;
-use crate::failure::Failure;
+use super::read_point;
+use crate::failure::{Code, Failure};
 
 pub(crate) use replay::update_of;
 
@@ -64,10 +65,35 @@ pub(crate) async fn find(
     stages.extend(projection);
     let pipeline = Pipeline::parse(&RawArrayBuf::from_iter(stages), &find.context)?;
     let cursor = OplogCursor::open(invocation, &find.filter, order).await?;
+    reject_incomplete_dump(invocation).await?;
     let cursor = cursor.through(pipeline, find.skip);
     let _admitted = admit(cursor.limiter()).await?;
     let source = Source::Tail(Box::new(cursor));
     batches::first_of(invocation, shape, find.namespace, |_| Ok(source))
+}
+
+/// Fails the last read of `mongodump --oplog` if a time series exists. That series was created
+/// during the dump, which would otherwise have failed on its buckets, and the oplog omits its
+/// measurements. Other readers of the oplog do not promise a complete copy, and are not affected.
+async fn reject_incomplete_dump(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let is_dump = invocation.session.operation.app_name.lock().as_deref() == Some("mongodump");
+    if !is_dump || !invocation.request.boolean("oplogReplay")? {
+        return Ok(());
+    }
+    let snapshot = read_point::snapshot(invocation).await?;
+    let Some(series) = snapshot
+        .catalog()
+        .collections()
+        .find(|it| it.time_series().is_some())
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "the oplog omits the measurements of the time series {}; use cstore dump instead of \
+         mongodump",
+        series.namespace
+    );
+    Err(Failure::new(Code::CommandNotSupported, message))
 }
 
 /// Prepares a pipeline, and returns a function that starts it.

@@ -410,3 +410,50 @@ async fn a_time_series_in_our_own_oplog_fails_the_dump_and_the_restore() {
         .cstore(&["restore", "--oplogReplay", text(dump.path())])
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_restores_the_final_users_and_roles() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let run = async |command| {
+        client
+            .database("d")
+            .run_command(command)
+            .await
+            .expect("accepted")
+    };
+    let (admin, role) = (
+        client.database("admin"),
+        doc! { "role": "r", "db": "admin" },
+    );
+    admin
+        .run_command(doc! { "createRole": "r", "privileges": [], "roles": [] })
+        .await
+        .expect("created");
+    let user =
+        |name| doc! { "createUser": name, "pwd": "p", "mechanisms": ["SCRAM-SHA-1"], "roles": [] };
+    run(user("changed")).await;
+    run(user("dropped")).await;
+    run(doc! { "grantRolesToUser": "changed", "roles": [role] }).await;
+    run(doc! { "dropUser": "dropped" }).await;
+    let dump = dump_oplog(&client).await;
+    // `--drop` must keep this user, because the dump has no list of users.
+    run(user("other")).await;
+    let before = run(doc! { "usersInfo": 1 }).await;
+    run(doc! { "dropUser": "changed" }).await;
+    admin
+        .run_command(doc! { "dropRole": "r" })
+        .await
+        .expect("dropped");
+    cluster
+        .cstore(&["restore", "--drop", "--oplogReplay", text(dump.path())])
+        .await;
+    assert_eq!(
+        run(doc! { "usersInfo": 1 }).await.get("users"),
+        before.get("users")
+    );
+    admin
+        .run_command(doc! { "dropRole": "r" })
+        .await
+        .expect("it exists again");
+}

@@ -30,6 +30,17 @@ pub fn add_accounts(
     users: &[RawDocumentBuf],
     roles: &[RawDocumentBuf],
 ) -> Result<(), TransferError> {
+    import(client, users, roles, false)
+}
+
+/// Like [`add_accounts`]. With `replaces`, each list that is not empty replaces all existing
+/// accounts of its kind.
+pub(super) fn import(
+    client: &mut Client,
+    users: &[RawDocumentBuf],
+    roles: &[RawDocumentBuf],
+    replaces: bool,
+) -> Result<(), TransferError> {
     remove(client)?;
     let documents = |collection: &str| {
         if collection == NEW_USERS {
@@ -50,7 +61,7 @@ pub fn add_accounts(
             }
         }
     }
-    merge(client, |it| !documents(it).is_empty(), "", false)
+    merge(client, |it| !documents(it).is_empty(), "", replaces)
 }
 
 fn merge(

@@ -7,7 +7,9 @@
 //! server rejects are counted, and the others are written.
 
 mod access;
+mod deferred_accounts;
 mod deferred_indexes;
+mod diff;
 mod oplog;
 mod options;
 mod plan;
@@ -30,6 +32,7 @@ use crate::senders::{Destination, Senders};
 use crate::supported::raw;
 use crate::{Connect, TransferError};
 pub use access::add_accounts;
+use deferred_accounts::DeferredAccounts;
 use deferred_indexes::DeferredIndexes;
 pub use options::RestoreOptions;
 use plan::{Plan, Target};
@@ -209,10 +212,16 @@ fn restore(
                 .then(|| series.create(target.namespace(), options))
         })
         .collect();
+    let mut accounts = DeferredAccounts::default();
     let mut take = |place: usize, document: Option<RawDocumentBuf>| match (places[place], document)
     {
         (Some(target), Some(document)) => match held_back[target] {
             Some(number) => series.add_dumped(number, &document),
+            None if oplog.is_some() && plan.targets[target].holds_accounts() => {
+                accounts.add_dumped(&plan.targets[target].collection, &document);
+                restored.documents += 1;
+                Ok(())
+            }
             None => batches.push(target, document),
         },
         (Some(target), None) => batches.flush(target),
@@ -246,11 +255,18 @@ fn restore(
             indexes.add(&target.database, &target.collection, index.clone());
         }
     }
+    let warn = |line: &str| progress.aside(|| warn(line));
     if oplog.is_some() {
         progress.say("applying the oplog");
-        let replayed = oplog::replay(&mut client, entries, &mut indexes, &mut series, progress)?;
+        let replayed = oplog::replay(
+            &mut client,
+            entries,
+            &mut indexes,
+            &mut series,
+            &mut accounts,
+            progress,
+        )?;
         restored.entries = replayed.entries;
-        let warn = |line: &str| progress.aside(|| warn(line));
         replayed.warnings.iter().for_each(|line| warn(line));
         replayed
             .missing
@@ -265,6 +281,8 @@ fn restore(
             .refused_indexes
             .extend(build(&mut client, &indexes, progress)?);
     }
+    // Last, because `--drop` may remove the user who runs the restore.
+    accounts.import(&mut client, dump.drop, &warn)?;
     Ok(restored)
 }
 
@@ -373,8 +391,13 @@ fn make_collections(
     plan: &Plan,
     dump: &RestoreOptions,
 ) -> Result<(), TransferError> {
+    // Deferred accounts get their temporary collections when they are imported.
+    let targets = plan
+        .targets
+        .iter()
+        .filter(|it| !(dump.oplog_replay && it.holds_accounts()));
     // Views may depend on collections and on each other; the server checks them for cycles.
-    let (views, collections): (Vec<_>, Vec<_>) = plan.targets.iter().partition(|it| it.is_view);
+    let (views, collections): (Vec<_>, Vec<_>) = targets.partition(|it| it.is_view);
     let next = AtomicUsize::new(0);
     let work = || {
         let mut client = Client::new(access);

@@ -3,8 +3,8 @@
 //!
 //! Operations are sent in `applyOps` batches and are idempotent. Transactions take effect at their
 //! commit entries. Index operations are only recorded, and the indexes are built afterwards.
-//! Writes to buckets go to [`TimeSeries`]. Every operation that is not applied is reported, except
-//! for the source's own bookkeeping.
+//! Writes to buckets go to [`TimeSeries`], and those to users and roles to [`DeferredAccounts`].
+//! Every operation that is not applied is reported, except for the source's own bookkeeping.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::File;
@@ -15,6 +15,7 @@ use bson::{Document, RawDocumentBuf, doc, rawdoc};
 use client::Client;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
+use super::deferred_accounts::DeferredAccounts;
 use super::deferred_indexes::DeferredIndexes;
 use super::plan::skip_reason;
 use super::time_series::{TimeSeries, series_of};
@@ -56,6 +57,7 @@ pub(super) fn replay(
     mut entries: File,
     indexes: &mut DeferredIndexes,
     series: &mut TimeSeries,
+    accounts: &mut DeferredAccounts,
     progress: &TransferProgress,
 ) -> Result<Replayed, TransferError> {
     progress.at_of(0, entries.stream_position().map_err(TransferError::Output)?);
@@ -65,6 +67,7 @@ pub(super) fn replay(
     let mut replay = Replay {
         server: client,
         indexes,
+        accounts,
         series,
         omissions: BTreeMap::new(),
         empty_series: BTreeSet::new(),
@@ -91,7 +94,7 @@ pub(super) fn replay(
     Ok(Replayed {
         entries: applied,
         warnings: warnings.collect(),
-        missing: missing.collect(),
+        missing: missing.chain(replay.accounts.missing()).collect(),
     })
 }
 
@@ -111,6 +114,7 @@ struct Replay<'a> {
     server: &'a mut dyn Server,
     indexes: &'a mut DeferredIndexes,
     series: &'a mut TimeSeries,
+    accounts: &'a mut DeferredAccounts,
     /// The number of operations to which each warning applies.
     omissions: BTreeMap<String, u64>,
     /// The time series that an oplog of Collection Store has created.
@@ -185,13 +189,21 @@ impl Replay<'_> {
         if kind == "c" {
             return self.command(database, object);
         }
+        let (named, written) = match (kind, operation.get_document("o2")) {
+            ("i", _) => (object, Some(object)),
+            ("u", Ok(selector)) => (selector, Some(object)),
+            ("d", _) => (object, None),
+            _ => {
+                return Err(failed(format!(
+                    "unrecognized operation {kind:?} on {namespace}"
+                )));
+            }
+        };
+        if let Some(accounts) = self.accounts.of(namespace) {
+            accounts.write(text(named, "_id"), written);
+            return Ok(());
+        }
         if let Some(series) = series_of(namespace) {
-            let (named, written) = match (kind, operation.get_document("o2")) {
-                ("i", _) => (object, Some(object)),
-                ("u", Ok(selector)) => (selector, Some(object)),
-                ("d", _) => (object, None),
-                _ => return Err(malformed(operation)),
-            };
             let id = named.get_object_id("_id").map_err(|_| malformed(operation));
             return self.series.add_write(series, id?, written);
         }
@@ -206,8 +218,7 @@ impl Replay<'_> {
         let mut sent = rawdoc! { "op": kind, "ns": namespace };
         sent.append(cstr!("o"), object);
         if kind == "u" {
-            let selector = operation.get_document("o2");
-            sent.append(cstr!("o2"), selector.map_err(|_| malformed(operation))?);
+            sent.append(cstr!("o2"), named);
             // `b` makes the update an upsert, because the dump lacks a document that was deleted
             // before the scan reached it. A later entry deletes the document again.
             sent.append(cstr!("b"), true);
@@ -244,6 +255,12 @@ impl Replay<'_> {
             || (verb, target) == ("create", VIEWS)
             || self.skips(&namespace)
         {
+            return Ok(());
+        }
+        if let Some(accounts) = self.accounts.of(&namespace) {
+            if matches!(verb, "drop" | "renameCollection") {
+                accounts.clear();
+            }
             return Ok(());
         }
         if let Some(series) = series_of(&namespace) {
@@ -290,7 +307,7 @@ impl Replay<'_> {
         }
         let reason = match namespace.split_once('.') {
             None => Some("not a collection"),
-            Some(("admin", USERS | ROLES)) => Some("changes of users and roles are not replayed"),
+            Some(("admin", USERS | ROLES)) => None,
             Some((database, VIEWS)) => skip_reason(database, ""),
             Some((database, name)) => {
                 skip_reason(database, name.trim_start_matches(BUCKETS_PREFIX))
@@ -391,6 +408,7 @@ mod tests {
         let mut log = Log::default();
         let mut replay = Replay {
             server: &mut log,
+            accounts: &mut DeferredAccounts::default(),
             indexes: &mut DeferredIndexes::default(),
             series,
             omissions: BTreeMap::new(),
@@ -426,7 +444,6 @@ mod tests {
     fn every_omission_is_reported() {
         let bucket = rawdoc! { "_id": bson::oid::ObjectId::new() };
         let entries = [
-            insert("admin.system.users"),
             insert("a.system.js"),
             insert("config.mine"),
             of_transaction(1, rawdoc! { "commitTransaction": 1 }),
@@ -436,7 +453,7 @@ mod tests {
         let mut series = TimeSeries::new().expect("temporary files");
         let (sent, warnings) = replayed(&entries, &mut series);
         assert_eq!(sent, ["a.my.system.buckets.c"]);
-        assert_eq!(warnings.len(), 4, "{warnings:?}");
+        assert_eq!(warnings.len(), 3, "{warnings:?}");
         let unpacked = series.unpack(|_, bucket| bucket.map(drop).map_err(failed));
         let error = unpacked.expect_err("its options are unknown").to_string();
         assert!(error.contains("the dump lacks"), "{error}");

@@ -5,7 +5,6 @@
 //! only the final state of each bucket is unpacked. Memory holds a file offset for each write, and
 //! nothing for a bucket that the oplog does not name.
 
-mod diff;
 mod indexes;
 
 use std::collections::BTreeMap;
@@ -16,6 +15,7 @@ use bson::{Bson, Document, RawDocument, RawDocumentBuf, doc, oid::ObjectId};
 use state_machine::Namespace;
 use state_machine::catalog::time_series::BUCKETS_PREFIX;
 
+use super::diff;
 use crate::TransferError;
 
 /// The buckets of all time series.

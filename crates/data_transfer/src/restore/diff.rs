@@ -1,4 +1,4 @@
-//! Applies the diff of a `$v: 2` oplog entry to a bucket.
+//! Applies the diff of a `$v: 2` oplog entry to a bucket, a user or a role.
 //!
 //! Besides the sections of an ordinary diff, MongoDB 8 logs `b: {name: {o: offset, d: bytes}}`,
 //! which replaces the end of a compressed column. The dumped bucket may be newer than the diff.

@@ -66,7 +66,8 @@ impl Client {
         Ok(self.primary.as_mut().expect("found above"))
     }
 
-    /// A connection to any member that answers, the primary or not.
+    /// A connection to any member that answers, the primary or not. It is meant for diagnostics,
+    /// and so does not check the name of the replica set.
     pub fn any_member(&self) -> Result<Connection, ClientError> {
         let mut last = None;
         for host in &self.known {
@@ -98,7 +99,7 @@ impl Client {
         while let Some(host) = waiting.pop_front() {
             let connected = self.access.connect(&host, CONNECT_TIMEOUT, HELLO_TIMEOUT);
             let asked = connected.and_then(|mut connection| {
-                let hello = connection.hello()?;
+                let hello = self.access.hello(&mut connection)?;
                 connection.set_reply_timeout(self.reply_timeout)?;
                 Ok((connection, hello))
             });
@@ -269,22 +270,8 @@ impl Client {
     /// it is the primary.
     fn connect_if_primary(&mut self, host: &str) -> Result<Option<Connection>, ClientError> {
         let mut connection = self.access.connect(host, CONNECT_TIMEOUT, HELLO_TIMEOUT)?;
-        let hello = connection.hello()?;
+        let hello = self.access.hello(&mut connection)?;
         connection.set_reply_timeout(self.reply_timeout)?;
-        let found = hello.get_str("setName").unwrap_or_default();
-        if let Some(expected) = self
-            .access
-            .replica_set
-            .as_deref()
-            .filter(|expected| *expected != found)
-        {
-            let (expected, found) = (expected.to_owned(), found.to_owned());
-            return Err(ClientError::OtherReplicaSet {
-                address: host.to_owned(),
-                found,
-                expected,
-            });
-        }
         if hello.get_array("hosts").is_ok() {
             let named = listed_members(&hello).map(str::to_owned);
             self.known = self.seeds.iter().cloned().chain(named).collect();

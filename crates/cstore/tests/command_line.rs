@@ -66,3 +66,43 @@ fn the_help_explains_when_a_priority_0_member_becomes_leader() {
         "{text}"
     );
 }
+
+#[test]
+fn closed_output_streams_do_not_change_the_exit_code() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let code = |arguments: &str| {
+        let (_, pipe) = std::io::pipe().expect("a pipe");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cstore"));
+        command.args(arguments.split(' ')).current_dir(&directory);
+        command
+            .stdout(pipe.try_clone().expect("a copy"))
+            .stderr(pipe);
+        command.status().expect("cstore runs").code()
+    };
+    assert_eq!(code("init --data-dir data"), Some(0));
+    assert_eq!(code("check --data-dir data"), Some(0));
+    for name in ["data/identity", "data/identity.copy"] {
+        std::fs::write(directory.path().join(name), "corrupt").expect("writable");
+    }
+    assert_eq!(code("check --data-dir data"), Some(1));
+    assert_eq!(code("backup --verify missing"), Some(1));
+    assert_eq!(code("status mongodb://me:secret@127.0.0.1"), Some(2));
+}
+
+#[test]
+fn check_reports_a_lost_wal_and_a_lost_engine_pointer() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path().to_str().expect("UTF-8");
+    assert!(cstore(&["init", "--data-dir", data]).status.success());
+    let assert_reported = |what: &str| {
+        let output = cstore(&["check", "--data-dir", data]);
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(!output.status.success() && text.contains(what), "{text}");
+    };
+    std::fs::write(format!("{data}/wal/0000000000000001.wal"), "garbage").expect("writable");
+    assert_reported("the WAL is empty");
+    std::fs::remove_dir_all(format!("{data}/wal")).expect("writable");
+    assert_reported("the WAL is empty");
+    std::fs::create_dir_all(format!("{data}/engine/1")).expect("writable");
+    assert_reported("generation 1 exists");
+}

@@ -260,3 +260,200 @@ async fn an_oplog_is_applied_before_indexes_and_validators_have_a_say() {
     let taken = seats.insert_one(doc! { "seat": "a" }).await;
     assert!(taken.expect_err("unique").to_string().contains("E11000"));
 }
+
+/// The archive is from `mongodump --oplog` of MongoDB 8.0, and the expected values are that
+/// server's. During the dump, `old` had inserts, deletes and updates before and after it was read,
+/// and index changes; `new` was created, `dropped` dropped, and `again` dropped and created.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_restores_the_time_series_that_changed_during_the_dump() {
+    let cluster = Cluster::start(1).await;
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/time_series.archive.gz");
+    cluster.cstore(&["restore", "--oplogReplay", archive]).await;
+    let database = cluster.client().await.database("d");
+    let old = (0..5).chain(9..12).chain(17..48).chain(49..56).collect();
+    for (name, filter, ids) in [
+        (
+            "old",
+            doc! { "$expr": { "$eq": ["$v", { "$multiply": ["$_id", 1.5] }] } },
+            old,
+        ),
+        ("old", doc! { "m.k": [1, 2, 3] }, vec![50, 51, 55]),
+        ("old", doc! { "extra.x": 1 }, vec![52, 53]),
+        ("new", doc! {}, vec![56, 57, 58]),
+        ("view", doc! {}, vec![56, 57, 58]),
+        ("again", doc! {}, vec![59]),
+        ("dropped", doc! {}, vec![]),
+        ("plain", doc! {}, vec![0, 1]),
+    ] {
+        let collection = database.collection::<Document>(name);
+        let found = collection
+            .find(filter)
+            .sort(doc! { "_id": 1 })
+            .await
+            .expect("read");
+        let found = found.map_ok(|it| it.get_i32("_id").expect("a number"));
+        assert_eq!(
+            found.try_collect::<Vec<_>>().await.expect("read on"),
+            ids,
+            "{name}"
+        );
+    }
+    for (name, mut keys) in [
+        (
+            "old",
+            vec![
+                doc! { "v": 1 },
+                doc! { "m.k": 1, "v": -1 },
+                doc! { "p": "2dsphere" },
+            ],
+        ),
+        ("new", vec![doc! { "t": -1 }]),
+    ] {
+        keys.insert(0, doc! { "m": 1, "t": 1 });
+        let listed = database.collection::<Document>(name).list_indexes().await;
+        let listed = listed.expect("listed").map_ok(|index| index.keys);
+        assert_eq!(listed.try_collect::<Vec<_>>().await.expect("read on"), keys);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_pipe_fails_a_dump_but_not_an_export() {
+    let cluster = Cluster::start(1).await;
+    let collection = cluster.client().await.database("d").collection("c");
+    collection.insert_one(doc! {}).await.expect("inserted");
+    for (arguments, code) in [("export -d d -c c", 0), ("dump --archive=-", 1)] {
+        let (_, pipe) = std::io::pipe().expect("a pipe");
+        let mut command = Command::new(cstore());
+        command
+            .args(arguments.split(' '))
+            .args(["--uri", &cluster.uri()]);
+        let output = command.stdout(pipe).output().expect("cstore runs");
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+    }
+}
+
+/// A dump that consists of a cluster's whole oplog.
+async fn dump_oplog(client: &Client) -> tempfile::TempDir {
+    let oplog = client
+        .database("local")
+        .collection::<RawDocumentBuf>("oplog.rs");
+    let entries = oplog
+        .find(doc! {})
+        .await
+        .expect("read")
+        .map_ok(RawDocumentBuf::into_bytes);
+    let bytes = entries.try_concat().await.expect("read on");
+    let dump = tempfile::tempdir().expect("a directory");
+    std::fs::write(dump.path().join("oplog.bson"), bytes).expect("writable");
+    dump
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_indexes_of_an_oplog_keep_their_collations() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let run = async |command| {
+        client
+            .database("d")
+            .run_command(command)
+            .await
+            .expect("accepted")
+    };
+    run(doc! { "create": "c", "collation": { "locale": "fr" } }).await;
+    run(doc! { "createIndexes": "c", "indexes": [
+        { "name": "simple", "key": { "a": 1 }, "collation": { "locale": "simple" } },
+        { "name": "inherited", "key": { "b": 1 } },
+    ] })
+    .await;
+    let before = run(doc! { "listIndexes": "c" }).await;
+    let dump = dump_oplog(&client).await;
+    run(doc! { "drop": "c" }).await;
+    cluster
+        .cstore(&["restore", "--oplogReplay", text(dump.path())])
+        .await;
+    assert_eq!(
+        run(doc! { "listIndexes": "c" }).await.get("cursor"),
+        before.get("cursor")
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_time_series_in_our_own_oplog_fails_the_dump_and_the_restore() {
+    let cluster = Cluster::start(1).await;
+    let uri = format!("mongodb://{}/?appName=mongodump", cluster.listen(0));
+    let client = Client::with_uri_str(uri).await.expect("valid");
+    let run = async |database, command| client.database(database).run_command(command).await;
+    let read = doc! { "find": "oplog.rs", "oplogReplay": true };
+    run(
+        "d",
+        doc! { "create": "s", "timeseries": { "timeField": "t" } },
+    )
+    .await
+    .expect("created");
+    let error = run("local", read.clone()).await.expect_err("incomplete");
+    assert!(error.to_string().contains("time series d.s"), "{error}");
+    let dump = dump_oplog(&client).await;
+    let restore = [
+        "restore",
+        "--oplogReplay",
+        text(dump.path()),
+        "--skip-unsupported",
+    ];
+    let error = cluster.cstore_refuses(&restore[..3]).await;
+    assert!(error.contains("the measurements of d.s"), "{error}");
+    cluster.cstore(&restore).await;
+
+    run("d", doc! { "drop": "s" }).await.expect("dropped");
+    run("local", read).await.expect("nothing is missing");
+    let dump = dump_oplog(&client).await;
+    cluster
+        .cstore(&["restore", "--oplogReplay", text(dump.path())])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_oplog_restores_the_final_users_and_roles() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client().await;
+    let run = async |command| {
+        client
+            .database("d")
+            .run_command(command)
+            .await
+            .expect("accepted")
+    };
+    let (admin, role) = (
+        client.database("admin"),
+        doc! { "role": "r", "db": "admin" },
+    );
+    admin
+        .run_command(doc! { "createRole": "r", "privileges": [], "roles": [] })
+        .await
+        .expect("created");
+    let user =
+        |name| doc! { "createUser": name, "pwd": "p", "mechanisms": ["SCRAM-SHA-1"], "roles": [] };
+    run(user("changed")).await;
+    run(user("dropped")).await;
+    run(doc! { "grantRolesToUser": "changed", "roles": [role] }).await;
+    run(doc! { "dropUser": "dropped" }).await;
+    let dump = dump_oplog(&client).await;
+    // `--drop` must keep this user, because the dump has no list of users.
+    run(user("other")).await;
+    let before = run(doc! { "usersInfo": 1 }).await;
+    run(doc! { "dropUser": "changed" }).await;
+    admin
+        .run_command(doc! { "dropRole": "r" })
+        .await
+        .expect("dropped");
+    cluster
+        .cstore(&["restore", "--drop", "--oplogReplay", text(dump.path())])
+        .await;
+    assert_eq!(
+        run(doc! { "usersInfo": 1 }).await.get("users"),
+        before.get("users")
+    );
+    admin
+        .run_command(doc! { "dropRole": "r" })
+        .await
+        .expect("it exists again");
+}

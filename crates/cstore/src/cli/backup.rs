@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread;
@@ -72,7 +73,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, CliError> {
             Some(repository) => into_repository(args, &repository)?,
             None if place == Path::new("-") => {
                 let (_, text) = take(args, |_, _| Ok(io::stdout().lock()))?;
-                eprint!("{text}");
+                crate::stderr::line(text.trim_end());
             }
             None => into_file(args, place)?,
         },
@@ -94,12 +95,23 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
             out.display()
         )));
     }
+    if out.metadata().is_ok_and(|it| !it.is_file()) {
+        return into_device(args, out);
+    }
+    // Replace the target of a symbolic link, not the link. The target need not exist yet.
+    let targets = std::iter::successors(Some(out.to_owned()), |link| {
+        Some(link.parent()?.join(link.read_link().ok()?))
+    });
+    let target = targets.take(SYMLINKS_MAX).find(|it| !it.is_symlink());
+    let out = &target.ok_or_else(|| file_error(out, "too many symbolic links".to_owned()))?;
     let mut part = out.as_os_str().to_owned();
     part.push(".part");
     let part = PathBuf::from(part);
     let failed = |error: io::Error| file_error(&part, error.to_string());
+    // Reusing a leftover file would give the backup that file's mode.
+    std::fs::remove_file(&part).ok();
     let file = InSyncedPieces {
-        file: File::create(&part).map_err(failed)?,
+        file: File::create_new(&part).map_err(failed)?,
         unsynced_bytes: 0,
     };
     let taken = take(args, |_, _| Ok(file)).and_then(|(InSyncedPieces { file, .. }, text)| {
@@ -123,6 +135,26 @@ fn into_file(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
     }
 }
 
+/// Writes to a device or a named pipe, which a rename would replace.
+fn into_device(args: &BackupArgs, out: &Path) -> Result<(), CliError> {
+    let failed = |error: io::Error| file_error(out, error.to_string());
+    let device = File::options().write(true).open(out).map_err(failed)?;
+    let (device, text) = take(args, |_, _| Ok(device))?;
+    if device
+        .metadata()
+        .map_err(failed)?
+        .file_type()
+        .is_block_device()
+    {
+        device.sync_all().map_err(failed)?;
+    }
+    // The device may be standard output.
+    crate::stderr::line(text.trim_end());
+    Ok(())
+}
+
+/// As in Linux's path resolution.
+const SYMLINKS_MAX: usize = 40;
 /// Bytes written between syncs.
 const PIECE_BYTES: usize = 1 << 20;
 

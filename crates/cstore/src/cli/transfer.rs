@@ -1,9 +1,10 @@
 //! `cstore import`, `export` and `dump`: connection flags and summaries around `data_transfer`.
 
+use std::io::ErrorKind;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use data_transfer::{dump, export, import};
+use data_transfer::{TransferError, dump, export, import};
 use indicatif::{HumanBytes, HumanCount};
 
 use super::import_export::{ConnectionArgs, ForeignFlags, ServerArgs, rejected, warn};
@@ -57,10 +58,23 @@ pub(crate) fn import(args: &TransferArgs<import::ImportOptions>) -> Result<ExitC
 pub(crate) fn export(args: &TransferArgs<export::ExportOptions>) -> Result<ExitCode, CliError> {
     let (database, collection) = (args.server.database(), &args.options.collection);
     let connect = || args.server.connection.access();
-    let count = export::run(&args.options, &database, &connect, &warn)?;
+    let is_stdout = args
+        .options
+        .out
+        .as_ref()
+        .is_none_or(|it| it.as_os_str() == "-");
+    let count = match export::run(&args.options, &database, &connect, &warn) {
+        // A reader such as `head` has all that it wants. One that failed has its own exit code.
+        Err(TransferError::Output(error)) if is_stdout && error.kind() == ErrorKind::BrokenPipe => {
+            return Ok(ExitCode::SUCCESS);
+        }
+        count => count?,
+    };
     if !args.options.quiet {
         let documents = counted(count, "document", "documents");
-        eprintln!("{documents} exported from {database}.{collection}");
+        crate::stderr::line(format_args!(
+            "{documents} exported from {database}.{collection}"
+        ));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -79,7 +93,7 @@ pub(crate) fn dump(mut args: DumpArgs) -> Result<ExitCode, CliError> {
     );
     match (args.options.quiet, done.used_stdout) {
         (true, _) => {}
-        (false, true) => eprint!("{text}"),
+        (false, true) => crate::stderr::line(text.trim_end()),
         (false, false) => print(&text)?,
     }
     Ok(ExitCode::SUCCESS)

@@ -84,6 +84,11 @@ fn focused_fields(focus: Focus) -> BoxedStrategy<Document> {
             (number, numbers).prop_map(|(a, b)| doc! { "a": a, "b": b }),
         ]
         .boxed(),
+        Focus::AcrossTypes => {
+            let members = prop::collection::vec(of_any_type(), 0..3).prop_map(Bson::Array);
+            let value = prop_oneof![8 => of_any_type(), 1 => members];
+            value.prop_map(|a| doc! { "a": a }).boxed()
+        }
         Focus::BelowOneField => prop_oneof![
             pair.prop_map(|a| doc! { "a": a }),
             pairs.prop_map(|a| doc! { "a": a }),
@@ -99,6 +104,8 @@ enum Focus {
     Anything,
     TwoFields,
     BelowOneField,
+    /// One field, with disjunctions whose ranges join at the boundary between two types.
+    AcrossTypes,
 }
 
 fn path(focus: Focus) -> BoxedStrategy<&'static str> {
@@ -108,6 +115,7 @@ fn path(focus: Focus) -> BoxedStrategy<&'static str> {
             1 => Just("a.0"), 1 => Just("a.1"), 1 => Just("_id")
         ]
         .boxed(),
+        Focus::AcrossTypes => Just("a").boxed(),
         Focus::TwoFields => prop_oneof![Just("a"), Just("b")].boxed(),
         Focus::BelowOneField => prop_oneof![Just("a.x"), Just("a.y")].boxed(),
     }
@@ -132,7 +140,7 @@ fn close_condition() -> impl Strategy<Value = Bson> {
 
 fn condition(focus: Focus) -> BoxedStrategy<Bson> {
     match focus {
-        Focus::Anything => any_condition().boxed(),
+        Focus::Anything | Focus::AcrossTypes => any_condition().boxed(),
         Focus::TwoFields | Focus::BelowOneField => close_condition().boxed(),
     }
 }
@@ -160,7 +168,57 @@ fn any_condition() -> impl Strategy<Value = Bson> {
     ]
 }
 
-fn filter(focus: Focus) -> impl Strategy<Value = Document> {
+/// Values of each type, with the types in ascending order.
+fn types() -> Vec<Vec<Bson>> {
+    let subtype = bson::spec::BinarySubtype::Generic;
+    let binary = |bytes| Bson::from(bson::Binary { subtype, bytes });
+    let id = |byte| Bson::from(bson::oid::ObjectId::from_bytes([byte; 12]));
+    let date = |ms| Bson::from(bson::DateTime::from_millis(ms));
+    vec![
+        vec![Bson::Null],
+        vec![bson!(1), bson!(f64::INFINITY)],
+        vec![bson!(""), bson!("a"), bson!("B")],
+        vec![
+            bson!({}),
+            bson!({ "x": 1 }),
+            bson!({ "x": "B" }),
+            bson!({ "y": true }),
+        ],
+        vec![bson!([]), bson!([1]), bson!([true])],
+        vec![binary(vec![]), binary(vec![1])],
+        vec![id(0), id(1)],
+        vec![bson!(false), bson!(true)],
+        vec![date(i64::MIN), date(1)],
+    ]
+}
+
+fn of_any_type() -> impl Strategy<Value = Bson> {
+    prop::sample::select(types().concat())
+}
+
+/// A disjunction of the high values of one type and the low values of the next, which may follow
+/// a whole type.
+fn across_types() -> impl Strategy<Value = Document> {
+    let range = |position: usize, operators: &'static [&str]| {
+        let value = prop::sample::select(types().swap_remove(position));
+        (prop::sample::select(operators), value).prop_map(|(operator, value)| match operator {
+            "$type" => doc! { "a": { "$type": value.element_type() as i32 } },
+            _ => doc! { "a": { operator: value } },
+        })
+    };
+    let ends = (0..types().len() - 2, prop::bool::weighted(0.3));
+    ends.prop_flat_map(move |(first, has_middle)| {
+        let mut ranges = vec![range(first, &["$gt", "$gte", "$type", "$eq"])];
+        ranges.extend(has_middle.then(|| range(first + 1, &["$type"])));
+        ranges.push(range(first + ranges.len(), &["$lt", "$lte", "$type"]));
+        ranges.prop_map(|ranges| doc! { "$or": ranges })
+    })
+}
+
+fn filter(focus: Focus) -> BoxedStrategy<Document> {
+    if let Focus::AcrossTypes = focus {
+        return across_types().boxed();
+    }
     let conjunction = prop::collection::vec((path(focus), condition(focus)), 0..3)
         .prop_map(|conditions| {
             conditions
@@ -175,6 +233,7 @@ fn filter(focus: Focus) -> impl Strategy<Value = Document> {
         1 => (conjunction.clone(), conjunction.clone()).prop_map(|(l, r)| doc! { "$or": [l, r] }),
         1 => (conjunction.clone(), conjunction).prop_map(|(l, r)| doc! { "$nor": [l, r] }),
     ]
+    .boxed()
 }
 
 /// Generates a `partialFilterExpression`.
@@ -334,7 +393,12 @@ fn case_about(focus: Focus) -> impl Strategy<Value = Case> {
         options.extend(collation);
         (key, options)
     });
-    let index = prop_oneof![6 => index, 1 => (wildcard, collated), 2 => compound];
+    let wildcards = if let Focus::AcrossTypes = focus {
+        12
+    } else {
+        1
+    };
+    let index = prop_oneof![6 => index, wildcards => (wildcard, collated), 2 => compound];
     let skip = prop_oneof![3 => Just(0), 1 => 0..5u64];
     let find = (
         filter(focus),
@@ -590,6 +654,15 @@ proptest! {
 
     #[test]
     fn find_equals_filter_and_sort(case in case()) {
+        check_case(&case)?;
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn ranges_across_types_give_the_same_rows(case in case_about(Focus::AcrossTypes)) {
         check_case(&case)?;
     }
 }

@@ -222,12 +222,12 @@ fn is_of_one_class(interval: &Interval) -> bool {
     let ends_within = match &interval.upper {
         Bound::Unbounded => false,
         Bound::Included(upper) => type_class(upper.as_raw_bson_ref()) == class,
-        // An exclusive upper bound may be the minimum of the next class.
+        // An exclusive upper bound may be the minimum of the next class. Any later value comes from
+        // a disjunction that joined the ranges of two classes.
+        Bound::Excluded(RawBson::Document(upper)) => class == TypeClass::String && upper.is_empty(),
         Bound::Excluded(upper) => {
             let next = type_class(upper.as_raw_bson_ref());
-            next == class
-                || (class == TypeClass::String && next == TypeClass::Object)
-                || (class == TypeClass::Binary && next == TypeClass::ObjectId)
+            next == class || (class == TypeClass::Binary && next == TypeClass::ObjectId)
         }
     };
     !left_out && ends_within

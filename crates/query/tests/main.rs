@@ -10,6 +10,7 @@ mod find_model;
 mod first_matches;
 mod foreign;
 mod geo_model;
+mod hinted_writes;
 mod id_collation;
 mod index_usage;
 mod intersection_model;

@@ -14,7 +14,7 @@ fn options() -> WriteOptions {
     WriteOptions::new(namespace())
 }
 
-fn retryable(txn_number: i64) -> WriteOptions {
+pub fn retryable(txn_number: i64) -> WriteOptions {
     WriteOptions {
         session: Some(SessionStamp {
             lsid: vec![7; 16],

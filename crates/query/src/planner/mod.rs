@@ -201,7 +201,7 @@ fn clustered_name(collection: &CollectionEntry) -> Option<&str> {
     index.get_str("name").ok()
 }
 
-fn hinted_index<'a>(
+pub(crate) fn hinted_index<'a>(
     collection: &'a CollectionEntry,
     hint: &Hint,
 ) -> Result<&'a Arc<IndexEntry>, CommandError> {

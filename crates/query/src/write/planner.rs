@@ -4,6 +4,7 @@ mod assembly;
 mod chunks;
 mod claims;
 mod first_matches;
+mod hints;
 mod identity;
 
 use std::collections::BTreeMap;
@@ -542,10 +543,9 @@ impl WritePlanner {
     /// makes one of its `_id`s equal to a differently spelled stored `_id`. All later statements
     /// are then searched too, so that each does not waste a command on the same discovery.
     fn note_stale(&mut self, index: usize) {
-        let Work::Change(change) = &mut self.work[index] else {
+        let Work::Change(change) = &self.work[index] else {
             return;
         };
-        change.drop_hint_if_by_id();
         if !change.is_direct() {
             return;
         }

@@ -87,6 +87,8 @@ pub(super) struct Change {
     pub sort: Option<RawDocumentBuf>,
     /// The index to search with.
     pub hint: Option<Hint>,
+    /// The id of the hinted index, if it may omit documents that the filter matches.
+    pub restricting_index: Option<u32>,
     /// The constants for the update's pipeline; empty if there are none.
     pub constants: RawDocumentBuf,
     /// The collation as the client sent it; empty if there is none.
@@ -155,6 +157,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
+            restricting_index: None,
             filter: statement.filter,
             multi: statement.multi,
             upsert: statement.upsert,
@@ -184,6 +187,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
+            restricting_index: None,
             filter: statement.filter,
             multi: statement.multi,
             upsert: false,
@@ -212,6 +216,7 @@ impl Change {
             fixed_paths: fixed_paths(&filter),
             random_seed: 0,
             races: 0,
+            restricting_index: None,
             filter: request.filter,
             multi: false,
             upsert: false,
@@ -263,15 +268,6 @@ impl Change {
     /// Makes the planner search for its documents, even if the filter lists their `_id`s.
     pub(super) fn make_searched(&mut self) {
         self.direct = false;
-    }
-
-    /// Drops the hint if the filter lists `_id`s. Evaluation looks up those `_id`s regardless of
-    /// the hint, so a search through a sparse or partial index could miss a match and be stale on
-    /// every retry.
-    pub(super) fn drop_hint_if_by_id(&mut self) {
-        if self.listed_ids > 0 && !self.is_claim() {
-            self.hint = None;
-        }
     }
 
     /// Below feature level 9, rejects a statement that apply could not parse, to keep it out of the

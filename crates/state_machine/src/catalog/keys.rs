@@ -29,6 +29,17 @@ impl IndexEntry {
         self.keys_with(document, self.stemming(document))
     }
 
+    /// Whether `document` is left out because the index is partial, sparse or geospatial.
+    pub fn omits(&self, document: &RawDocument) -> bool {
+        let is_sparse = match self.kind {
+            IndexKind::Ordered | IndexKind::Hashed { .. } => self.sparse,
+            IndexKind::Geo(_) => true,
+            _ => false,
+        };
+        self.partial.as_ref().is_some_and(|it| !it.holds(document))
+            || is_sparse && self.keys(document).is_ok_and(|(keys, _)| keys.is_empty())
+    }
+
     /// [`IndexEntry::keys`] with a given stemming mode.
     pub(crate) fn keys_with(&self, document: &RawDocument, stemming: Stemming) -> Keys {
         let long_keys = LongKeyBudget::new(INDEX_BYTES_PER_DOCUMENT_MAX);

@@ -111,6 +111,9 @@ pub struct WriteTerms {
     /// If set, the whole command is rejected unless its collection has this id. Logged only as part
     /// of `WriteResults`.
     pub collection_id: Option<u32>,
+    /// By statement position, the id of a hinted index outside which no document matches; empty if
+    /// no statement has one. Not in the log.
+    pub restricting_indexes: Vec<Option<u32>>,
     /// Seeds `$rand` on the leader; differs between requests. Not in the log.
     pub random_seed: u64,
     /// For a command with a single statement: its first candidate documents, as the planner's
@@ -136,6 +139,7 @@ impl WriteTerms {
             // Formats that lack these fields drop them, so they never require a newer version.
             claims: _,
             collection_id: _,
+            restricting_indexes: _,
             random_seed: _,
             searched: _,
         } = self;

@@ -2,6 +2,7 @@
 //! the steps that apply performs. A statement is *stale* if it must be planned again.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bson::{RawBson, RawBsonRef, RawDocument, RawDocumentBuf};
 use document::{Collation, DocumentError};
@@ -18,8 +19,8 @@ use super::contents::Contents;
 use super::outcomes::Continuation;
 use super::view::{Source, View};
 use crate::apply::{ValidationWarning, check_size, id_of};
-use crate::catalog::IdKey;
 use crate::catalog::time_series::{Candidate, MeasurementKey, TimeSeries};
+use crate::catalog::{IdKey, IndexEntry};
 use crate::command::{
     Delta, Digest, Ending, MatchChange, Operation, Statement, Upsert, WriteCommand, WriteStep,
 };
@@ -51,10 +52,19 @@ pub(super) struct Evaluator<'a> {
 /// An update or a delete, parsed.
 struct Change {
     filter: Filter,
+    /// A hinted index outside which no document matches.
+    index: Option<Arc<IndexEntry>>,
     /// `None` for a delete.
     update: Option<Update>,
     multi: bool,
     is_upsert: bool,
+}
+
+impl Change {
+    fn matches(&self, document: &RawDocument) -> Result<bool, DocumentError> {
+        let is_omitted = self.index.as_ref().is_some_and(|it| it.omits(document));
+        Ok(!is_omitted && self.filter.try_matches(document)?)
+    }
 }
 
 /// The documents that a statement may change.
@@ -129,7 +139,19 @@ impl<'a> Evaluator<'a> {
         let seed = write.terms.seed_of(write.statements[position].statement_id);
         // The filter must see the same random numbers for each document as the search did.
         let filter_context = context.clone().with_repeatable_random(seed);
+        let index_id = write
+            .terms
+            .restricting_indexes
+            .get(position)
+            .copied()
+            .flatten();
+        let index = index_id.and_then(|id| self.view.collection.as_ref()?.index_by_id(id).cloned());
+        if index_id.is_some() && index.is_none() && named.is_empty() {
+            // The index was dropped since the search, so the listed `_id`s cannot be tested.
+            return Ok(Ending::Rejected);
+        }
         let change = Change {
+            index,
             filter: Filter::parse_in(filter, &filter_context)?,
             update: self.parse_update(position, context)?,
             multi,
@@ -238,7 +260,7 @@ impl<'a> Evaluator<'a> {
             // later ones were planned on the assumption that it takes a candidate.
             let may_pick_unnamed = claims.may_pick_unnamed && position + 1 == claims.orders.len();
             let pick = claim::pick(&mut self.view, order, plan, &keys, may_pick_unnamed)?;
-            return Ok(pick.map(|pick| self.take(pick)));
+            return Ok(pick.map(|pick| self.take(pick, change)));
         }
         let uncollated;
         let mut listed = change.filter.exact_ids();
@@ -252,7 +274,7 @@ impl<'a> Evaluator<'a> {
             uncollated = Filter::parse_in(filter, &context.clone().with_collation(None))?;
             listed = uncollated.exact_ids();
             for id in listed.iter().flatten() {
-                if self.matches_other_spelling(*id, &change.filter)? {
+                if self.matches_other_spelling(*id, change)? {
                     return Ok(None);
                 }
             }
@@ -260,13 +282,15 @@ impl<'a> Evaluator<'a> {
         Ok(Some(Candidates::new(keys, named, listed, change.multi)))
     }
 
-    fn take(&mut self, pick: claim::Pick) -> Candidates {
+    fn take(&mut self, pick: claim::Pick, change: &Change) -> Candidates {
         for (id, document) in pick.passed {
             self.skip(id, document.as_deref());
         }
         self.guards.extend(pick.guard);
         let (key, picked) = pick.first.unzip();
         Candidates {
+            // The pick ignores the hinted index, which the document may have left.
+            may_be_stale: key.is_some() && change.index.is_some(),
             keys: key.into_iter().collect(),
             picked,
             ..Candidates::default()
@@ -278,7 +302,7 @@ impl<'a> Evaluator<'a> {
     fn matches_other_spelling(
         &mut self,
         id: RawBsonRef<'_>,
-        filter: &Filter,
+        change: &Change,
     ) -> Result<bool, Halt> {
         let collection = self.view.collection.clone().expect("it has a collation");
         let state = self.view.applied();
@@ -293,7 +317,7 @@ impl<'a> Evaluator<'a> {
         };
         let document = self.view.read(&other)?;
         self.skip(other, document.as_deref());
-        Ok(document.map_or(Ok(false), |it| filter.try_matches(raw(&it)?))?)
+        Ok(document.map_or(Ok(false), |it| change.matches(raw(&it)?))?)
     }
 
     /// Returns the number of matches; `None` if the later candidates need another entry.
@@ -400,7 +424,7 @@ impl<'a> Evaluator<'a> {
         id: &IdKey,
         before: &RawDocument,
     ) -> Result<Option<MatchChange>, Halt> {
-        if !change.filter.try_matches(before)? {
+        if !change.matches(before)? {
             return Ok(None);
         }
         let Some(update) = &change.update else {

@@ -110,6 +110,7 @@ impl WriteCommand {
                 variables: terms.variables.clone(),
                 constants: tail(&mut terms.constants, at),
                 collations: tail(&mut terms.collations, at),
+                restricting_indexes: tail(&mut terms.restricting_indexes, at),
                 supplied: terms.supplied,
                 claims: terms.claims.as_mut().map(|it| it.split_off(at)),
                 collection_id: terms.collection_id,

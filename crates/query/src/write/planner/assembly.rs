@@ -16,6 +16,7 @@ use state_machine::{
 use super::chunks::{REWRITTEN_BYTES_MAX, nothing_matched};
 use super::claims::journal_position;
 use super::first_matches::{SINGLE_CANDIDATES_MAX, SearchResult, collect};
+use super::hints::restricting_index;
 use super::{InFlight, Search, WritePlanner};
 use crate::QueryError;
 use crate::find_entry::find;
@@ -293,6 +294,12 @@ impl WritePlanner {
             }
             draft.is_closed = true;
         }
+        change.restricting_index =
+            restricting_index(change, snapshot, &self.options, environment.now_ms);
+        // `pending` does not predict which documents earlier statements move into an index.
+        if change.restricting_index.is_some() && !draft.is_empty() {
+            return Ok(false);
+        }
         if change.multi && (is_last || series.is_some()) && draft.is_empty() {
             self.search = Some(Search::default());
             return Ok(false);
@@ -453,7 +460,7 @@ impl WritePlanner {
     pub(super) fn command(
         &self,
         places: &[usize],
-        statements: Vec<Statement>,
+        mut statements: Vec<Statement>,
         now_ms: i64,
     ) -> WriteCommand {
         let mut terms = self.options.terms.clone();
@@ -462,6 +469,7 @@ impl WritePlanner {
             terms.collations = works().map(Work::collation).collect();
         }
         terms.collection_id = terms.collection_id.or(self.expected_collection(places));
+        terms.restricting_indexes = self.restrict_to_hints(places, &mut statements);
         if self.has_constants {
             terms.constants = works().map(Work::constants).collect();
         }

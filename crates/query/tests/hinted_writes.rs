@@ -1,0 +1,131 @@
+//! A write does not match documents that its hinted index omits, as in MongoDB 8.0.
+#![allow(clippy::unwrap_used)]
+
+use bson::{Document, doc};
+use query::Hint;
+use query::write::{DeleteStatement, InsertRequest, UpdateStatement, WriteOptions, WritePlanner};
+use state_machine::{Command, CommandError, FEATURE_LEVEL_RESULTS};
+
+use crate::support::{Database, delete, namespace, raw, update_one};
+use crate::write_planning::retryable;
+
+/// Collections with an index that omits the document `a`, and holds `b` and `c`.
+fn databases(level: u32) -> impl Iterator<Item = Database> {
+    let ignoring_case = doc! { "collation": { "locale": "en", "strength": 2 } };
+    let filter = doc! { "s": { "$gt": 0 } };
+    let cases = [
+        (doc! {}, doc! { "key": { "s": 1 }, "sparse": true }),
+        (ignoring_case, doc! { "key": { "s": 1 }, "sparse": true }),
+        (
+            doc! {},
+            doc! { "key": { "x": 1 }, "partialFilterExpression": filter },
+        ),
+        (doc! {}, doc! { "key": { "s": "2dsphere" } }),
+    ];
+    cases.into_iter().map(move |(options, mut index)| {
+        let mut database = Database::new();
+        database.feature_level = level;
+        database.apply(Command::CreateCollection {
+            namespace: namespace(),
+            options: raw(&options),
+        });
+        index.insert("name", "some");
+        database.create_index(raw(&index)).unwrap();
+        let mut documents = vec![raw(&doc! { "_id": "a" })];
+        documents.extend(["b", "c"].map(|id| raw(&doc! { "_id": id, "s": [1, 1] })));
+        let insert =
+            WritePlanner::insert(WriteOptions::new(namespace()), InsertRequest { documents });
+        database.write(insert).unwrap();
+        database
+    })
+}
+
+fn hint() -> Option<Hint> {
+    Some(Hint::Name("some".to_owned()))
+}
+
+/// A hinted update that moves its match out of the index.
+fn unset(filter: Document) -> UpdateStatement {
+    let change = raw(&doc! { "$unset": { "s": 1 } });
+    UpdateStatement {
+        hint: hint(),
+        ..update_one(&filter, change.into())
+    }
+}
+
+fn update(statements: Vec<UpdateStatement>) -> WritePlanner {
+    WritePlanner::update(WriteOptions::new(namespace()), statements)
+}
+
+fn at_both_levels() -> impl Iterator<Item = Database> {
+    databases(FEATURE_LEVEL_RESULTS - 1).chain(databases(FEATURE_LEVEL_RESULTS))
+}
+
+#[test]
+fn a_listed_id_outside_the_index_is_not_matched() {
+    for mut database in at_both_levels() {
+        for (number, id) in [(1, "a"), (3, "A")] {
+            let filter = doc! { "_id": id };
+            let removal = DeleteStatement {
+                hint: hint(),
+                ..delete(&filter, false)
+            };
+            for write in [
+                WritePlanner::update(retryable(number), vec![unset(filter)]),
+                WritePlanner::delete(retryable(number + 1), vec![removal]),
+            ] {
+                let outcome = database.write(write).unwrap();
+                assert_eq!((outcome.n(), outcome.errors().count()), (0, 0));
+            }
+        }
+        for multi in [false, true] {
+            let upsert = |id| {
+                update(vec![UpdateStatement {
+                    upsert: true,
+                    multi,
+                    ..unset(doc! { "_id": id })
+                }])
+            };
+            let outcome = database.write(upsert("a".to_owned())).unwrap();
+            let error = outcome.errors().next();
+            assert!(
+                matches!(error, Some((_, CommandError::DuplicateKey { .. }))),
+                "{outcome:?}"
+            );
+            let outcome = database.write(upsert(multi.to_string())).unwrap();
+            assert_eq!(outcome.upserted().count(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_statement_sees_the_index_as_earlier_statements_leave_it() {
+    for mut database in at_both_levels() {
+        let set = raw(&doc! { "$set": { "s": [1, 1] } });
+        let mut statements = vec![update_one(&doc! { "_id": "a" }, set.into())];
+        statements.extend(vec![unset(doc! {}); 5]);
+        let outcome = database.write(update(statements)).unwrap();
+        assert_eq!(outcome.n(), 1 + 3);
+    }
+}
+
+#[test]
+fn a_candidate_that_has_left_the_index_is_passed_over() {
+    for sort in [None, Some(raw(&doc! { "_id": 1 }))] {
+        for mut database in databases(FEATURE_LEVEL_RESULTS) {
+            let take = || {
+                update(vec![UpdateStatement {
+                    sort: sort.clone(),
+                    ..unset(doc! {})
+                }])
+            };
+            let outcome = database.write_with(take(), |database, attempt| {
+                if attempt == 0 {
+                    assert_eq!(database.write(take()).unwrap().n(), 1);
+                }
+            });
+            assert_eq!(outcome.unwrap().n(), 1);
+            assert_eq!(database.write(take()).unwrap().n(), 0);
+        }
+    }
+}

@@ -289,6 +289,10 @@ fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Doc
                 continue;
             }
             ("collation", Bson::Document(it)) if it == doc! { "locale": "simple" } => continue,
+            ("partialFilterExpression", mut filter) => {
+                unify_exists(&mut filter);
+                filter
+            }
             ("key", Bson::Document(key)) => {
                 key.into_iter().map(as_double).collect::<Document>().into()
             }
@@ -304,6 +308,23 @@ fn canonical_only(described: &Document, is_wanted: impl Fn(&str) -> bool) -> Doc
         result.remove("max");
     }
     result
+}
+
+/// Gives `$exists` one spelling, because the target stores `1.0` as `1`. In a partial filter its
+/// operand is always true.
+fn unify_exists(filter: &mut Bson) {
+    match filter {
+        Bson::Array(clauses) => clauses.iter_mut().for_each(unify_exists),
+        Bson::Document(fields) => {
+            for (name, value) in fields.iter_mut() {
+                match name.as_str() {
+                    "$exists" => *value = Bson::Boolean(true),
+                    _ => unify_exists(value),
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Removes the collation's `version`, which is specific to one server's collation library and is
@@ -359,6 +380,9 @@ mod tests {
         let old = doc! { "name": "k", "key": { "a": one }, "bucketSize": 1, "unique": true };
         let plain = doc! { "name": "k", "key": { "a": 1 }, "unique": true };
         assert!(is_equivalent(&defined(rawdoc! {}, old), &plain));
+
+        let partial = |it: Bson| doc! { "partialFilterExpression": { "a": { "$exists": it } } };
+        assert!(is_equivalent(&partial(1.0.into()), &partial(1.into())));
 
         let prepared =
             doc! { "name": "k", "key": { "a": 1 }, "prepareUnique": true, "hidden": true };

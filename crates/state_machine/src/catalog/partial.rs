@@ -8,8 +8,9 @@
 //! evaluated in [`Edition::LAST_FROZEN`], a fixed version of the query language, and gives the same
 //! answer on a client's thread as in apply.
 
-use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::{Collation, DocumentError, Edition, raw};
+use bson::{RawArrayBuf, RawBsonRef, RawDocument, RawDocumentBuf};
+use document::raw::{self, DocumentWriter};
+use document::{Collation, DocumentError, Edition, order};
 use query_language::Context;
 use query_language::filter::{Disjunct, Filter};
 use query_language::interruption::uninterrupted;
@@ -179,10 +180,7 @@ fn check_operators(
                 let mut values = values.into_iter().flatten();
                 values.all(|value| !matches!(value, RawBsonRef::RegularExpression(_)))
             }),
-            "$exists" => matches!(
-                value,
-                RawBsonRef::Boolean(true) | RawBsonRef::Int32(1) | RawBsonRef::Int64(1)
-            ),
+            "$exists" => is_plain_true(value),
             name if GEOSPATIAL.contains(&name) => edition >= Edition::Third,
             name => !name.starts_with('$'),
         };
@@ -191,6 +189,54 @@ fn check_operators(
         }
     }
     Ok(())
+}
+
+/// Whether apply accepts `value` as the operand of `$exists`.
+fn is_plain_true(value: RawBsonRef<'_>) -> bool {
+    matches!(
+        value,
+        RawBsonRef::Boolean(true) | RawBsonRef::Int32(1) | RawBsonRef::Int64(1)
+    )
+}
+
+/// Rewrites every other true operand of `$exists`, such as `1.0`, to `1`, which every release
+/// applies. The nesting limit of requests bounds the recursion.
+pub(super) fn with_plain_exists(conditions: &RawDocument) -> RawDocumentBuf {
+    let is_true = |value: RawBsonRef<'_>| match value {
+        RawBsonRef::Boolean(false) | RawBsonRef::Null | RawBsonRef::Undefined => false,
+        _ => order::compare(value, RawBsonRef::Int32(0)).is_ne(),
+    };
+    let mut rewritten = DocumentWriter::new();
+    for condition in raw::elements(conditions) {
+        match (condition.name, condition.value()) {
+            (name @ ("$and" | "$or"), RawBsonRef::Array(clauses)) => {
+                let clauses = raw::members(clauses).map(|clause| match clause {
+                    RawBsonRef::Document(clause) => with_plain_exists(clause).into(),
+                    other => raw::owned(other),
+                });
+                rewritten.append(name, RawBsonRef::Array(&clauses.collect::<RawArrayBuf>()));
+            }
+            // A document that does not begin with an operator is a literal.
+            (path, RawBsonRef::Document(operators))
+                if raw::elements(operators)
+                    .next()
+                    .is_some_and(|it| it.name.starts_with('$')) =>
+            {
+                rewritten.open_document(path);
+                for operator in raw::elements(operators) {
+                    let value = operator.value();
+                    if operator.name == "$exists" && is_true(value) && !is_plain_true(value) {
+                        rewritten.i32("$exists", 1);
+                    } else {
+                        rewritten.copy(&operator);
+                    }
+                }
+                rewritten.close();
+            }
+            _ => rewritten.copy(&condition),
+        }
+    }
+    rewritten.finish()
 }
 
 fn not_supported(conditions: &RawDocument) -> CommandError {

@@ -5,8 +5,8 @@ use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
 use document::number::Numeric;
 use document::{DocumentError, Edition};
 
-use super::geo;
 use super::spec::{IndexRequest, is_known_option, parse_index_spec};
+use super::{geo, partial};
 use crate::CommandError;
 use crate::error::{cannot_create, describe};
 
@@ -27,7 +27,7 @@ pub fn check_index_specs(
                 && (!ignores_unknown || is_known_option(name))
         })?;
         check_types(&spec)?;
-        let spec = without_decimals(&spec)?;
+        let spec = with_plain_values(&spec)?;
         check(&spec)?;
         Ok(spec)
     });
@@ -82,8 +82,9 @@ fn check_types(spec: &RawDocument) -> Result<(), DocumentError> {
     Ok(())
 }
 
-/// Replaces decimal options and key directions with doubles, which every release accepts.
-fn without_decimals(spec: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
+/// Replaces decimal options and key directions with doubles, and operands of `$exists` with
+/// integers, which every release accepts.
+fn with_plain_values(spec: &RawDocument) -> Result<RawDocumentBuf, DocumentError> {
     fn plain(value: RawBsonRef<'_>) -> RawBsonRef<'_> {
         match Numeric::of(value) {
             Some(decimal @ Numeric::Decimal(_)) => RawBsonRef::Double(decimal.as_double()),
@@ -99,6 +100,9 @@ fn without_decimals(spec: &RawDocument) -> Result<RawDocumentBuf, DocumentError>
                     directions.append(path, plain(direction));
                 }
                 converted.append(name, directions);
+            }
+            (name, RawBsonRef::Document(filter)) if name == partial::OPTION => {
+                converted.append(name, partial::with_plain_exists(filter));
             }
             (name, value) => converted.append(name, plain(value)),
         }

@@ -33,7 +33,8 @@ use crate::planner::requirements::Requirements;
 use crate::request::{FindRequest, Hint, ScanDirection};
 use crate::scan::Scan;
 use crate::scan::key_sort::{self, KeySort};
-use crate::scan::row_transform::{ReturnedKey, RowOptions, RowTransform};
+use crate::scan::returned_key::ReturnedKey;
+use crate::scan::row_transform::{RowOptions, RowTransform};
 
 /// An index scan with a limit of at most this many rows, and no blocking sort, is not worth running
 /// in parallel.

@@ -16,7 +16,8 @@ use crate::find::parse_find;
 use crate::plan::Access;
 use crate::request::{FindRequest, Hint, ScanDirection};
 use crate::row::Row;
-use crate::scan::row_transform::{ReturnedKey, RowTransform};
+use crate::scan::returned_key::ReturnedKey;
+use crate::scan::row_transform::RowTransform;
 use crate::{Interrupt, PlanSummary, ReadSource, usage};
 
 /// MongoDB's error for a cursor whose position was evicted.

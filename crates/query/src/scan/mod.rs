@@ -13,6 +13,7 @@ pub(crate) mod measurements;
 mod nearest;
 pub(crate) mod parallel;
 pub(crate) mod range;
+pub(crate) mod returned_key;
 pub(crate) mod row_transform;
 pub(crate) mod sorting;
 pub(crate) mod step;

@@ -2,16 +2,14 @@
 
 use std::sync::Arc;
 
-use bson::raw::{CString, cstr};
+use bson::raw::cstr;
 use bson::{RawBsonRef, RawDocument, RawDocumentBuf};
-use document::hashing;
-use document::path::{Path, index_tuples};
 use query_language::filter::Filter;
 use query_language::projection::Projection;
-use state_machine::{CollectionEntry, IdKey, IndexEntry, Layout, ReadableState, keyspace};
+use state_machine::{CollectionEntry, IdKey, Layout, ReadableState, keyspace};
 
+use super::returned_key::ReturnedKey;
 use crate::error::QueryError;
-use crate::plan::{Access, index_kind};
 use crate::row::Row;
 
 /// The request's output options other than the projection.
@@ -29,70 +27,6 @@ pub(crate) struct RowTransform {
     pub key: Option<ReturnedKey>,
     /// Set to add `$recordId`; holds the state and collection to look it up in.
     pub record_id: Option<(Arc<dyn ReadableState>, Arc<CollectionEntry>)>,
-}
-
-/// The index whose keys `returnKey` returns.
-pub(crate) enum ReturnedKey {
-    /// No index was used.
-    Nothing,
-    Id,
-    Index(Arc<IndexEntry>),
-}
-
-impl ReturnedKey {
-    pub fn access(access: &Access) -> ReturnedKey {
-        match access {
-            Access::Nothing
-            | Access::Collection(_)
-            | Access::Series(_)
-            | Access::Union(_)
-            | Access::Intersection(_) => ReturnedKey::Nothing,
-            Access::Id(_) => ReturnedKey::Id,
-            Access::Index(scan) => ReturnedKey::Index(Arc::clone(&scan.index)),
-        }
-    }
-
-    /// The first index key of `document`, as a document with one field per indexed path.
-    fn of(&self, document: &RawDocument) -> Result<RawDocumentBuf, QueryError> {
-        let mut key = RawDocumentBuf::new();
-        match self {
-            ReturnedKey::Nothing => {}
-            ReturnedKey::Id => {
-                if let Ok(Some(id)) = document.get("_id") {
-                    key.append(cstr!("_id"), id);
-                }
-            }
-            ReturnedKey::Index(index) => {
-                let paths: Vec<&Path> = index.fields.iter().map(|(path, _)| path).collect();
-                let (tuples, _) = index_tuples(document, &paths)?;
-                let first = tuples.into_iter().next().unwrap_or_default();
-                for (position, (path, value)) in paths.into_iter().zip(first).enumerate() {
-                    if index_kind::is_terms(index, position)
-                        || index_kind::is_cells(index, position)
-                    {
-                        continue; // no single term or cell represents the document
-                    }
-                    if let Some(path) = index_kind::constant_path(index, position) {
-                        append(&mut key, "$_path", RawBsonRef::String(path));
-                        continue;
-                    }
-                    let held = match index_kind::is_hashed(index, position) {
-                        true => RawBsonRef::Int64(hashing::hash(value)),
-                        false => value,
-                    };
-                    append(&mut key, path.as_str(), held);
-                }
-            }
-        }
-        Ok(key)
-    }
-}
-
-fn append(document: &mut RawDocumentBuf, name: &str, value: RawBsonRef<'_>) {
-    // The conversion cannot fail: the path came from BSON field names, which contain no zero byte.
-    if let Ok(name) = CString::try_from(name) {
-        document.append(name, value);
-    }
 }
 
 impl RowTransform {

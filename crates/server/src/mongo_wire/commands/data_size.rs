@@ -6,9 +6,10 @@ use bson::RawDocumentBuf;
 use bson::raw::{RawBsonRef, RawDocument};
 use database::values;
 use document::number::Numeric;
-use document::raw::DocumentWriter;
+use document::order;
+use document::raw::{self, DocumentWriter};
 use query::{FindRequest, Hint};
-use state_machine::{CommandError, Namespace, Snapshot};
+use state_machine::{CommandError, IndexEntry, Namespace, Snapshot};
 
 use super::count::write_long;
 use super::{Command, Prepared};
@@ -153,7 +154,7 @@ pub(super) fn namespace(request: &Request<'_>) -> Result<Namespace, Failure> {
     }
 }
 
-/// Restricts the query to an index range. Uses the first index whose key starts with the fields of
+/// Restricts the query to an index range. Uses an index whose key starts with the fields of
 /// `pattern` or, without a pattern, with the fields of the bounds.
 fn narrow(
     find: &mut FindRequest,
@@ -166,7 +167,8 @@ fn narrow(
         let names = document.iter().map(|element| Ok(element?.0.to_string()));
         names.collect::<Result<Vec<String>, Failure>>()
     };
-    let wanted = names(pattern.filter(|it| !it.is_empty()).unwrap_or(min))?;
+    let pattern = pattern.filter(|it| !it.is_empty());
+    let wanted = names(pattern.unwrap_or(min))?;
     for bound in [min, max] {
         if names(bound)? != wanted {
             return Err(Failure::new(
@@ -179,20 +181,51 @@ fn narrow(
         .collection(&find.namespace)
         .map(|collection| &collection.indexes[..])
         .unwrap_or_default();
-    for index in indexes.iter().filter(|index| index.is_ready()) {
-        let fields = names(&index.key)?;
-        if !fields.starts_with(&wanted) {
-            continue;
-        }
-        find.hint = Some(Hint::Name(index.name.clone()));
-        find.min = Some(extended(min, &index.key)?);
-        find.max = Some(extended(max, &index.key)?);
-        return Ok(());
-    }
-    Err(Failure::new(
-        Code::OperationFailed,
-        "Couldn't find valid index containing key pattern",
-    ))
+    let directions = |key: &RawDocument| -> Vec<bool> {
+        let fields = raw::elements(key).take(wanted.len());
+        fields.map(|it| is_descending(it.value())).collect()
+    };
+    let wanted_directions = pattern.map_or_else(|| vec![false; wanted.len()], directions);
+    let is_reversed = |index: &IndexEntry| directions(&index.key) != wanted_directions;
+    let usable = indexes.iter().filter(|index| {
+        names(&index.key).is_ok_and(|fields| fields.starts_with(&wanted))
+            && holds_range(index, min, max)
+            && (!is_reversed(index) || are_in_order(index, min, max))
+    });
+    // MongoDB rejects an index with any of these properties. Earlier releases accepted it, so it is
+    // the last choice.
+    let best = usable.min_by_key(|it| (is_reversed(it), it.collation.is_some(), it.multikey));
+    let Some(index) = best else {
+        let message = "Couldn't find valid index containing key pattern";
+        return Err(Failure::new(Code::OperationFailed, message));
+    };
+    find.hint = Some(Hint::Name(index.name.clone()));
+    find.min = Some(extended(min, &index.key)?);
+    find.max = Some(extended(max, &index.key)?);
+    Ok(())
+}
+
+/// Whether a scan of `index` finds every document between the bounds. The documents that a sparse
+/// index omits would have null as their key.
+fn holds_range(index: &IndexEntry, min: &RawDocument, max: &RawDocument) -> bool {
+    let is_above_null = |bound| {
+        let first = raw::elements(bound).next();
+        first.is_some_and(|it| order::compare(it.value(), RawBsonRef::Null).is_gt())
+    };
+    let is_usable = index.is_ready() && !index.hidden && index.kind.is_ordered();
+    is_usable
+        && index.partial.is_none()
+        && (!index.sparse || is_above_null(min) && is_above_null(max))
+}
+
+/// Whether `index` sorts `min` no later than `max`.
+fn are_in_order(index: &IndexEntry, min: &RawDocument, max: &RawDocument) -> bool {
+    let pairs = raw::elements(min).zip(raw::elements(max));
+    let orders = pairs.map(|(min, max)| order::compare(min.value(), max.value()));
+    let deciding = orders
+        .zip(raw::elements(&index.key))
+        .find(|it| it.0.is_ne());
+    deciding.is_none_or(|(order, field)| order.is_gt() == is_descending(field.value()))
 }
 
 /// Pads a bound that covers only a prefix of the index `key`: each remaining field gets the value

@@ -168,8 +168,8 @@ fn scan(
     Ok(find)
 }
 
-/// Finds an index whose key starts with `pattern`, and that has exactly one entry for each
-/// document, with the document's own values rather than hashes or collation keys.
+/// Finds an index whose key starts with `pattern`, and that holds every document, with the
+/// document's own values rather than hashes or collation keys.
 fn index_for<'c>(collection: &'c CollectionEntry, pattern: &RawDocument) -> Option<&'c IndexEntry> {
     let order = |value: RawBsonRef<'_>| Numeric::of(value).map(|_| is_descending(value));
     let mut indexes = collection.indexes.iter().map(|index| &**index);
@@ -179,7 +179,7 @@ fn index_for<'c>(collection: &'c CollectionEntry, pattern: &RawDocument) -> Opti
             let own = fields.next();
             own.is_some_and(|own| own.0 == name && order(own.1) == order(direction))
         });
-        let is_complete = !index.sparse && index.partial.is_none() && !index.multikey;
+        let is_complete = !index.sparse && index.partial.is_none();
         let is_usable = index.is_ready() && !index.hidden && index.kind.is_ordered();
         has_prefix && is_complete && is_usable && index.collation.is_none()
     })

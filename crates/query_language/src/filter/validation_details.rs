@@ -1,6 +1,8 @@
 //! Explains a validation failure in the format of MongoDB's `errInfo.details`: the unsatisfied
 //! operators, their operands and the values that they tested. Runs only for rejected documents.
 
+mod subschemas;
+
 use bson::raw::{CString, RawBson, RawBsonRef, RawDocument, cstr};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::{LeafArrays, Path};
@@ -82,6 +84,14 @@ fn single<'a>(name: &str, value: impl Into<RawBsonRef<'a>>) -> RawDocumentBuf {
     let mut document = RawDocumentBuf::new();
     append(&mut document, name, value);
     document
+}
+
+fn annotate(details: &mut RawDocumentBuf, schema: &RawDocument) {
+    for annotation in ["title", "description"] {
+        if let Ok(Some(text)) = schema.get(annotation) {
+            append(details, annotation, text);
+        }
+    }
 }
 
 impl Explainer<'_> {
@@ -166,11 +176,7 @@ impl Explainer<'_> {
             }
             ("$jsonSchema", RawBsonRef::Document(schema)) => {
                 let mut details = named("$jsonSchema");
-                for annotation in ["title", "description"] {
-                    if let Ok(Some(text)) = schema.get(annotation) {
-                        append(&mut details, annotation, text);
-                    }
-                }
+                annotate(&mut details, schema);
                 // Log entries of every frozen edition explain schemas under the rules of
                 // `LAST_FROZEN`, and their outcome must not change.
                 let edition = self.context.edition().max(Edition::LAST_FROZEN);
@@ -296,11 +302,19 @@ fn satisfies(value: RawBsonRef<'_>, schema: &RawDocument, keyword: &str, edition
             append(&mut alone, field.name, field.value());
         }
     }
-    let properties = single("v", &*alone);
+    matcher(&alone, edition)(value)
+}
+
+/// Parses `schema` into a test of one value.
+fn matcher(schema: &RawDocument, edition: Edition) -> impl Fn(RawBsonRef<'_>) -> bool + use<> {
+    let properties = single("v", schema);
     let query = single("$jsonSchema", &*single("properties", &*properties));
-    let document = single("v", value);
-    Filter::parse_in(&query, &Context::none().in_edition(edition))
-        .is_ok_and(|filter| filter.matches(&document))
+    let filter = Filter::parse_in(&query, &Context::none().in_edition(edition));
+    move |value| {
+        filter
+            .as_ref()
+            .is_ok_and(|it| it.matches(&single("v", value)))
+    }
 }
 
 fn without_rules(properties: &raw::Element<'_>) -> RawDocumentBuf {
@@ -329,7 +343,11 @@ fn unsatisfied(
             field.name,
             "title" | "description" | "exclusiveMinimum" | "exclusiveMaximum"
         );
-        if !annotation && !satisfies(value, schema, field.name, edition) {
+        if edition >= Edition::Fourth && subschemas::KEYWORDS.contains(&field.name) {
+            if let Some(details) = subschemas::explain(&field, schema, value, depth) {
+                rules.push(details);
+            }
+        } else if !annotation && !satisfies(value, schema, field.name, edition) {
             rules.push(keyword(&field, schema, value, depth, edition));
         }
     }
@@ -410,11 +428,7 @@ fn failed_properties(
         }
         let mut entry = RawDocumentBuf::new();
         entry.append(cstr!("propertyName"), property.name);
-        for annotation in ["title", "description"] {
-            if let Ok(Some(text)) = schema.get(annotation) {
-                append(&mut entry, annotation, text);
-            }
-        }
+        annotate(&mut entry, schema);
         entry.append(cstr!("details"), rules);
         failed.push(entry);
     }

@@ -3,6 +3,7 @@
 use bson::raw::{RawBsonRef, RawDocument};
 use document::difference::Difference;
 use document::raw::{DocumentWriter, elements};
+use document::validate::REQUEST_NESTING_MAX;
 
 use crate::update::tree;
 
@@ -57,6 +58,10 @@ fn visit<'d>(
     path: &mut Vec<Part<'d>>,
     on_leaf: &mut impl FnMut(&[Part<'d>], Leaf<'d>),
 ) {
+    // No stored document is this deep, so only a corrupt record is cut short.
+    if path.len() > REQUEST_NESTING_MAX {
+        return;
+    }
     let mut in_array = false;
     let mut sections: Vec<_> = elements(diff).collect();
     // `disambiguatedPaths` lists a document's removed fields after those that were set.
@@ -115,4 +120,17 @@ fn write_parts(out: &mut DocumentWriter, dotted: &str, path: &[Part<'_>]) {
         }
     }
     out.close();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_corrupt_diff_cannot_overflow_the_stack() {
+        let mut diff = DocumentWriter::new();
+        (0..100_000).for_each(|_| diff.open_document("sa"));
+        (0..100_000).for_each(|_| diff.close());
+        assert!(list(&diff.finish()).updated.is_empty());
+    }
 }

@@ -56,6 +56,7 @@ pub struct Context {
     stages_around: usize,
     is_strict: bool,
     is_api_strict: bool,
+    has_placeholders: bool,
 }
 
 /// Documents flowing between stages.
@@ -279,6 +280,19 @@ impl Context {
         self.constants
             .add(more.into_iter().map(|(name, value)| (name, Some(value))));
         self
+    }
+
+    /// Declares variables whose values are not known yet, to check a pipeline that is parsed again
+    /// with them before it runs. They read as null.
+    pub fn with_placeholders<'n>(mut self, names: impl Iterator<Item = &'n str>) -> Context {
+        let nulls: Vec<_> = names.map(|it| (it.to_owned(), RawBson::Null)).collect();
+        self.has_placeholders |= !nulls.is_empty() && self.edition() >= Edition::Fourth;
+        self.with_variables(nulls)
+    }
+
+    /// Whether a constant may stand for an unknown value, so that a parser must not reject it.
+    pub(crate) fn has_placeholders(&self) -> bool {
+        self.has_placeholders
     }
 
     /// Like `with_variables`, for constants whose value can be missing.

@@ -16,11 +16,14 @@ struct Documents {
 pub(super) fn parse(argument: RawBsonRef<'_>, context: &Context) -> Result<Stage, DocumentError> {
     let nothing = RawDocumentBuf::new();
     let expression = Expression::parse(argument, context)?;
+    let mut documents = Vec::new();
+    if context.has_placeholders() {
+        return Ok(Stage::Other(Box::new(Documents { documents })));
+    }
     let listed = expression.evaluate(&nothing)?;
     let Some(RawBsonRef::Array(array)) = listed.as_ref().map(Value::as_ref) else {
         return refused();
     };
-    let mut documents = Vec::new();
     for member in raw::members(array) {
         match member {
             RawBsonRef::Document(document) => documents.push(RawDocument::to_owned(document)),

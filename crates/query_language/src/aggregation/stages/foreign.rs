@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use bson::raw::{RawBson, RawBsonRef, RawDocument};
+use bson::raw::{RawBsonRef, RawDocument};
 use bson::{RawArrayBuf, RawDocumentBuf};
 use document::path::{Path, split_first};
 use document::raw::{self, DocumentWriter};
@@ -136,12 +136,12 @@ pub(super) fn parse_lookup(
     let stages = stages.unwrap_or_default();
     check_no_write_stages(&stages, "$lookup", 51047)?;
     let pipeline = raw::array_of(stages);
-    // Report errors in the sub-pipeline at parse time, not on the first document.
-    let names = variables
-        .iter()
-        .map(|(name, _)| (name.clone(), RawBson::Null));
-    Pipeline::parse(&pipeline, &context.clone().with_variables(names.collect()))?;
     let names: Vec<&str> = variables.iter().map(|(name, _)| name.as_str()).collect();
+    // Report errors in the sub-pipeline at parse time, not on the first document.
+    Pipeline::parse(
+        &pipeline,
+        &context.clone().with_placeholders(names.iter().copied()),
+    )?;
     let correlation = Correlation::find(&pipeline, &names).filter(|_| fields.is_none());
     let index = match (&fields, &correlation) {
         (Some((_, foreign)), _) => Some(JoinIndex::new(foreign, pipeline.is_empty())),

@@ -56,6 +56,7 @@ pub(super) fn parse_get(
     };
     if let Some(constant) = operands[0].as_constant()
         && !matches!(constant, RawBson::String(_))
+        && !(matches!(constant, RawBson::Null) && scope.context().has_placeholders())
     {
         return fail(
             3_041_704,
@@ -177,13 +178,13 @@ fn changed(
             );
         }
     }
-    Ok(Node::operator(
-        name,
-        operands,
-        Evaluate::Values(change),
-        scope.context().edition(),
-    )
-    .into())
+    let edition = scope.context().edition();
+    let evaluate = if edition >= Edition::Fourth {
+        Evaluate::UntilNull(change)
+    } else {
+        Evaluate::Values(change)
+    };
+    Ok(Node::operator(name, operands, evaluate, edition).into())
 }
 
 /// The input with one field set, or removed if the value is missing.
